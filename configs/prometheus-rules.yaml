@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: a layout change has been running for six hours
-          description: "dunlin cluster layout shows each node's progress, and dunlin cluster status shows the data received. repair.bootstrap_rate limits the transfer speed."
+          description: "dunlin cluster layout shows each node's progress, and dunlin cluster status shows the time left. Transfers slow down under client load, and repair.bootstrap_rate limits them if it is set."
 
       - alert: DunlinLayoutsDiffer
         expr: max(dunlin_layout_version) != min(dunlin_layout_version)

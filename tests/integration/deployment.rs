@@ -32,7 +32,7 @@ fn metrics() -> String {
     metrics.observe_lag("shard", Duration::from_millis(1));
     metrics.observe_in_flight(0, (1, 1));
     metrics.observe_peers(&TransportCounters::default());
-    let hints = vec![HintStatus { target: NodeId(1), count: 1, bytes: 1 }];
+    let hints = vec![HintStatus { seconds_left: Some(1), ..HintStatus::new(NodeId(1), 1, 1) }];
     let transfers = vec![TransferStatus { owner: "a".into(), ..TransferStatus::default() }];
     metrics.render(&ClusterStatus { hints, transfers, ..ClusterStatus::default() })
 }

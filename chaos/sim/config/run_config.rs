@@ -117,8 +117,8 @@ const LARGE_PADDINGS: [usize; 2] = [100_000, DEFAULT_MAX_VALUE_BYTES - FRAME_BYT
 /// times.
 const LARGE_OPERATIONS: usize = 100;
 
-/// A bootstrap rate in bytes per second that allows a few dozen pages per second.
-const SLOW_BOOTSTRAP_RATE: u64 = 1 << 20;
+/// A transfer rate in bytes per second that allows about a hundred small pages per second.
+const SLOW_TRANSFER_RATE: u64 = 1 << 20;
 
 /// The parameters of one run.
 #[derive(Debug, Clone, PartialEq)]
@@ -427,9 +427,13 @@ impl RunConfig {
             hint_bytes: self.hint_bytes,
             ..NodeConfig::default()
         };
-        if self.page_objects == 1 {
-            // Make bootstraps reach their rate limit too.
-            config.bootstrap_bytes_per_second = SLOW_BOOTSTRAP_RATE;
+        if self.page_objects <= 2 {
+            // Runs have little data, so make their transfers measure client latency from the first page.
+            config.max_unmeasured_cost = 0;
+        }
+        if self.page_objects == 1 && !LARGE_PADDINGS.contains(&self.padding) {
+            // Make transfers reach the operator's limit too.
+            config.max_transfer_rate = Some(SLOW_TRANSFER_RATE);
         }
         if self.recent_dots < NodeConfig::default().recent_dots {
             // With a tiny version cache, writes read the stored object, as they do when there are many keys.

@@ -80,6 +80,8 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
             let keys = page.iter().flat_map(|page| &page.keys).fold(0, |sum, key| sum ^ key.hash64());
             [*request, keys, u64::from(page.is_some()), refused.len() as u64]
         }
+        Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
+        Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
         Message::Layout(message) => [hash_of_numbers(message), 0, 0, 0],
         Message::Policy(message) => [hash_of_numbers(message), 0, 0, 0],
     };

@@ -102,6 +102,7 @@ const EXPECTED_EVENTS: &[(u64, NodeEvent)] = &[
     (100, NodeEvent::VersionExpired),
     (500, NodeEvent::PartitionReset),
     (500, NodeEvent::PartitionDropped),
+    (500, NodeEvent::TransfersBackedOff),
     (2_500, NodeEvent::HintRefused),
     (2_500, NodeEvent::HintRedirected),
 ];

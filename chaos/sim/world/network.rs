@@ -218,6 +218,8 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => "pull response",
         Message::List(ListMessage::Request { .. }) => "list",
         Message::List(ListMessage::Response { .. }) => "list response",
+        Message::LatencyQuery { .. } => "latency query",
+        Message::LatencyResponse { .. } => "latency response",
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
     }

@@ -1,9 +1,9 @@
 //! The progress bar of a layout change, on standard error.
 
-use super::show_plan::time;
 use crate::cli::remote::admin::AdminArgs;
 use crate::control::TransferMode;
 use crate::runtime::cluster::layout_service::{LayoutReport, NodeProgress};
+use crate::runtime::telemetry::progress::rounded_time;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ impl Progress {
         let percent = self.received.values().sum::<u64>().checked_div(self.received.len() as u64).unwrap_or(0);
         let percent = if report.nodes.iter().all(|node| node.synced >= self.version) { 100 } else { percent };
         let seconds_left = statuses.values().filter_map(|status| status.pointer("/bootstrap/seconds_left")?.as_u64());
-        let left = seconds_left.max().map(|seconds| format!(", about {} left", time(seconds)));
+        let left = seconds_left.max().map(|seconds| format!(", about {} left", rounded_time(seconds)));
         format!("{} {}{}", self.bar(percent.min(99)), self.phase(report), left.unwrap_or_default())
     }
 

@@ -4,6 +4,7 @@ use crate::cli::process::exit::Failure;
 use crate::cli::process::table::columns;
 use crate::cli::remote::admin::{AdminArgs, text};
 use crate::client::key_path;
+use crate::runtime::telemetry::progress::time_left;
 use serde_json::Value;
 use std::fmt::Write;
 
@@ -84,12 +85,28 @@ fn status_table(status: &Value) -> String {
     }
     let bootstrapping = array(status, "partitions_filling").len();
     let _ = writeln!(out, "partitions bootstrapping on this node: {bootstrapping}");
+    out.push_str(&bootstrap_progress(status));
     out.push_str(&transfers(status));
-    for hint in array(status, "hints") {
-        let (count, bytes) = (field(hint, "/count"), field(hint, "/bytes"));
-        let _ = writeln!(out, "hints held for {}: {count} ({bytes} bytes)", field(hint, "/target"));
-    }
+    array(status, "hints").iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
     out
+}
+
+fn bootstrap_progress(status: &Value) -> String {
+    let Some(progress) = status.get("bootstrap").filter(|progress| !progress.is_null()) else { return String::new() };
+    let [percent, done, total, speed] =
+        ["/percent", "/keys_done", "/keys_total", "/keys_per_second"].map(|path| field(progress, path));
+    let left = time_left(progress.get("seconds_left").and_then(Value::as_u64));
+    format!("bootstrap: {percent}%, {done} of about {total} keys, {speed} keys/s, {left}\n")
+}
+
+fn hint_backlog(hint: &Value) -> String {
+    let [name, count, bytes, speed] =
+        ["/name", "/count", "/bytes", "/drained_per_second"].map(|path| field(hint, path));
+    let progress = match hint.get("seconds_left").and_then(Value::as_u64) {
+        None => "not shrinking".into(),
+        left => format!("{speed} fewer per second, {}", time_left(left)),
+    };
+    format!("hints held for {name}: {count} ({bytes} bytes), {progress}\n")
 }
 
 /// Formats the transfer statistics of each source node. They are shown only during a bootstrap or after an error.
@@ -145,7 +162,10 @@ mod tests {
         let status = json!({
             "node": {"name": "a"}, "layout_version": 1, "partitions": 8, "replicas": 3, "ready": false,
             "reasons": ["1 of 3 nodes can be reached"], "partitions_filling": [1, 2],
-            "hints": [{"target": "00ff", "count": 4, "bytes": 99}], "transfer_idle_seconds": 75,
+            "hints": [{"name": "b", "count": 4, "bytes": 99, "drained_per_second": 2, "seconds_left": 2},
+                      {"name": "c", "count": 1, "bytes": 9, "drained_per_second": 0, "seconds_left": null}],
+            "bootstrap": {"percent": 10, "keys_done": 90, "keys_total": 900, "keys_per_second": 3, "seconds_left": 270},
+            "transfer_idle_seconds": 75,
             "transfers": [{"owner": "b", "copies": 3, "objects": 5, "bytes": 70, "retries": 2, "last_error": "it is down"}],
             "members": [{"name": "a", "id": "01", "state": "alive", "incarnation": 7, "zone": "", "version": "0.1.0",
                          "addresses": {"http": "h:1", "peer": "p:2"}}],
@@ -157,7 +177,9 @@ mod tests {
             "alive",
             "h:1",
             "not ready: 1 of 3",
-            "hints held for 00ff: 4",
+            "hints held for b: 4 (99 bytes), 2 fewer per second, about 2 s left",
+            "hints held for c: 1 (9 bytes), not shrinking",
+            "bootstrap: 10%, 90 of about 900 keys, 3 keys/s, about 5 min left",
             "bootstrapping on this node: 2",
             "layout 1",
         ];

@@ -6,6 +6,7 @@ use crate::ring::{
     BeforeAfter, Change, ChangePlan, Departure, FailureImpact, Impact, Layout, NodePlan, Ownership, PartitionId,
     StagedChanges,
 };
+use crate::runtime::telemetry::progress::rounded_time;
 use bytesize::ByteSize;
 use std::fmt::{Display, Write};
 
@@ -106,7 +107,7 @@ fn moved(plan: &ChangePlan) -> String {
     };
     let _ = write!(text, ", {}", size(bytes));
     if let Some(seconds) = plan.seconds {
-        let _ = write!(text, ", about {} for the busiest node", time(seconds));
+        let _ = write!(text, ", about {} for the busiest node", rounded_time(seconds));
     }
     text
 }
@@ -258,14 +259,6 @@ fn size(bytes: u64) -> String {
     ByteSize(bytes).display().iec().to_string()
 }
 
-pub(super) fn time(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds.div_ceil(60)),
-        _ => format!("{:.1} h", seconds as f64 / 3_600.0),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -359,6 +352,6 @@ mod tests {
     #[test]
     fn sizes_and_times_use_readable_units() {
         assert_eq!([size(0), size(1023), size(1536), size(5 << 40)], ["0 B", "1023 B", "1.5 KiB", "5.0 TiB"]);
-        assert_eq!([time(7), time(121), time(9_000)], ["7 s", "3 min", "2.5 h"]);
+        assert_eq!([rounded_time(7), rounded_time(121), rounded_time(9_000)], ["7 s", "3 min", "2.5 h"]);
     }
 }

@@ -3,7 +3,7 @@
 use super::context::{ClientActivity, Context, Effect, Identity, Input, NodeConfig, NodeEvent};
 use super::coordinator::{ListingContext, Listings};
 use super::local::{LocalStore, ReadablePartitions};
-use super::rebalance::Transfer;
+use super::rebalance::{BootstrapProgress, Transfer};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
 use crate::base::{NodeId, Now, Random, Time};
@@ -57,6 +57,8 @@ pub struct NodeStatus {
     pub hints: BTreeMap<NodeId, (u64, u64)>,
     /// Partitions that do not count toward read quorums yet.
     pub bootstrapping: Vec<PartitionId>,
+    /// How much data bootstrap has copied, and how much is left.
+    pub bootstrap: BootstrapProgress,
     /// Bootstrap progress by source node.
     pub transfers: BTreeMap<NodeId, Transfer>,
     /// How long bootstrap has been stalled.
@@ -97,7 +99,7 @@ impl Node {
         let new_shard = |shard| {
             let NodeOptions { node, boot_id, config, .. } = options;
             let me = Identity { node, actor: recovered.actor, boot_id, shard, shards: sharding.shards() };
-            let cx = Context::new(me, config, Arc::clone(&view), activity.clone(), random.fork());
+            let cx = Context::new(me, config, Arc::clone(&view), random.fork());
             let store = LocalStore::new(&cx, readable.clone(), &recovered);
             Shard::new(cx, store)
         };
@@ -276,7 +278,9 @@ impl Node {
     pub fn status(&mut self) -> NodeStatus {
         let mut status = NodeStatus::default();
         for shard in &mut self.shards {
-            status.bootstrapping.extend(shard.bootstrapping());
+            let bootstrapping = shard.bootstrapping();
+            status.bootstrap.add(&shard.bootstrap_progress(&bootstrapping));
+            status.bootstrapping.extend(bootstrapping);
             for (target, (count, bytes)) in shard.store().hints().by_target() {
                 let total = status.hints.entry(*target).or_default();
                 *total = (total.0 + count, total.1 + bytes);

@@ -9,6 +9,7 @@
 //! | `anti_entropy` | Compares replicas and pulls missing data |
 //! | `rebalance` | Applies layout changes and tracks bootstrapping replicas |
 //! | `handoff` | Hinted handoff: delivers hints to their targets |
+//! | `rate_control` | Adapts the rate of bootstrap, anti-entropy and hinted handoff to client latency |
 //! | `replica` | Serves coordinators' requests, expires versions and discards corrupt records |
 //! | `coordinator` | Client reads, writes and listings: quorums, forwarding and read repair |
 //! | `local` | The shard's view of its log: partition state, hints, appends and reads in flight |
@@ -24,6 +25,7 @@ mod coordinator;
 mod core;
 mod handoff;
 mod local;
+mod rate_control;
 mod rebalance;
 mod replica;
 mod shard;
@@ -33,7 +35,7 @@ mod tests;
 
 pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport};
 pub use context::{
-    ClientActivity, DiskSpace, Effect, Input, NodeConfig, NodeEvent, Reuse, StoreResponse, transfer_cost,
+    ClientActivity, Clients, DiskSpace, Effect, Input, NodeConfig, NodeEvent, Reuse, StoreResponse, transfer_cost,
 };
-pub use rebalance::{Transfer, TransferError};
+pub use rebalance::{BootstrapProgress, Transfer, TransferError, Volume};
 pub use sharding::{Route, Sharding};

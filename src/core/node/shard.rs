@@ -10,7 +10,8 @@ use super::handoff::Handoff;
 use super::local::{
     Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, RestoredClock, Update,
 };
-use super::rebalance::{Rebalance, TransferProgress, Transition};
+use super::rate_control::RateControl;
+use super::rebalance::{BootstrapProgress, Rebalance, TransferProgress, Transition};
 use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
 use crate::base::{Mutation, NodeId, Now, Time, broken};
 use crate::causal::Actor;
@@ -39,6 +40,7 @@ pub(super) struct Shard {
     anti_entropy: AntiEntropy,
     sessions: SyncSessions,
     source: SyncSource,
+    rate_control: RateControl,
     rebalance: Rebalance,
     actor_gc: ActorGc,
 }
@@ -56,6 +58,7 @@ impl Shard {
             anti_entropy: AntiEntropy::default(),
             sessions: SyncSessions::new(&cx),
             source: SyncSource::default(),
+            rate_control: RateControl::default(),
             rebalance: Rebalance::default(),
             actor_gc: ActorGc::default(),
             cx,
@@ -82,6 +85,7 @@ impl Shard {
         let Self { cx, store, .. } = self;
         match input {
             Input::Command { request, command } => {
+                cx.client_latency.on_start(request, now.time);
                 self.coordinator.start(cx, store, Origin::Client { request }, command, Eligibility::Complete)
             }
             Input::Message { from, message } => self.on_message(from, message),
@@ -114,7 +118,12 @@ impl Shard {
             }
             Message::Read(request) => serve_read(cx, store, from, &request),
             Message::ReadResponse { request, reply } => coordinator.on_read_response(cx, store, from, request, reply),
-            Message::Replicate(request) => self.replica.serve_replicate(cx, store, from, request),
+            Message::Replicate(request) => {
+                if matches!(request.request, Some(RequestId::Handoff(_))) {
+                    self.sessions.on_hint_received(cx.now.time);
+                }
+                self.replica.serve_replicate(cx, store, from, request)
+            }
             Message::ReplicateResponse { request, reply } => match request {
                 RequestId::Write(write) => coordinator.on_replicate_response(cx, store, from, write, reply),
                 RequestId::Recheck(write, recheck) => coordinator.on_recheck_response(cx, from, write, recheck, reply),
@@ -123,6 +132,8 @@ impl Shard {
                 RequestId::Read(_) => {}
             },
             Message::AntiEntropy(message) => self.on_anti_entropy_message(from, message),
+            Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),
+            Message::LatencyResponse { request, load } => self.rate_control.on_response(cx, from, request, load),
             // `Node` handles listings, and `Control` handles layouts and policies.
             Message::List(_) | Message::Layout(_) | Message::Policy(_) => {}
         }
@@ -177,6 +188,7 @@ impl Shard {
             let kind = if diverged.contains(&partition) { SyncKind::Diverged } else { SyncKind::Dots };
             self.sessions.start(&mut self.cx, &mut self.store, &self.rebalance, (from, source), report, kind);
         }
+        self.sessions.schedule_repair(&mut self.cx);
     }
 
     fn on_timer(&mut self, timer: Timer) {
@@ -188,7 +200,19 @@ impl Shard {
             Timer::AntiEntropy(AntiEntropyTimer::Bootstrap) => {
                 self.anti_entropy.continue_bootstrap(cx, store, &mut self.sessions, &self.rebalance)
             }
+            Timer::AntiEntropy(AntiEntropyTimer::Repair) => {
+                self.anti_entropy.continue_repair(cx, store, &mut self.sessions, &self.rebalance)
+            }
             Timer::Handoff => self.handoff.deliver(cx, store),
+            Timer::RateControl => self.rate_control.on_timer(cx),
+            Timer::Transfers => {
+                // In a fixed order, the first kind of transfer would use up the whole rate.
+                if cx.random.chance(0.5) {
+                    self.sessions.pull_queued(cx, store);
+                }
+                self.handoff.deliver(cx, store);
+                self.sessions.pull_queued(cx, store);
+            }
             Timer::Expiry => self.expiry.on_timer(cx, store, self.coordinator.internal_writes()),
             Timer::Rebalance => {
                 for partition in self.rebalance.check_drained(cx, store, self.coordinator.oldest_revision()) {
@@ -242,6 +266,7 @@ impl Shard {
         self.source.on_commit(cx, commit);
         self.handoff.on_commit(cx, store, commit);
         self.expiry.on_commit(commit);
+        self.sessions.on_commit(cx, store);
         match commit.completion {
             Completion::None => {}
             Completion::Write(id) => self.coordinator.on_write_durable(cx, store, id),
@@ -330,6 +355,7 @@ impl Shard {
             }
             if after.is_some() {
                 self.handoff.on_peer_up(store, peer);
+                cx.timers.set(cx.now.time, AntiEntropyTimer::Bootstrap);
             }
         }
         self.apply_layouts();
@@ -440,6 +466,11 @@ impl Shard {
 
     pub(super) fn transfers(&self) -> &TransferProgress {
         self.sessions.bootstrap().progress()
+    }
+
+    /// Estimates the progress of bootstrap, given the result of [`Shard::bootstrapping`].
+    pub(super) fn bootstrap_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
+        self.sessions.bootstrap_mut().estimate_progress(bootstrapping)
     }
 
     /// Returns the owned partitions that do not count toward read quorums yet.

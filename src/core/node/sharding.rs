@@ -66,6 +66,8 @@ impl Sharding {
                 self.of_key(key)
             }
             Message::ForwardResponse { request, .. } => self.of_id(*request),
+            // Between nodes with equal shard counts, a query reaches the shard that has the same partitions.
+            Message::LatencyQuery { request, .. } | Message::LatencyResponse { request, .. } => self.of_id(*request),
             Message::ReadResponse { request, .. } | Message::ReplicateResponse { request, .. } => {
                 self.of_id(request.number())
             }

@@ -80,6 +80,10 @@ pub struct ClockReport {
     pub has_residuals: bool,
     /// How often the source's process has reset this clock.
     pub resets: u32,
+    /// Number of keys that the source stores. Like `bytes`, it only serves to estimate page sizes and progress.
+    pub keys: u64,
+    /// Total size of their records.
+    pub bytes: u64,
 }
 
 /// A request for the objects behind some dots, or for one page of a full sync.
@@ -96,6 +100,8 @@ pub struct PullRequest {
     pub full_sync_from: Option<u64>,
     /// The requester's actor, if its replica is bootstrapping (acknowledgement-counting rule).
     pub bootstrapping: Option<Actor>,
+    /// The page ends once its objects reach this transfer cost, in bytes. It has at least one object.
+    pub max_cost: u64,
 }
 
 /// One page of a partition's objects, read from the durable state.
@@ -117,8 +123,6 @@ pub struct PullResponse {
     pub failed: bool,
     /// [`ClockReport::resets`] after the last object was read.
     pub resets: u32,
-    /// Whether the source is serving clients, in which case the requester keeps to its lower rate.
-    pub clients: Clients,
 }
 
 /// One object of a page.
@@ -130,13 +134,4 @@ pub struct PulledObject {
     pub state: Filled,
     /// The requested dots that belong to this key.
     pub dots: DotSet,
-}
-
-/// Whether a node is serving clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Clients {
-    /// It has received a client request within the last second.
-    Active,
-    /// It has received no client request for a second.
-    Idle,
 }

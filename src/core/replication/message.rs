@@ -56,6 +56,29 @@ pub enum Message {
     Layout(LayoutMessage),
     /// A message about policies, handled by the control plane.
     Policy(PolicyMessage),
+    /// Requests the latency of the receiver's clients, to which the sender adapts its background transfers.
+    LatencyQuery {
+        /// The sender's id for the request.
+        request: u64,
+        /// The response covers the client requests that finished within this many milliseconds.
+        period_ms: u64,
+    },
+    /// The response to [`Message::LatencyQuery`].
+    LatencyResponse {
+        /// The id from the request.
+        request: u64,
+        /// The client requests of the period.
+        load: ClientLoad,
+    },
+}
+
+/// A summary of the client reads and writes that a node finished within some period.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientLoad {
+    /// Requests per second.
+    pub per_second: u64,
+    /// A high percentile of their latency in microseconds, or 0 if there were none.
+    pub tail_us: u64,
 }
 
 impl From<AntiEntropyMessage> for Message {

@@ -17,7 +17,7 @@ mod write_tally;
 
 pub use crate::policy::Quorum;
 pub use anti_entropy_message::{
-    AntiEntropyMessage, Clients, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
+    AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
 pub use command::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, ReadResult, Sloppiness,
@@ -27,7 +27,7 @@ pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
 pub use layout_message::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
-    Eligibility, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest, Refusal,
+    ClientLoad, Eligibility, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest, Refusal,
     ReplicateRequest, RequestId, StoreReply, Want, WriteId,
 };
 pub use policy_message::PolicyMessage;

@@ -28,7 +28,7 @@ pub struct LayoutService {
     members: watch::Receiver<Arc<ClusterSnapshot>>,
     /// Provides the partition sizes for transfer estimates.
     status: watch::Receiver<Arc<ClusterStatus>>,
-    bootstrap_bytes_per_second: u64,
+    max_transfer_rate: Option<u64>,
     /// The default R and W.
     quorums: [Quorum; 2],
     staged: Mutex<Option<StagedChanges>>,
@@ -178,9 +178,9 @@ impl LayoutService {
         status: watch::Receiver<Arc<ClusterStatus>>,
         settings: &Settings,
     ) -> LayoutService {
-        let (bootstrap_bytes_per_second, defaults) = (settings.repair.bootstrap_rate.0, &settings.defaults);
+        let (max_transfer_rate, defaults) = (settings.repair.timings().max_transfer_rate, &settings.defaults);
         let quorums = [defaults.r, defaults.w];
-        LayoutService { control, members, status, bootstrap_bytes_per_second, quorums, staged: Mutex::new(None) }
+        LayoutService { control, members, status, max_transfer_rate, quorums, staged: Mutex::new(None) }
     }
 
     /// Returns the current layouts and the progress of each node.
@@ -236,7 +236,7 @@ impl LayoutService {
         let [reads, writes] = self.quorums.map(quorum_size);
         let partitions = layout.partitioning.count() as usize;
         let status = Arc::clone(&self.status.borrow());
-        let estimate = TransferEstimate::of(&status.holdings, partitions, self.bootstrap_bytes_per_second);
+        let estimate = TransferEstimate::of(&status.holdings, partitions, self.max_transfer_rate);
         let estimates = estimate.as_ref().map(TransferEstimate::for_plan).unwrap_or_default();
         let now = Estimates { down: &down, reading: Some(reading), synced: &synced, reads, writes, ..estimates };
         Ok(ChangePlan::of(&layout, &next, &now))

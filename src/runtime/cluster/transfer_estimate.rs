@@ -4,6 +4,9 @@ use crate::node::transfer_cost;
 use crate::ring::Estimates;
 use crate::runtime::telemetry::status::PartitionStatus;
 
+/// The assumed transfer cost per second, about 15,000 small keys. The real rate depends on hardware and clients.
+const TYPICAL_RATE: u64 = 64 << 20;
+
 /// Estimated partition sizes, and the effective transfer rate in bytes per second.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TransferEstimate {
@@ -17,7 +20,7 @@ impl TransferEstimate {
     pub(super) fn of(
         local_partitions: &[PartitionStatus],
         partitions: usize,
-        max_rate: u64,
+        max_rate: Option<u64>,
     ) -> Option<TransferEstimate> {
         let held = u64::try_from(local_partitions.len()).ok().filter(|held| *held > 0)?;
         let (keys, total) =
@@ -30,7 +33,8 @@ impl TransferEstimate {
         }
         // The per-object overhead uses up part of the rate limit.
         let share = |rate: u64| u128::from(rate) * u128::from(total) / u128::from(transfer_cost(keys, total).max(1));
-        let pace = (total > 0).then(|| u64::try_from(share(max_rate)).unwrap_or(u64::MAX));
+        let rate = max_rate.map_or(TYPICAL_RATE, |rate| rate.min(TYPICAL_RATE));
+        let pace = (total > 0).then(|| u64::try_from(share(rate)).unwrap_or(u64::MAX));
         Some(TransferEstimate { bytes, pace })
     }
 
@@ -50,13 +54,13 @@ mod tests {
 
     #[test]
     fn remote_partitions_are_assumed_to_have_the_mean_size() {
-        let estimate = TransferEstimate::of(&[held(0, 1, 100), held(2, 1, 300)], 4, 1_000).unwrap();
+        let estimate = TransferEstimate::of(&[held(0, 1, 100), held(2, 1, 300)], 4, None).unwrap();
         assert_eq!(estimate.bytes, [100, 200, 300, 200]);
     }
 
     #[test]
     fn small_objects_lower_the_effective_rate() {
-        let pace = |keys, bytes| TransferEstimate::of(&[held(0, keys, bytes)], 1, 8 << 20).unwrap().pace;
+        let pace = |keys, bytes| TransferEstimate::of(&[held(0, keys, bytes)], 1, Some(8 << 20)).unwrap().pace;
         assert_eq!(pace(0, 0), None);
         let (small, large) = (pace(10_000, 1 << 20).unwrap(), pace(1, 1 << 20).unwrap());
         assert!(small * 10 < large && large < 8 << 20, "{small} {large}");
@@ -64,6 +68,6 @@ mod tests {
 
     #[test]
     fn node_without_partitions_gives_no_estimate() {
-        assert_eq!(TransferEstimate::of(&[], 4, 1_000), None);
+        assert_eq!(TransferEstimate::of(&[], 4, None), None);
     }
 }

@@ -190,14 +190,11 @@ settings! {
         /// The interval between anti-entropy rounds.
         anti_entropy_interval: Duration = "1s", Bounds::between(10, 3_600_000);
         "Raise it to reduce network traffic. Replicas then take longer to converge after a failure."
-        /// The interval between attempts to deliver stored hints.
-        hint_drain_interval: Duration = "250ms", Bounds::between(10, 3_600_000);
-        "Raise it to reduce the load on nodes that have just come back."
-        /// The rate in bytes per second at which new, moved or corrupt replicas are copied while clients are active. An
-        /// idle node copies sixteen times as fast. Anti-entropy and hint delivery may use twice this rate.
-        bootstrap_rate: Size = "8MiB", Bounds::between(1 << 10, 1 << 40);
-        "Raise it to finish layout changes sooner, or lower it to protect client latency. Each key counts as 24 \
-         KiB in addition to its size."
+        /// An upper bound in bytes per second for the data that this node copies by bootstrap, anti-entropy and hinted
+        /// handoff together, or 0 for none. With or without it, the rate adapts to client latency.
+        bootstrap_rate: Size = "0", Bounds::between(0, 1 << 40);
+        "Set it only to protect a network or disk that other services share. Each key counts as 4 KiB in addition to \
+         its size."
         /// The maximum size of the hints stored for other nodes, counting 400 bytes of memory per hint. At the limit,
         /// writes use another fallback node.
         hint_bytes: Size = "256MiB", Bounds::between(0, 1 << 40);
@@ -376,8 +373,7 @@ impl Repair {
     pub fn timings(&self) -> NodeConfig {
         NodeConfig {
             anti_entropy_interval: self.anti_entropy_interval,
-            hint_interval: self.hint_drain_interval,
-            bootstrap_bytes_per_second: self.bootstrap_rate.0,
+            max_transfer_rate: Some(self.bootstrap_rate.0).filter(|rate| *rate > 0),
             hint_bytes: self.hint_bytes.0,
             ..NodeConfig::default()
         }

@@ -65,6 +65,7 @@ impl StatusAggregator {
                 *held = (held.0 + count, held.1 + bytes);
             }
             node.bootstrapping.extend(&part.bootstrapping);
+            node.bootstrap.add(&part.bootstrap);
             for (source, transfer) in &part.transfers {
                 node.transfers.entry(*source).or_default().add(transfer);
             }

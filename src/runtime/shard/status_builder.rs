@@ -7,12 +7,13 @@ use crate::membership::Member;
 use crate::node::{PartitionReport, Transfer};
 use crate::ring::PartitionId;
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
+use crate::runtime::telemetry::progress::{ProgressTracker, time_left};
 use crate::runtime::telemetry::status::{
-    ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow, PartitionStatus,
-    TransferStatus,
+    BootstrapStatus, ClusterStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
+    PartitionStatus, TransferStatus,
 };
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A node is not ready if bootstrapping makes no progress for this long. A failed source is normally detected and
 /// replaced within ten seconds.
@@ -25,6 +26,7 @@ pub(super) struct StatusBuilder {
     node: NodeStatus,
     rows: Arc<Vec<PartitionRow>>,
     rows_version: u64,
+    progress: ProgressTracker,
 }
 
 impl StatusBuilder {
@@ -33,7 +35,7 @@ impl StatusBuilder {
         let rows = rows_of(view);
         let node = NodeStatus { id: view.me, name: name.to_owned() };
         let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
-        Self { members, node, rows, rows_version: view.layout().version }
+        Self { members, node, rows, rows_version: view.layout().version, progress: ProgressTracker::default() }
     }
 
     /// Sets the cluster snapshot to report, and returns the previous one.
@@ -55,7 +57,9 @@ impl StatusBuilder {
         let actors =
             self.members.members.values().map(|m| (Actor(m.identity.actor), m.identity.name.clone())).collect();
         let transfers: Vec<TransferStatus> = node.transfers.iter().map(|of| self.transfer(of)).collect();
-        let reasons = self.reasons(view, node, &transfers);
+        let bootstrap = self.progress.bootstrap(Instant::now(), node.bootstrap);
+        let hints = self.progress.hints(Instant::now(), node, |id| name_of(&self.members, id));
+        let reasons = self.reasons(view, node, &transfers, bootstrap);
         ClusterStatus {
             node: self.node.clone(),
             transfers,
@@ -65,11 +69,8 @@ impl StatusBuilder {
             live_layouts: view.layouts.versions.len(),
             partitions: view.layout().partitioning.count(),
             replicas: view.layout().copies(),
-            hints: node
-                .hints
-                .iter()
-                .map(|(target, held)| HintStatus { target: *target, count: held.0, bytes: held.1 })
-                .collect(),
+            hints,
+            bootstrap,
             partitions_filling: node.bootstrapping.iter().map(|partition| partition.0).collect(),
             ready: reasons.is_empty(),
             reasons,
@@ -80,7 +81,13 @@ impl StatusBuilder {
     }
 
     /// Returns the reasons why the node is not ready to serve clients.
-    fn reasons(&self, view: &View, node: &crate::node::NodeStatus, transfers: &[TransferStatus]) -> Vec<String> {
+    fn reasons(
+        &self,
+        view: &View,
+        node: &crate::node::NodeStatus,
+        transfers: &[TransferStatus],
+        bootstrap: Option<BootstrapStatus>,
+    ) -> Vec<String> {
         let mut reasons = Vec::new();
         let (up, all) = (view.layout().nodes.iter().filter(|n| view.is_up(n.id)).count(), view.layout().nodes.len());
         let needed = view.layout().copies() / 2 + 1;
@@ -98,7 +105,9 @@ impl StatusBuilder {
         let bootstrapping =
             node.bootstrapping.iter().filter(|partition| view.layout().is_primary(**partition, view.me)).count();
         if bootstrapping > 0 {
-            reasons.push(format!("{bootstrapping} partitions are bootstrapping from other replicas"));
+            let BootstrapStatus { percent, seconds_left, .. } = bootstrap.unwrap_or_default();
+            let progress = format!("{percent}%, {}", time_left(seconds_left));
+            reasons.push(format!("{bootstrapping} partitions are bootstrapping from other replicas ({progress})"));
         }
         if node.transfer_idle >= TRANSFER_STALL_TIMEOUT {
             reasons.push(stalled(node.transfer_idle, transfers));
@@ -107,18 +116,15 @@ impl StatusBuilder {
     }
 
     fn transfer(&self, (owner, transfer): (&NodeId, &Transfer)) -> TransferStatus {
-        let named = self.members.members.get(owner).map(|member| member.identity.name.clone());
         let Transfer { copies, objects, bytes, retries, last_error } = *transfer;
         let last_error = last_error.map(|error| error.to_string());
-        TransferStatus {
-            owner: named.unwrap_or_else(|| owner.to_string()),
-            copies,
-            objects,
-            bytes,
-            retries,
-            last_error,
-        }
+        TransferStatus { owner: name_of(&self.members, *owner), copies, objects, bytes, retries, last_error }
     }
+}
+
+/// Returns a member's name, or its id if the member is unknown.
+fn name_of(snapshot: &ClusterSnapshot, id: NodeId) -> String {
+    snapshot.members.get(&id).map_or_else(|| id.to_string(), |member| member.identity.name.clone())
 }
 
 /// Describes a stalled bootstrap, including the last error from each source.

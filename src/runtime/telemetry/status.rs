@@ -27,6 +27,9 @@ pub struct ClusterStatus {
     pub hints: Vec<HintStatus>,
     /// The partitions that this node is still bootstrapping (complete-replica rule).
     pub partitions_filling: Vec<u32>,
+    /// The progress of bootstrapping those partitions, or null if there are none.
+    #[schema(required)]
+    pub bootstrap: Option<BootstrapStatus>,
     /// The data received for bootstrapping since this process started, per source node.
     pub transfers: Vec<TransferStatus>,
     /// Seconds since a pending bootstrap transfer last made progress.
@@ -112,10 +115,43 @@ pub struct HintStatus {
     #[serde(serialize_with = "as_text")]
     #[schema(value_type = String)]
     pub target: NodeId,
+    /// That node's name, or its id if the name is unknown.
+    pub name: String,
     /// The number of hints.
     pub count: u64,
     /// The size of the hints in the log, in bytes.
     pub bytes: u64,
+    /// How fast the number of hints has fallen over the last ten seconds.
+    pub drained_per_second: u64,
+    /// The estimated seconds until all hints are delivered, or null if their number is not falling.
+    #[schema(required)]
+    pub seconds_left: Option<u64>,
+}
+
+/// The progress of a node's bootstrap. The totals are estimates, which are zero until a source has responded.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct BootstrapStatus {
+    /// The number of partitions that have become complete.
+    pub partitions_done: u64,
+    /// The number of partitions that are complete or still bootstrapping.
+    pub partitions_total: u64,
+    /// The number of keys copied.
+    pub keys_done: u64,
+    /// The number of keys in all of these partitions.
+    pub keys_total: u64,
+    /// The size of the copied keys' records, in bytes.
+    pub bytes_done: u64,
+    /// The size of all of these partitions, in bytes.
+    pub bytes_total: u64,
+    /// The share of the work that is done, from 0 to 99.
+    pub percent: u64,
+    /// The keys copied per second over the last ten seconds.
+    pub keys_per_second: u64,
+    /// The bytes copied per second over the last ten seconds.
+    pub bytes_per_second: u64,
+    /// The estimated seconds until the bootstrap ends, or null if it has made no recent progress.
+    #[schema(required)]
+    pub seconds_left: Option<u64>,
 }
 
 /// The bootstrap data received from one node.
@@ -209,6 +245,13 @@ impl ClusterStatus {
 
     fn member(&self, id: NodeId) -> Option<&MemberStatus> {
         self.members.iter().find(|member| member.id == id)
+    }
+}
+
+impl HintStatus {
+    /// Describes hints that are not being delivered, for a target whose name is unknown.
+    pub fn new(target: NodeId, count: u64, bytes: u64) -> Self {
+        HintStatus { target, name: target.to_string(), count, bytes, drained_per_second: 0, seconds_left: None }
     }
 }
 

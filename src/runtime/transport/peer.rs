@@ -54,7 +54,7 @@ pub(crate) struct Dialler {
 pub(crate) enum Priority {
     /// A request is waiting for this frame.
     Foreground,
-    /// The frame is large or belongs to anti-entropy.
+    /// The frame is large, or belongs to anti-entropy or hinted handoff.
     Bulk,
 }
 

@@ -14,7 +14,7 @@ use super::reader::StreamReader;
 use super::received::Received;
 use crate::base::{ClusterId, NodeId};
 use crate::node::Sharding;
-use crate::replication::{AntiEntropyMessage, Message};
+use crate::replication::{AntiEntropyMessage, Message, ReplicateRequest, RequestId};
 use crate::runtime::tls::certificates::{CertificateError, TlsFiles, node_name};
 use bytes::Bytes;
 use quinn::{ClientConfig, Endpoint};
@@ -269,10 +269,11 @@ impl Drop for Transport {
     }
 }
 
-/// Anti-entropy data uses the bulk stream, because it is large and no client is waiting for it.
+/// Anti-entropy pages and hints use the bulk stream, because they come in bursts and no client is waiting for them.
 fn default_priority(message: &Message) -> Priority {
     match message {
-        Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => Priority::Bulk,
+        Message::AntiEntropy(AntiEntropyMessage::PullResponse(_))
+        | Message::Replicate(ReplicateRequest { request: Some(RequestId::Handoff(_)), .. }) => Priority::Bulk,
         _ => Priority::Foreground,
     }
 }

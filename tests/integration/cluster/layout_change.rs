@@ -213,14 +213,19 @@ fn transfer_resumes_after_either_side_is_killed() {
     let lacking =
         |bootstrapping: &BTreeSet<u64>| partitions.iter().filter(|partition| bootstrapping.contains(partition)).count();
 
-    // At this rate the whole transfer would take longer than the test timeout.
-    let d = join_with(&cluster, "d", &["--repair-bootstrap-rate", "16KiB"]);
+    // At this rate the whole transfer would take about a minute.
+    let d = join_with(&cluster, "d", &["--repair-bootstrap-rate", "48KiB"]);
     [&a, &b, &c, &d].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
     operate(&a, &["replace", "c", "d"]);
     operate(&a, &["apply"]);
     let lacks_fewer =
         |than: usize| Some(bootstrapping(&d)).filter(|bootstrapping| (1..than).contains(&lacking(bootstrapping)));
     wait_for("the first partitions to finish bootstrapping", || lacks_fewer(RECORDS - 3));
+    let status = get_json(&d, "/cluster");
+    let progress = |name: &str| status["bootstrap"][name].as_u64().unwrap() as usize;
+    assert_eq!((progress("partitions_total"), progress("keys_total") > 0), (PARTITIONS, true), "{status}");
+    assert!(progress("keys_done") > 3 && progress("seconds_left") > 0, "{status}");
+    assert!(operate(&d, &["status"]).contains("\nbootstrap: "));
 
     drop((a, b, c));
     let [a, b, c] = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));

@@ -12,9 +12,6 @@ const SEGMENT_BYTES: &str = "1MiB";
 /// A hint limit of a few hundred records at most, so that a returning node depends on anti-entropy.
 const FEW_HINT_BYTES: &str = "64KiB";
 
-/// A bootstrap rate high enough for a layout change every few seconds, at the cost of client latency.
-const FAST_BOOTSTRAP_RATE: &str = "512MiB";
-
 /// Largest cluster size in which a minority is a single node.
 const MINORITY_IS_ONE: u64 = 4;
 
@@ -132,9 +129,6 @@ impl Scenario {
         match self {
             Scenario::Rot | Scenario::Truncation => Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES)),
             Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
-            Scenario::LayoutFaults | Scenario::TwoOperators | Scenario::Everything => {
-                Some(("DUNLIN_REPAIR_BOOTSTRAP_RATE", FAST_BOOTSTRAP_RATE))
-            }
             _ => None,
         }
     }

@@ -7,9 +7,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Time allowed for a layout change: three times what moving 200,000 keys to one node takes at the default
-/// `repair.bootstrap_rate`.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// Time allowed for a layout change: three times what moving 200,000 keys to one node takes at the lowest rate.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Time allowed for a node to load a new certificate. Nodes check the file every two seconds.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);

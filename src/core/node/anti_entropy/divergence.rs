@@ -59,6 +59,8 @@ mod tests {
             complete: true,
             has_residuals: remote,
             resets: 0,
+            keys: 0,
+            bytes: 0,
         };
         divergence.check(NodeId(7), Compared { clock_hash, has_residuals: local }, &report)
     }

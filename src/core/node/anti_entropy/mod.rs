@@ -9,9 +9,11 @@
 
 mod digests;
 mod divergence;
+mod pull_queue;
 mod recent_deletes;
 mod reported_clocks;
 mod session;
+mod session_slots;
 mod sessions;
 mod source;
 
@@ -120,8 +122,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Requests the next bootstrap pages, then queries sources for as many partitions as there is room for new
-    /// sessions.
+    /// Queries sources for as many bootstrapping partitions as there is room for new sessions.
     pub(crate) fn continue_bootstrap(
         &mut self,
         cx: &mut Context,
@@ -135,7 +136,10 @@ impl AntiEntropy {
         }
         let bootstrap = sessions.bootstrap();
         let mut waiting = cx.owned_partitions();
-        waiting.retain(|partition| !sessions.is_syncing(*partition) && !store.replica(*partition).is_complete());
+        waiting.retain(|partition| {
+            let replica = store.replica(*partition);
+            !replica.is_complete() && !replica.is_completing() && !sessions.is_syncing(*partition)
+        });
         cx.random.shuffle(&mut waiting);
         // Partly bootstrapped partitions get only half of the room. Otherwise an unresponsive source could take all of
         // it.
@@ -148,6 +152,19 @@ impl AntiEntropy {
         sources.take(room).for_each(|(peer, partition)| by_source.entry(peer).or_default().push(partition));
         for (peer, partitions) in by_source {
             self.query(cx, store, bootstrap, rebalance, peer, &partitions);
+        }
+    }
+
+    /// Queries peers again for partitions that got no session earlier, so that repair need not wait for the next round.
+    pub(crate) fn continue_repair(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        sessions: &mut SyncSessions,
+        rebalance: &Rebalance,
+    ) {
+        for (peer, partitions) in sessions.take_backlog(cx) {
+            self.query(cx, store, sessions.bootstrap(), rebalance, peer, &partitions);
         }
     }
 

@@ -5,7 +5,7 @@
 
 use crate::base::{Key, Mutation, NodeId, Time, broken};
 use crate::causal::{Actor, DotSet, Filled, Versions};
-use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, SessionId};
+use crate::node::context::{AntiEntropyTimer, Context, MAX_PAGE_COST, NodeEvent, PullId, SessionId, transfer_cost};
 use crate::node::local::{Base, Completion, HashRange, LocalStore, Merge, MergeOrigin, ReadTag, UpdateError};
 use crate::node::rebalance::{SourceState, TransferError};
 use crate::replication::{AntiEntropyMessage, ClockReport, PullRequest, PullResponse, PulledObject};
@@ -45,6 +45,8 @@ pub(super) struct Session {
     /// Number of unfinished merges and key checks for the current page.
     pending: usize,
     page: Page,
+    /// Number of objects received so far.
+    received: u64,
     progress_at: Time,
 }
 
@@ -98,7 +100,9 @@ impl Session {
         missing: DotSet,
     ) -> Self {
         let (id, partition) = (SessionId(cx.next_id()), report.partition);
-        let is_full_sync = matches!(kind, SyncKind::Bootstrap | SyncKind::Diverged);
+        // The source cannot map more dots to keys than it remembers.
+        let is_full_sync =
+            matches!(kind, SyncKind::Bootstrap | SyncKind::Diverged) || missing.len() > cx.config.recent_dots as u64;
         cx.emit(NodeEvent::AntiEntropyStarted);
         cx.emit(if is_full_sync { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
         if broken(Mutation::JoinBeforeTransfer) {
@@ -117,6 +121,7 @@ impl Session {
             stage: Stage::Pulling,
             pending: 0,
             page: Page::default(),
+            received: 0,
             progress_at: cx.now.time,
         }
     }
@@ -156,12 +161,15 @@ impl Session {
         (self.full_sync_from().is_some() || self.kind == SyncKind::BootstrapRemainder).then_some(state)
     }
 
-    /// Returns an upper bound for the number of objects on the next page. Several dots may belong to one object.
-    pub(super) fn expected_objects(&self, page_objects: u64) -> u64 {
-        match &self.cursor {
-            Cursor::Dots(dots) if !dots.is_empty() => dots.len().min(page_objects),
-            _ => page_objects,
-        }
+    /// Estimates the transfer cost of the next page, in which the request counts as one more object.
+    pub(super) fn next_page_cost(&self, cx: &Context) -> u64 {
+        let objects = match &self.cursor {
+            Cursor::Dots(dots) => dots.len(),
+            Cursor::FullSync(_) => self.report.keys.saturating_sub(self.received),
+        };
+        let each = transfer_cost(1, self.report.bytes / self.report.keys.max(1)).min(MAX_PAGE_COST);
+        let page = objects.min(cx.config.page_objects as u64) * each;
+        transfer_cost(1, page.min(cx.limiter.page_cost().max(each)))
     }
 
     /// Requests the next page. Each request has its own id, so that a duplicated response is not mistaken for the next.
@@ -177,6 +185,7 @@ impl Session {
         };
         let (id, partition) = (PullId(cx.next_id()), self.partition);
         let bootstrapping = store.is_bootstrapping(partition).then_some(cx.me.actor);
+        let max_cost = cx.limiter.page_cost();
         cx.peers.on_request(self.peer, cx.now.time);
         cx.send(
             &[self.peer],
@@ -186,6 +195,7 @@ impl Session {
                 dots,
                 full_sync_from: self.full_sync_from(),
                 bootstrapping,
+                max_cost,
             }),
         );
         id
@@ -249,6 +259,7 @@ impl Session {
         self.page.locations.clear();
         self.page.unchecked = range;
         self.pending += objects.len() + 1;
+        self.received += objects.len() as u64;
         Ok(objects.into_iter().map(|PulledObject { key, state, dots }| self.merge_of(key, state, dots)).collect())
     }
 
@@ -297,7 +308,7 @@ impl Session {
         SessionStep::Wait
     }
 
-    /// Starts reading the local keys in `range` that the page may have omitted, and returns the pending keys in it.
+    /// Starts reading the local keys in `range` that the page may have omitted, and returns the omitted pending keys.
     ///
     /// The index stores truncated hashes. So a slot is skipped only if one of the page's keys was found in it, and a
     /// slot at either end of the range may hold a key outside of it.
@@ -314,12 +325,12 @@ impl Session {
             }
         }
         let checking = HashRange { from: range.from, next: rest.or(range.next) };
-        let pending_keys: Vec<Key> =
-            replica.pending_keys().filter(|key| checking.covers(key.hash64())).cloned().collect();
+        let is_omitted = |key: &&Key| checking.covers(key.hash64()) && !self.page.keys.contains(*key);
+        let pending_keys: Vec<Key> = replica.pending_keys().filter(is_omitted).cloned().collect();
         self.page.checking = Some(checking);
         self.page.unchecked = rest.map(|from| HashRange { from, next: range.next });
         self.pending += slots.len() + pending_keys.len() + 1;
-        store.full_syncs_mut().advance(self.id, self.partition, checking, self.report.clock.clone());
+        store.full_syncs_mut().advance(self.partition, checking, self.report.clock.clone());
         slots.into_iter().for_each(|slot| store.read_slot(cx, self.partition, slot, ReadTag::AbsentKey(self.id)));
         pending_keys
     }

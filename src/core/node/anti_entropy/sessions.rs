@@ -1,54 +1,49 @@
-//! Starts, rate-limits and ends the anti-entropy sessions in which this node pulls from peers.
+//! Starts and ends the anti-entropy sessions in which this node pulls from peers.
 
+use super::pull_queue::PullQueue;
 use super::session::{Session, SessionStep, SyncKind};
-use crate::base::{Key, NodeId};
+use super::session_slots::{MIN_SESSIONS, SessionSlots};
+use crate::base::{Key, NodeId, Time};
 use crate::causal::{Actor, bytes_of_all};
-use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, RateLimiter, SessionId, transfer_cost};
+use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, SessionId, Timer, transfer_cost};
 use crate::node::local::{Base, LocalStore, Merge, UpdateError};
 use crate::node::rebalance::{Bootstrap, BootstrapStep, Rebalance, TransferError, is_bootstrap_paused};
-use crate::replication::{ClockReport, PullResponse};
+use crate::replication::{ClockReport, PullResponse, PulledObject};
 use crate::ring::PartitionId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum number of sessions per shard. Partitions that get no session are compared again in a later round.
-const MAX_SESSIONS: usize = 32;
+/// Delay between the end of a session and the start of the next ones, so that they start in batches.
+const BATCH_DELAY: Duration = Duration::from_millis(2);
 
-/// Maximum number of those sessions that bootstrap. It is enough to keep pages flowing while some sessions join.
-const MAX_BOOTSTRAP_SESSIONS: usize = 8;
-
-/// Maximum number of bootstrap pages in flight: one is applied while the source reads the next. Eight pages that
-/// arrived together stalled the shard's clients for 40 ms.
-const MAX_BOOTSTRAP_PAGES: usize = 2;
-
-/// A page stops counting against [`MAX_BOOTSTRAP_PAGES`] after this long, because its source may be dead.
-const SLOW_PAGE: Duration = Duration::from_millis(500);
-
-/// Delay between the end of a bootstrap session and the start of the next ones, so that they start in batches.
-const BOOTSTRAP_BATCH_DELAY: Duration = Duration::from_millis(10);
+/// Repair runs only a few sessions per round for this long after a hint has arrived. Hints carry just the missed
+/// writes, whereas repair may have to copy whole partitions.
+const YIELD_TO_HINTS: Duration = Duration::from_secs(1);
 
 /// One shard's running sessions. There is at most one per partition.
 #[derive(Debug)]
 pub(crate) struct SyncSessions {
     sessions: BTreeMap<SessionId, Session>,
-    /// Page requests in flight.
-    pulls: BTreeMap<PullId, SessionId>,
-    /// Bootstrap sessions that are waiting for permission to request their next page.
-    queued: VecDeque<SessionId>,
+    pulls: PullQueue,
     bootstrap: Bootstrap,
-    /// Limits the sessions of complete replicas. It only delays new sessions; running ones continue.
-    repair_limiter: RateLimiter,
+    bootstrap_slots: SessionSlots,
+    repair_slots: SessionSlots,
+    /// Complete partitions that lack data but found no free slot, each with a peer that has the data.
+    backlog: BTreeMap<PartitionId, NodeId>,
+    yields_to_hints_until: Time,
 }
 
 impl SyncSessions {
     pub(crate) fn new(cx: &Context) -> Self {
-        // Repair gets twice the rate: all nodes bootstrap during a layout change, but few need repair at once.
+        let pulls = PullQueue::new(cx);
         Self {
             sessions: BTreeMap::new(),
-            pulls: BTreeMap::new(),
-            queued: VecDeque::new(),
-            bootstrap: Bootstrap::new(cx.rate_limiter(1)),
-            repair_limiter: cx.rate_limiter(2),
+            bootstrap: Bootstrap::default(),
+            bootstrap_slots: SessionSlots::new(pulls.max_in_flight()),
+            repair_slots: SessionSlots::new(pulls.max_in_flight()),
+            pulls,
+            backlog: BTreeMap::new(),
+            yields_to_hints_until: Time::default(),
         }
     }
 
@@ -66,7 +61,7 @@ impl SyncSessions {
     }
 
     pub(super) fn is_syncing(&self, partition: PartitionId) -> bool {
-        self.sessions.values().any(|session| session.partition() == partition)
+        self.bootstrap_slots.contains(partition) || self.repair_slots.contains(partition)
     }
 
     /// Orders a peer's reports for starting sessions: partly bootstrapped partitions that need this peer first, and
@@ -91,7 +86,7 @@ impl SyncSessions {
         kind: SyncKind,
     ) {
         let (peer, partition) = (source.0, report.partition);
-        if self.sessions.len() >= MAX_SESSIONS || self.is_syncing(partition) || !cx.is_replica(partition) {
+        if self.is_syncing(partition) || !cx.is_replica(partition) {
             return;
         }
         let replica = store.replica(partition);
@@ -101,17 +96,18 @@ impl SyncSessions {
         }
         // The GC watermark belongs to no key, so it cannot be pulled.
         let missing = report.clock.difference(replica.pending_clock()).cap_gc_watermark(0);
-        let kind = if replica.is_complete() {
+        let is_repair = replica.is_complete();
+        let kind = if is_repair {
             // An incomplete source may hold versions without their full contexts (clock-reset rule). Their dots would
             // enter this clock without their full effect, and no later session would fix that.
             let has_work = report.complete && (kind == SyncKind::Diverged || !missing.is_empty());
-            let is_allowed = self.repair_limiter.busy_until(cx.now.time + cx.config.anti_entropy_interval).is_none();
-            (has_work && is_allowed).then_some(kind)
-        } else if rebalance.may_bootstrap(cx, partition)
-            && cx.primaries(partition).contains(&peer)
-            && self.bootstrap_room(cx, store) > 0
-        {
-            self.bootstrap.next_step(store.replica(partition), peer, &report, &missing).map(|step| match step {
+            (has_work && self.admit_repair(cx, partition, peer)).then_some(kind)
+        } else if rebalance.may_bootstrap(cx, partition) && cx.primaries(partition).contains(&peer) {
+            self.bootstrap.on_report(&report);
+            if self.bootstrap_room(cx) == 0 {
+                return;
+            }
+            self.bootstrap.next_step(replica, peer, &report, &missing).map(|step| match step {
                 BootstrapStep::FullSync => SyncKind::Bootstrap,
                 BootstrapStep::Remainder => SyncKind::BootstrapRemainder,
                 BootstrapStep::CatchUp => SyncKind::Dots,
@@ -121,81 +117,96 @@ impl SyncSessions {
         };
         let Some(kind) = kind else { return };
         let session = Session::start(cx, store, source, report, kind, missing);
+        let slots = if is_repair { &mut self.repair_slots } else { &mut self.bootstrap_slots };
+        slots.insert(partition);
+        // The short sessions with further sources say nothing about the size of the partitions.
+        if is_repair || kind == SyncKind::Bootstrap {
+            slots.record_first_page(session.next_page_cost(cx));
+        }
         let id = session.id();
         self.sessions.insert(id, session);
-        self.request_page(cx, store, id, partition);
+        self.request_page(cx, store, id);
+    }
+
+    /// Returns whether a repair session may start. Adds the partition to the backlog if all slots are taken.
+    fn admit_repair(&mut self, cx: &Context, partition: PartitionId, peer: NodeId) -> bool {
+        self.backlog.remove(&partition);
+        if cx.now.time < self.yields_to_hints_until {
+            return self.repair_slots.len() < MIN_SESSIONS;
+        }
+        let has_room = self.repair_slots.room(cx) > 0;
+        if !has_room {
+            self.backlog.insert(partition, peer);
+        }
+        has_room
+    }
+
+    pub(crate) fn on_hint_received(&mut self, now: Time) {
+        self.yields_to_hints_until = now + YIELD_TO_HINTS;
+    }
+
+    /// Sets the timer that continues with the backlog, if enough slots are free.
+    pub(crate) fn schedule_repair(&self, cx: &mut Context) {
+        if !self.backlog.is_empty() && self.repair_slots.has_room_for_batch(cx) {
+            cx.timers.set_if_unset(cx.now.time + BATCH_DELAY, AntiEntropyTimer::Repair);
+        }
+    }
+
+    /// Removes as many partitions from the backlog as there are free slots, and returns them by peer. If their query is
+    /// lost, a later round finds them again.
+    pub(super) fn take_backlog(&mut self, cx: &Context) -> BTreeMap<NodeId, Vec<PartitionId>> {
+        self.backlog.retain(|partition, peer| cx.is_replica(*partition) && cx.view.is_up(*peer));
+        let room = self.repair_slots.room(cx);
+        let mut by_peer: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
+        for (partition, peer) in std::iter::from_fn(|| self.backlog.pop_first()).take(room) {
+            by_peer.entry(peer).or_default().push(partition);
+        }
+        by_peer
     }
 
     /// Returns how many more bootstrap sessions may start.
-    fn bootstrap_room(&self, cx: &Context, store: &LocalStore) -> usize {
-        let running = self.sessions.values().filter(|session| store.is_bootstrapping(session.partition())).count();
-        if is_bootstrap_paused(cx) { 0 } else { MAX_BOOTSTRAP_SESSIONS.saturating_sub(running) }
+    fn bootstrap_room(&self, cx: &Context) -> usize {
+        if is_bootstrap_paused(cx) { 0 } else { self.bootstrap_slots.room(cx) }
     }
 
-    /// Requests a session's next page: immediately for a complete replica, and through the queue for a bootstrapping
-    /// one.
-    fn request_page(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId, partition: PartitionId) {
-        if !store.is_bootstrapping(partition) {
-            self.pull(cx, store, id);
-        } else if is_bootstrap_paused(cx) {
-            // A session that waited for the operator would block the repair of other partitions.
-            self.abort(cx, store, id);
-        } else {
-            self.queued.push_back(id);
+    /// Returns how many new bootstrap sessions may start. Aborts the queued ones if bootstrap is paused.
+    pub(super) fn resume_bootstrap(&mut self, cx: &mut Context, store: &mut LocalStore) -> usize {
+        if is_bootstrap_paused(cx) {
+            self.select(|session| store.is_bootstrapping(session.partition()) && self.pulls.is_waiting(session.id()))
+                .into_iter()
+                .for_each(|id| self.abort(cx, store, id));
+        }
+        self.bootstrap_room(cx)
+    }
+
+    /// Queues the request for a session's next page.
+    fn request_page(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
+        if let Some(session) = self.sessions.get(&id) {
+            self.pulls.push(id, session.peer());
             self.pull_queued(cx, store);
         }
     }
 
-    /// Requests pages for queued bootstrap sessions, as far as the page and rate limits allow.
-    pub(crate) fn pull_queued(&mut self, cx: &mut Context, store: &LocalStore) {
-        while let Some(&id) = self.queued.front()
-            && !is_bootstrap_paused(cx)
-            && self.bootstrap_pages(cx, store) < MAX_BOOTSTRAP_PAGES
-        {
-            if let Some(free_at) = self.bootstrap.busy_until(cx.now.time) {
-                return cx.timers.set(free_at, AntiEntropyTimer::Bootstrap);
+    /// Requests pages for queued sessions, as far as the limits allow.
+    pub(crate) fn pull_queued(&mut self, cx: &mut Context, store: &mut LocalStore) {
+        while let Some(id) = self.pulls.pop(cx, store) {
+            let Some(session) = self.sessions.get_mut(&id) else { continue };
+            if is_bootstrap_paused(cx) && store.is_bootstrapping(session.partition()) {
+                // The session's clock would become stale while it waits for the operator.
+                self.abort(cx, store, id);
+                continue;
             }
-            self.queued.pop_front();
-            self.pull(cx, store, id);
+            let cost = session.next_page_cost(cx);
+            let pull = session.pull(cx, store);
+            self.pulls.on_request(cx, pull, id, session.peer(), cost);
         }
     }
 
-    fn bootstrap_pages(&self, cx: &Context, store: &LocalStore) -> usize {
-        let pulling = self.pulls.values().filter_map(|id| self.sessions.get(id));
-        pulling
-            .filter(|session| {
-                store.is_bootstrapping(session.partition()) && cx.now.time.since(session.progress_at()) < SLOW_PAGE
-            })
-            .count()
-    }
-
-    /// Continues the queued bootstrap sessions, or aborts them if bootstrap is paused. Returns how many new ones may
-    /// start now.
-    pub(super) fn resume_bootstrap(&mut self, cx: &mut Context, store: &mut LocalStore) -> usize {
-        if is_bootstrap_paused(cx) {
-            std::mem::take(&mut self.queued).into_iter().for_each(|id| self.abort(cx, store, id));
-            return 0;
+    /// Continues the sessions that have waited for earlier pages to become durable.
+    pub(crate) fn on_commit(&mut self, cx: &mut Context, store: &mut LocalStore) {
+        if self.pulls.has_synced_page(store) {
+            self.pull_queued(cx, store);
         }
-        self.pull_queued(cx, store);
-        if self.queued.len() >= MAX_BOOTSTRAP_PAGES {
-            // More sessions would only wait in the queue while their clocks become stale.
-            return 0;
-        }
-        if let Some(free_at) = self.bootstrap.busy_until(cx.now.time) {
-            cx.timers.set(free_at, AntiEntropyTimer::Bootstrap);
-            return 0;
-        }
-        self.bootstrap_room(cx, store)
-    }
-
-    fn pull(&mut self, cx: &mut Context, store: &LocalStore, id: SessionId) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
-        if !store.is_bootstrapping(session.partition()) {
-            // The per-object cost is charged up front, and the bytes when the page arrives.
-            self.repair_limiter
-                .spend(cx.now.time, transfer_cost(session.expected_objects(cx.config.page_objects as u64), 0));
-        }
-        self.pulls.insert(session.pull(cx, store), id);
     }
 
     pub(crate) fn on_pull_response(
@@ -205,30 +216,26 @@ impl SyncSessions {
         from: NodeId,
         response: PullResponse,
     ) {
-        let now = cx.now.time;
-        let Some(id) = self.pulls.remove(&PullId(response.session)) else { return };
+        let (now, pull) = (cx.now.time, PullId(response.session));
+        let Some(id) = self.pulls.session_of(pull) else { return };
         let Some(session) = self.sessions.get_mut(&id).filter(|session| session.peer() == from) else { return };
+        let bytes_of = |object: &PulledObject| object.key.as_bytes().len() + bytes_of_all(&object.state.versions);
+        let size = (response.objects.len() as u64, response.objects.iter().map(bytes_of).sum::<usize>() as u64);
+        let cost = transfer_cost(size.0 + 1, size.1);
+        self.pulls.on_response(cx, pull, cost);
         if let Err(error) = session.validate(now, &response) {
             return self.fail(cx, store, id, error);
         }
         if store.is_bootstrapping(session.partition()) {
-            self.bootstrap.on_page(
-                now,
-                from,
-                session.partition(),
-                session.full_sync_from(),
-                &response.objects,
-                response.clients,
-            );
-        } else {
-            let bytes: usize = response.objects.iter().map(|object| bytes_of_all(&object.state.versions)).sum();
-            self.repair_limiter.record_source(now, response.clients);
-            self.repair_limiter.spend(now, bytes as u64);
+            let resume_at = cx.limiter.busy_until(now).unwrap_or(now);
+            self.bootstrap.on_page(from, session.partition(), session.full_sync_from(), size, resume_at);
         }
+        // Let the source read the next page while this one is applied.
         self.pull_queued(cx, store);
         match self.sessions.get_mut(&id).map(|session| session.advance(cx, response)) {
             Some(Ok(merges)) => {
                 merges.into_iter().for_each(|merge| self.merge(cx, store, id, merge));
+                self.pulls.on_appended(cx, cost);
                 self.finish_one(cx, store, id);
             }
             Some(Err(error)) => self.fail(cx, store, id, error),
@@ -271,22 +278,20 @@ impl SyncSessions {
 
     fn finish_one(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        let partition = session.partition();
         match session.finish_one(cx, store) {
             SessionStep::Wait => {}
             SessionStep::CheckKeys(keys) => {
                 keys.into_iter().for_each(|key| self.on_local_key(cx, store, id, Some(key)));
                 self.finish_one(cx, store, id);
             }
-            SessionStep::PullNextPage => self.request_page(cx, store, id, partition),
+            SessionStep::PullNextPage => self.request_page(cx, store, id),
             SessionStep::Abort => self.abort(cx, store, id),
         }
     }
 
     /// Ends a session whose join record has become durable.
     pub(crate) fn on_joined(&mut self, cx: &mut Context, store: &mut LocalStore, rebalance: &Rebalance, id: SessionId) {
-        let Some(session) = self.sessions.remove(&id) else { return };
-        store.full_syncs_mut().remove(id);
+        let Some(session) = self.remove(store, id) else { return };
         cx.emit(NodeEvent::AntiEntropyCompleted);
         let partition = session.partition();
         if let Some(state) = session.synced_source()
@@ -294,19 +299,25 @@ impl SyncSessions {
         {
             self.bootstrap.on_source_synced(cx.now.time, partition, session.peer(), state);
             self.bootstrap.complete_if_synced(cx, store, rebalance, partition);
-            cx.timers.set(cx.now.time + BOOTSTRAP_BATCH_DELAY, AntiEntropyTimer::Bootstrap);
         }
+        if store.is_bootstrapping(partition) && self.bootstrap_slots.has_room_for_batch(cx) {
+            cx.timers.set_if_unset(cx.now.time + BATCH_DELAY, AntiEntropyTimer::Bootstrap);
+        }
+        self.schedule_repair(cx);
     }
 
     /// Fails a session that has made no progress within the timeout. Time spent queued or joining does not count.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
         let Some(session) = self.sessions.get(&id) else { return };
-        let now = cx.now.time;
-        let due = if self.queued.contains(&id) { now } else { session.progress_at() } + cx.config.session_timeout;
-        if due <= now && !session.is_joining() {
-            return self.fail(cx, store, id, TransferError::Timeout);
+        let (now, peer) = (cx.now.time, session.peer());
+        let due = if self.pulls.is_waiting(id) { now } else { session.progress_at() } + cx.config.session_timeout;
+        if due > now || session.is_joining() {
+            return cx.timers.set(due.max(now + cx.config.anti_entropy_interval), AntiEntropyTimer::Session(id));
         }
-        cx.timers.set(due.max(now + cx.config.anti_entropy_interval), AntiEntropyTimer::Session(id));
+        // The sessions that are queued for the same source would otherwise time out one after another.
+        let queued = self.select(|session| session.peer() == peer && self.pulls.is_waiting(session.id()));
+        queued.into_iter().for_each(|queued| self.abort(cx, store, queued));
+        self.fail(cx, store, id, TransferError::Timeout);
     }
 
     pub(crate) fn on_peer_down(&mut self, cx: &mut Context, store: &mut LocalStore, peer: NodeId) {
@@ -343,14 +354,20 @@ impl SyncSessions {
 
     /// Ends a session without a join. The objects that it has applied are kept.
     fn abort(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
-        if self.sessions.remove(&id).is_none() {
+        if self.remove(store, id).is_none() {
             return;
         }
-        store.full_syncs_mut().remove(id);
-        self.pulls.retain(|_, session| *session != id);
-        self.queued.retain(|session| *session != id);
+        self.pulls.remove(id);
         cx.emit(NodeEvent::AntiEntropyAborted);
         // Its page may have been blocking the queue.
-        self.pull_queued(cx, store);
+        cx.timers.set_if_unset(cx.now.time, Timer::Transfers);
+    }
+
+    fn remove(&mut self, store: &mut LocalStore, id: SessionId) -> Option<Session> {
+        let session = self.sessions.remove(&id)?;
+        store.full_syncs_mut().remove(session.partition());
+        self.bootstrap_slots.remove(session.partition());
+        self.repair_slots.remove(session.partition());
+        Some(session)
     }
 }

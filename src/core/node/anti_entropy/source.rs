@@ -5,17 +5,14 @@ use super::recent_deletes::RecentDeletes;
 use super::reported_clocks::ReportedClocks;
 use crate::base::{Key, NodeId};
 use crate::causal::{DotSet, Filled, Object};
-use crate::node::context::{Context, PageId};
+use crate::node::context::{Context, MAX_PAGE_COST, PageId, transfer_cost};
 use crate::node::local::{Change, Commit, Found, HashRange, LocalStore, ReadTag};
 use crate::replication::{
-    AntiEntropyMessage, Clients, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
+    AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
 use crate::ring::PartitionId;
 use crate::store::RecordLocation;
 use std::collections::BTreeMap;
-
-/// A page ends once its records reach this size, by the index's rounded lengths. The last record may exceed it.
-const MAX_PAGE_BYTES: u64 = 1 << 20;
 
 /// Maximum number of deleted keys on one page, at most 1 MiB. With more the session fails. The next session starts from
 /// a newer clock, which already covers those deletes.
@@ -40,6 +37,8 @@ struct Page {
     to: NodeId,
     response: PullResponse,
     pending_reads: usize,
+    /// The page ends once its records reach this cost, by the index's rounded lengths. The last record may exceed it.
+    max_cost: u64,
     /// Keys from the [`History`], with the empty state to send unless the page finds a record for them.
     deleted: BTreeMap<Key, Filled>,
     /// The requested dots by key. Empty in a full sync.
@@ -85,6 +84,8 @@ impl SyncSource {
                 complete,
                 has_residuals,
                 resets: replica.resets(),
+                keys: table.index.len() as u64,
+                bytes: table.index.record_bytes(),
             });
         }
         let source = (cx.me.actor, cx.me.boot_id);
@@ -153,25 +154,26 @@ impl Page {
             next: None,
             failed: !cx.is_replica(pull.partition),
             resets: 0,
-            clients: Clients::Idle,
         };
-        Page { to, response, pending_reads: 0, deleted: BTreeMap::new(), requested: BTreeMap::new() }
+        let max_cost = pull.max_cost.clamp(1, MAX_PAGE_COST);
+        Page { to, response, pending_reads: 0, max_cost, deleted: BTreeMap::new(), requested: BTreeMap::new() }
     }
 
     /// Reads the keys that the first of `dots` belong to.
     fn read_dots(&mut self, cx: &mut Context, store: &mut LocalStore, id: PageId, dots: &DotSet) {
         let partition = self.response.partition;
         let table = store.replica(partition).table();
-        let mut bytes = 0;
+        let mut cost = 0;
         for dot in dots.dots().take(cx.config.page_objects) {
-            if bytes >= MAX_PAGE_BYTES {
+            if cost >= self.max_cost {
                 break;
             }
             let Some(key) = table.recent.key_of(dot) else {
                 self.response.unknown_dots.insert(dot);
                 continue;
             };
-            bytes += table.index.candidates(key.hash64()).map(|location| u64::from(location.length)).sum::<u64>();
+            let bytes = table.index.candidates(key.hash64()).map(|location| u64::from(location.length)).sum();
+            cost += transfer_cost(1, bytes);
             self.requested.entry(key.clone()).or_default().insert(dot);
         }
         for key in self.requested.keys().cloned().collect::<Vec<_>>() {
@@ -186,14 +188,14 @@ impl Page {
     /// never splits such a group, and it may include keys before `from`.
     fn read_range(&mut self, cx: &mut Context, store: &mut LocalStore, id: PageId, from: u64) {
         let partition = self.response.partition;
-        let (mut slots, mut bytes): (Vec<(u64, RecordLocation)>, u64) = (Vec::new(), 0);
+        let (mut slots, mut cost): (Vec<(u64, RecordLocation)>, u64) = (Vec::new(), 0);
         for (hash, location) in store.replica(partition).table().index.from(from) {
             let starts_group = slots.last().is_none_or(|(last, _)| *last != hash);
-            if starts_group && (slots.len() >= cx.config.page_objects || bytes >= MAX_PAGE_BYTES) {
+            if starts_group && (slots.len() >= cx.config.page_objects || cost >= self.max_cost) {
                 self.response.next = Some(hash);
                 break;
             }
-            bytes += u64::from(location.length);
+            cost += transfer_cost(1, u64::from(location.length));
             slots.push((hash, location));
         }
         self.pending_reads += slots.len();
@@ -223,7 +225,6 @@ impl Page {
         // These are set after the last read, so that the requester notices a rotation or reset during the reads.
         response.source = (cx.me.actor, cx.me.boot_id);
         response.resets = store.replica(response.partition).resets();
-        response.clients = cx.activity.clients(cx.now.time);
         cx.send(&[to], AntiEntropyMessage::PullResponse(response));
     }
 }

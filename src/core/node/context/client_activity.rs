@@ -1,14 +1,23 @@
-//! Tracks whether the node is serving clients. Background work runs faster when it is not.
+//! Tracks whether the node is serving clients. Compaction runs faster when it is not.
 
 use super::input::Input;
 use crate::base::Time;
-use crate::replication::{Clients, ListMessage, Message};
+use crate::replication::{ListMessage, Message};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The node counts as idle after this long without a client request.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// Whether a node is serving clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Clients {
+    /// It has received a client request within the last second.
+    Active,
+    /// It has received no client request for a second.
+    Idle,
+}
 
 /// The time of the node's last client request. Clones share their state across shards and maintenance threads.
 #[derive(Debug, Clone, Default)]
@@ -46,13 +55,13 @@ fn is_client_request(input: &Input) -> bool {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
     use crate::base::{Key, NodeId};
     use crate::replication::{Failure, Outcome, ReadId, ReadRequest, RequestId, Want};
 
     /// Returns an input that a client is waiting for.
-    pub(crate) fn client_request() -> Input {
+    fn client_request() -> Input {
         let (request, key) = (RequestId::Read(ReadId(1)), Key::new("k").unwrap());
         let message = Message::Read(ReadRequest { request, key, known: None, want: Want::Values, layout: 1 });
         Input::Message { from: NodeId(1), message }

@@ -21,16 +21,18 @@ pub struct NodeConfig {
     pub unresponsive_after: Duration,
     /// Minimum delay before a read is also sent to another replica.
     pub min_hedge_delay: Duration,
-    /// Maximum number of objects per anti-entropy page. A page occupies a shard for a few milliseconds on both nodes.
+    /// Maximum number of objects per anti-entropy page. A full page occupies its receiver for about 2 ms.
     pub page_objects: usize,
     /// Number of recent dots per partition that can be mapped to their keys, at most 128. A peer that lacks older dots
     /// needs a full sync.
     pub recent_dots: usize,
     /// Number of keys per partition whose version metadata is cached, at most 128.
     pub cached_versions: usize,
-    /// Rate limit for bootstrap, per node, including the fixed costs of [`super::transfer_cost`]. Anti-entropy between
-    /// complete replicas and hinted handoff each get twice this rate.
-    pub bootstrap_bytes_per_second: u64,
+    /// An upper bound for the rate at which the node pulls pages and delivers hints, in bytes per second as counted by
+    /// [`super::transfer_cost`]. With or without it, the rate adapts to client latency.
+    pub max_transfer_rate: Option<u64>,
+    /// A burst of transfers up to this cost is too short to be worth measuring client latency.
+    pub max_unmeasured_cost: u64,
     /// Whether and when dead actors are collected.
     pub actor_gc: ActorGcMode,
     /// Budget for hints, on disk and in memory together, in bytes. Above it, the node refuses new hints and the
@@ -48,11 +50,12 @@ impl Default for NodeConfig {
             hint_timeout: Duration::from_secs(2),
             unresponsive_after: Duration::from_millis(10),
             min_hedge_delay: Duration::from_millis(2),
-            page_objects: 64,
+            page_objects: 128,
             recent_dots: 128,
             cached_versions: 128,
             actor_gc: ActorGcMode::Never,
-            bootstrap_bytes_per_second: 8 << 20,
+            max_transfer_rate: None,
+            max_unmeasured_cost: 1 << 20,
             hint_bytes: 256 << 20,
         }
     }

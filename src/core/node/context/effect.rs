@@ -152,4 +152,6 @@ pub enum NodeEvent {
     VersionExpired,
     /// A partition's clock was reset after corruption, a restore or a change of ownership.
     PartitionReset,
+    /// Client latency rose above its target, so the rate of bootstrap, anti-entropy and hinted handoff was lowered.
+    TransfersBackedOff,
 }

@@ -1,6 +1,7 @@
 //! The [`Context`] that every component of a shard borrows, and the types that the components share.
 
 mod client_activity;
+mod client_latency;
 mod config;
 mod effect;
 mod hedge_delay;
@@ -10,23 +11,27 @@ mod peers;
 mod rate_limiter;
 mod request_trace;
 mod timers;
+mod transfer_windows;
 
-pub use client_activity::ClientActivity;
+pub use client_activity::{ClientActivity, Clients};
 pub use config::NodeConfig;
 pub use effect::{Effect, NodeEvent, Reuse};
 pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
 pub use input::{DiskSpace, Input, StoreResponse};
 pub(crate) use peers::Work;
-pub(crate) use rate_limiter::RateLimiter;
 pub use rate_limiter::transfer_cost;
+pub(crate) use rate_limiter::{IDLE_AFTER, MAX_PAGE_COST, UNLIMITED_RATE};
 pub(crate) use timers::{AntiEntropyTimer, CoordinatorTimer, Timer};
+pub(crate) use transfer_windows::{Reservation, TransferWindows};
 
 use crate::base::{Key, NodeId, Nodes, Now, Random, Time, WallTime};
 use crate::causal::Actor;
 use crate::control::View;
 use crate::replication::{Failure, Message, Outcome, Want};
 use crate::ring::PartitionId;
+use client_latency::ClientLatency;
 use peers::Peers;
+use rate_limiter::RateLimiter;
 use request_trace::RequestTraces;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +59,9 @@ pub(crate) struct Context {
     pub(crate) timers: Timers,
     pub(crate) random: Random,
     pub(crate) peers: Peers,
-    pub(crate) activity: ClientActivity,
+    pub(crate) client_latency: ClientLatency,
+    /// Shared by bootstrap, anti-entropy and hinted handoff.
+    pub(crate) limiter: RateLimiter,
     pub(crate) traces: RequestTraces,
     /// The driver's effect buffer, held between [`Context::enter`] and [`Context::exit`].
     effects: Vec<Effect>,
@@ -64,13 +71,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(
-        me: Identity,
-        config: NodeConfig,
-        view: Arc<View>,
-        activity: ClientActivity,
-        mut random: Random,
-    ) -> Self {
+    pub(crate) fn new(me: Identity, config: NodeConfig, view: Arc<View>, mut random: Random) -> Self {
         // Start at a random id, so that a late response to a previous process matches no request of this one.
         let last_id = random.u64() >> 16;
         Self {
@@ -81,7 +82,8 @@ impl Context {
             timers: Timers::default(),
             random,
             peers: Peers::default(),
-            activity,
+            client_latency: ClientLatency::default(),
+            limiter: RateLimiter::new(config.max_transfer_rate.map_or(UNLIMITED_RATE, |rate| rate / me.shards as u64)),
             traces: RequestTraces::default(),
             effects: Vec::new(),
             first_effect: 0,
@@ -126,7 +128,10 @@ impl Context {
     /// Sends the outcome of a command to its origin.
     pub(crate) fn respond(&mut self, origin: Origin, outcome: Outcome) {
         match origin {
-            Origin::Client { request } => self.push(Effect::Respond { request, outcome }),
+            Origin::Client { request } => {
+                self.client_latency.on_finish(request, self.now.time);
+                self.push(Effect::Respond { request, outcome });
+            }
             Origin::Peer { node, request } => self.send(&[node], Message::ForwardResponse { request, outcome }),
             Origin::Internal => {}
         }
@@ -136,12 +141,21 @@ impl Context {
         self.respond(origin, Outcome::Failed(failure));
     }
 
-    /// Returns a rate limiter for this shard's share of `multiple` times the configured bootstrap rate.
-    pub(crate) fn rate_limiter(&self, multiple: u64) -> RateLimiter {
-        RateLimiter::new(
-            multiple * self.config.bootstrap_bytes_per_second / self.me.shards as u64,
-            self.activity.clone(),
-        )
+    /// Returns whether the rate limit allows a page or a batch of hints now. If not, [`Timer::Transfers`] fires when it
+    /// does. No transfer overtakes those that wait for that timer.
+    pub(crate) fn may_transfer(&mut self) -> bool {
+        if let Some(free_at) = self.limiter.busy_until(self.now.time) {
+            self.timers.set_if_unset(free_at, Timer::Transfers);
+        }
+        self.timers.deadline(Timer::Transfers) == Time::NEVER
+    }
+
+    /// Charges a transfer to the rate limit, and activates rate control once the transfers are large enough.
+    pub(crate) fn charge_transfer(&mut self, cost: u64) {
+        self.limiter.spend(self.now.time, cost);
+        if self.limiter.spent() > self.config.max_unmeasured_cost {
+            self.timers.set_if_unset(self.now.time, Timer::RateControl);
+        }
     }
 
     pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {

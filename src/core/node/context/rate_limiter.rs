@@ -1,106 +1,131 @@
-//! Limits the rate of bootstrap, anti-entropy and hinted handoff, to protect client latency.
+//! Limits the rate of background transfers: bootstrap, anti-entropy and hinted handoff.
+//!
+//! The `rate_control` module chooses the rate from client latency. All sizes are costs; see [`transfer_cost`].
 
-use super::client_activity::ClientActivity;
 use crate::base::Time;
-use crate::replication::Clients;
 use std::time::Duration;
 
-/// Fixed cost of transferring one object, in bytes. Reading, sending, merging, appending and indexing an object takes
-/// about 110 µs of CPU on both nodes together, while a byte takes a few nanoseconds.
-const OBJECT_COST: u64 = 24 << 10;
+/// Fixed cost of transferring one object or requesting one page. Reading, sending, merging, appending and indexing an
+/// object takes about as much CPU time as this many bytes of a value.
+const OBJECT_COST: u64 = 4 << 10;
 
-/// Fixed cost of one page, in bytes, for its request and response.
-const PAGE_COST: u64 = OBJECT_COST;
+/// A rate in bytes per second that never delays a transfer.
+pub(crate) const UNLIMITED_RATE: u64 = 1 << 40;
 
-/// How long a source counts as serving clients after it last reported so.
-const SOURCE_ACTIVE_FOR: Duration = Duration::from_secs(1);
+/// The smallest page, about 16 small objects. With fewer, the messages would cost more than their contents.
+const MIN_PAGE_COST: u64 = 64 << 10;
 
-/// Rate multiplier while neither this node nor a source is serving clients.
-const IDLE_FACTOR: u64 = 16;
+/// The largest page. Its last object may exceed this.
+pub(crate) const MAX_PAGE_COST: u64 = 1 << 20;
+
+/// How much unused time accumulates, and how much time's worth of the rate one page has. It is about the resolution of
+/// the driver's timers. A client request waits for at most one such burst.
+const BURST: Duration = Duration::from_millis(2);
+
+/// The limiter is idle after this long without a transfer.
+pub(crate) const IDLE_AFTER: Duration = Duration::from_millis(500);
 
 /// Returns the cost, in bytes, that transferring `objects` objects of `bytes` total size counts against a rate limit.
-/// Excludes the fixed cost per page.
 pub fn transfer_cost(objects: u64, bytes: u64) -> u64 {
     objects.saturating_mul(OBJECT_COST).saturating_add(bytes)
 }
 
-/// Enforces an average byte rate: each transfer delays the next in proportion to its cost. Unused time does not
-/// accumulate, so there is no burst after an idle period.
+/// Enforces an average rate: each transfer delays the next in proportion to its cost.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
-    /// The rate while clients are active.
-    bytes_per_second: u64,
+    /// The operator's upper bound for `rate`.
+    cap: u64,
+    /// Bytes per second, at least 1.
+    rate: u64,
     free_at: Time,
-    activity: ClientActivity,
-    /// When a source last reported that it is serving clients.
-    source_active_at: Option<Time>,
+    paused_until: Time,
+    /// The cost charged since the limiter was last idle or [`RateLimiter::take_spent`] was called.
+    spent: u64,
 }
 
 impl RateLimiter {
-    pub(crate) fn new(bytes_per_second: u64, activity: ClientActivity) -> Self {
-        Self { bytes_per_second: bytes_per_second.max(1), free_at: Time::default(), activity, source_active_at: None }
+    /// Creates a limiter that runs at `cap` bytes per second and never exceeds it.
+    pub(crate) fn new(cap: u64) -> Self {
+        let cap = cap.clamp(1, UNLIMITED_RATE);
+        Self { cap, rate: cap, free_at: Time::default(), paused_until: Time::default(), spent: 0 }
     }
 
-    /// Records the client activity that a source reported.
-    pub(crate) fn record_source(&mut self, now: Time, clients: Clients) {
-        if clients == Clients::Active {
-            self.source_active_at = Some(now);
-        }
+    /// Changes the rate. It also applies to the delay that remains from earlier transfers.
+    pub(crate) fn set_rate(&mut self, now: Time, rate: u64) {
+        let owed = self.allowance(self.free_at.since(now));
+        self.rate = rate.clamp(1, self.cap);
+        self.free_at = self.free_at.min(now) + self.time_for(owed);
     }
 
-    fn rate(&self, now: Time) -> u64 {
-        let source_active = self.source_active_at.is_some_and(|at| now.since(at) < SOURCE_ACTIVE_FOR);
-        if source_active || self.activity.clients(now) == Clients::Active {
-            return self.bytes_per_second;
-        }
-        self.bytes_per_second.saturating_mul(IDLE_FACTOR)
+    pub(crate) fn pause_until(&mut self, end: Time) {
+        self.paused_until = end;
     }
 
-    /// Charges for one page of objects.
-    pub(crate) fn spend_page(&mut self, now: Time, objects: u64, bytes: u64) {
-        self.spend(now, transfer_cost(objects, bytes).saturating_add(PAGE_COST));
+    pub(crate) fn spend(&mut self, now: Time, cost: u64) {
+        self.spent = cost.saturating_add(if self.is_idle(now) { 0 } else { self.spent });
+        self.free_at = self.free_at.max(now - BURST) + self.time_for(cost);
     }
 
-    pub(crate) fn spend(&mut self, now: Time, bytes: u64) {
-        let micros = bytes.saturating_mul(1_000_000) / self.rate(now);
-        self.free_at = self.free_at.max(now) + Duration::from_micros(micros);
+    pub(crate) fn spent(&self) -> u64 {
+        self.spent
+    }
+
+    pub(crate) fn take_spent(&mut self) -> u64 {
+        std::mem::take(&mut self.spent)
+    }
+
+    pub(crate) fn is_idle(&self, now: Time) -> bool {
+        now.since(self.free_at) > IDLE_AFTER
     }
 
     /// Returns when the next transfer may start, or `None` if it may start at `now`.
     pub(crate) fn busy_until(&self, now: Time) -> Option<Time> {
-        (self.free_at > now).then_some(self.free_at)
+        Some(self.free_at.max(self.paused_until)).filter(|free_at| *free_at > now)
+    }
+
+    /// Returns the cost that the current rate allows within `time`.
+    pub(crate) fn allowance(&self, time: Duration) -> u64 {
+        u64::try_from(u128::from(self.rate) * time.as_micros() / 1_000_000).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the size of a page or of a batch of hints. A lower rate means smaller pages, and so shorter stalls.
+    pub(crate) fn page_cost(&self) -> u64 {
+        self.allowance(BURST).clamp(MIN_PAGE_COST, MAX_PAGE_COST)
+    }
+
+    fn time_for(&self, cost: u64) -> Duration {
+        Duration::from_micros(cost.saturating_mul(1_000_000) / self.rate)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::context::client_activity::tests::client_request;
+
+    const NOW: Time = Time(9_000_000);
 
     #[test]
-    fn transfers_delay_the_next_one_and_idle_time_is_not_saved() {
-        let activity = ClientActivity::default();
-        activity.record(Time(9_000_000), &client_request());
-        let mut limiter = RateLimiter::new(1_000, activity);
-        assert_eq!(limiter.busy_until(Time(5)), None);
-        limiter.spend(Time(9_000_000), 500);
-        limiter.spend(Time(9_000_000), 400);
-        assert_eq!(limiter.busy_until(Time(9_000_000)), Some(Time(9_900_000)));
+    fn transfers_delay_the_next_one_and_only_one_burst_is_saved() {
+        let mut limiter = RateLimiter::new(1_000);
+        assert_eq!(limiter.busy_until(NOW), None);
+        limiter.spend(NOW, 500);
+        limiter.spend(NOW, 400);
+        assert_eq!(limiter.busy_until(NOW), Some(Time(9_900_000) - BURST));
         assert_eq!(limiter.busy_until(Time(9_900_000)), None);
-        limiter.spend(Time(9_990_000), 1);
-        assert_eq!(limiter.busy_until(Time(9_990_000)), Some(Time(9_991_000)));
     }
 
     #[test]
-    fn rate_is_higher_while_no_client_is_active() {
-        let mut limiter = RateLimiter::new(1_000, ClientActivity::default());
-        limiter.spend(Time(0), 800);
-        assert_eq!(limiter.busy_until(Time(0)), Some(Time(50_000)), "no client request so far");
-        limiter.record_source(Time(0), Clients::Idle);
-        limiter.record_source(Time(100_000), Clients::Active);
-        limiter.spend(Time(1_000_000), 100);
-        assert_eq!(limiter.busy_until(Time(1_000_000)), Some(Time(1_100_000)));
-        limiter.spend(Time(1_100_000), 800);
-        assert_eq!(limiter.busy_until(Time(1_100_000)), Some(Time(1_150_000)), "the source has been idle for a second");
+    fn new_rate_applies_to_the_remaining_delay_and_respects_the_cap() {
+        let mut limiter = RateLimiter::new(4_000);
+        limiter.set_rate(NOW, 1_000);
+        limiter.spend(NOW, 802);
+        limiter.set_rate(NOW, UNLIMITED_RATE);
+        assert_eq!(limiter.busy_until(NOW), Some(Time(9_200_000)));
+    }
+
+    #[test]
+    fn pages_shrink_with_the_rate() {
+        let page = |rate| RateLimiter::new(rate).page_cost();
+        assert_eq!([1, 100_000_000, UNLIMITED_RATE].map(page), [MIN_PAGE_COST, 200_000, MAX_PAGE_COST]);
     }
 }

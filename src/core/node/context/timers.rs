@@ -14,6 +14,10 @@ pub(crate) enum Timer {
     Coordinator(CoordinatorTimer),
     AntiEntropy(AntiEntropyTimer),
     Handoff,
+    /// End a period of measuring client latency.
+    RateControl,
+    /// Continue the background transfers that have waited for the rate limit.
+    Transfers,
     Expiry,
     Rebalance,
 }
@@ -39,8 +43,10 @@ pub(crate) enum AntiEntropyTimer {
     Session(SessionId),
     /// Start the next periodic round.
     Round,
-    /// Request more pages or start more sessions for bootstrapping replicas.
+    /// Start more sessions for bootstrapping replicas.
     Bootstrap,
+    /// Start more sessions for complete replicas that are known to lack data.
+    Repair,
 }
 
 impl From<CoordinatorTimer> for Timer {
@@ -70,6 +76,14 @@ impl Timers {
             self.queue.remove(&(previous, timer));
         }
         self.queue.insert((at, timer));
+    }
+
+    /// Sets a timer unless it is set already.
+    pub(crate) fn set_if_unset(&mut self, at: Time, timer: impl Into<Timer>) {
+        let timer = timer.into();
+        if !self.deadlines.contains_key(&timer) {
+            self.set(at, timer);
+        }
     }
 
     /// Returns a timer's deadline, or [`Time::NEVER`] if it is not set.

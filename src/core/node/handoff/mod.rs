@@ -3,8 +3,8 @@
 //! A hint counts as a copy of its write, so it is kept until its target has acknowledged it as durable (hint-retention
 //! rule). Coordinators create hints in `coordinator/copies.rs`, and `local/hint_table.rs` indexes them.
 
-use crate::base::{Mutation, NodeId, Time, broken};
-use crate::node::context::{Context, NodeEvent, RateLimiter, Timer, transfer_cost};
+use crate::base::{Mutation, NodeId, broken};
+use crate::node::context::{Context, NodeEvent, Reservation, Timer, TransferWindows, transfer_cost};
 use crate::node::local::{
     Change, Commit, Completion, Hint, HintDelivery, LoadedHint, LocalStore, Merge, MergeOrigin, Merged, UpdateError,
 };
@@ -12,30 +12,23 @@ use crate::replication::{HandoffId, Message, Refusal, ReplicateRequest, RequestI
 use crate::store::{Body, HintBody, Record, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Maximum number of deliveries in flight per target, so that a returning node is not flooded.
-const MAX_IN_FLIGHT_PER_TARGET: usize = 64;
-
-/// Deliveries may run this far ahead of the rate limit. Waking up for each hint would cost as much as sending it.
-const BURST: Duration = Duration::from_millis(30);
 
 /// Delivers one shard's hints.
 #[derive(Debug)]
 pub(crate) struct Handoff {
     /// For each node, the hints that it needs and that are not in flight to it.
     queues: BTreeMap<NodeId, BTreeSet<Sequence>>,
-    /// Deliveries that await an acknowledgement, with their start time.
-    in_flight: BTreeMap<HandoffId, (HintDelivery, Time)>,
-    limiter: RateLimiter,
+    /// Deliveries that await an acknowledgement, oldest first.
+    in_flight: BTreeMap<HandoffId, (HintDelivery, Reservation)>,
+    windows: TransferWindows,
     /// Set when the recipients of some hint must be recomputed.
     needs_redirect: bool,
 }
 
 impl Handoff {
     pub(crate) fn new(cx: &Context) -> Self {
-        // Twice the bootstrap rate: all nodes bootstrap during a layout change, but few return from an outage at once.
-        Self { queues: BTreeMap::new(), in_flight: BTreeMap::new(), limiter: cx.rate_limiter(2), needs_redirect: false }
+        let windows = TransferWindows::new(cx.me.shards);
+        Self { queues: BTreeMap::new(), in_flight: BTreeMap::new(), windows, needs_redirect: false }
     }
 
     /// Queues a new or recovered hint for all of its targets.
@@ -49,9 +42,7 @@ impl Handoff {
         match commit.change {
             Change::HintAdded { hint } => {
                 self.enqueue(store, hint);
-                if cx.timers.deadline(Timer::Handoff) == Time::NEVER {
-                    cx.timers.set(cx.now.time + cx.config.hint_interval, Timer::Handoff);
-                }
+                cx.timers.set_if_unset(cx.now.time + cx.config.hint_interval, Timer::Handoff);
                 cx.emit(NodeEvent::HintStored);
                 // The coordinator may have used an older layout.
                 let mut targets = store.hints().get(hint).into_iter().flat_map(Hint::targets);
@@ -83,18 +74,18 @@ impl Handoff {
 
     /// Requeues the deliveries that were in flight to a peer's previous process or connection.
     pub(crate) fn on_peer_up(&mut self, store: &LocalStore, peer: NodeId) {
-        self.requeue(store, |target, _| target == peer);
+        let to_peer = self.in_flight.iter().filter(|(_, (delivery, _))| delivery.target == peer);
+        let ids: Vec<HandoffId> = to_peer.map(|(id, _)| *id).collect();
+        ids.into_iter().for_each(|id| self.requeue(store, id));
     }
 
-    /// Requeues the deliveries in flight for which `select` returns true, given their target and start time.
-    fn requeue(&mut self, store: &LocalStore, select: impl Fn(NodeId, Time) -> bool) {
-        self.in_flight.retain(|_, &mut (HintDelivery { sequence, target, .. }, started)| {
-            let selected = select(target, started);
-            if selected && store.hints().get(sequence).is_some_and(|hint| hint.is_for(target)) {
-                self.queues.entry(target).or_default().insert(sequence);
-            }
-            !selected
-        });
+    /// Gives up on a delivery in flight, and queues its hint again if the target still needs it.
+    fn requeue(&mut self, store: &LocalStore, id: HandoffId) {
+        let Some((HintDelivery { sequence, target, .. }, reservation)) = self.in_flight.remove(&id) else { return };
+        self.windows.abandon(reservation);
+        if store.hints().get(sequence).is_some_and(|hint| hint.is_for(target)) {
+            self.queues.entry(target).or_default().insert(sequence);
+        }
     }
 
     /// Starts as many deliveries as the limits allow, and sets the timer again while hints remain.
@@ -103,43 +94,60 @@ impl Handoff {
         if std::mem::take(&mut self.needs_redirect) {
             self.redirect(cx, store);
         }
-        self.requeue(store, |_, started| now.since(started) > cx.config.hint_timeout);
+        while let Some((&id, (_, reservation))) = self.in_flight.first_key_value()
+            && now.since(reservation.sent_at) > cx.config.hint_timeout
+        {
+            self.requeue(store, id);
+        }
         let mut targets: Vec<NodeId> = self.queues.keys().copied().filter(|node| cx.view.is_up(*node)).collect();
         // In a fixed order, the first target would use up the whole rate.
         cx.random.shuffle(&mut targets);
-        for target in targets {
-            let in_flight = self.in_flight.values().filter(|(delivery, _)| delivery.target == target).count();
-            for _ in in_flight..MAX_IN_FLIGHT_PER_TARGET {
-                if self.next_delivery_at(now) > now {
-                    break;
-                }
-                let Some(sequence) = self.queues.get_mut(&target).and_then(BTreeSet::pop_first) else { break };
-                self.start_delivery(cx, store, sequence, target);
-            }
+        while !targets.is_empty() {
+            targets.retain(|target| self.start_batch(cx, store, *target));
         }
         self.queues.retain(|_, queue| !queue.is_empty());
-        if store.hints().oldest().is_none() && self.in_flight.is_empty() {
-            return;
+        if store.hints().oldest().is_some() || !self.in_flight.is_empty() {
+            cx.timers.set_if_unset(now + cx.config.hint_interval, Timer::Handoff);
         }
-        let next = Some(self.next_delivery_at(now)).filter(|next| *next > now);
-        let interval = now + cx.config.hint_interval;
-        cx.timers.set(next.map_or(interval, |next| next.min(interval)), Timer::Handoff);
     }
 
-    fn next_delivery_at(&self, now: Time) -> Time {
-        self.limiter.busy_until(now + BURST).unwrap_or(now)
+    /// Starts a page's worth of deliveries to `target`. Returns false if no hint is queued or a limit allows none.
+    fn start_batch(&mut self, cx: &mut Context, store: &mut LocalStore, target: NodeId) -> bool {
+        let room = self.windows.room(target, cx.now.time).min(cx.limiter.page_cost());
+        if room == 0 || self.queues.get(&target).is_none_or(BTreeSet::is_empty) || !cx.may_transfer() {
+            return false;
+        }
+        let mut cost = 0;
+        while cost < room
+            && let Some(sequence) = self.queues.get_mut(&target).and_then(BTreeSet::pop_first)
+        {
+            cost += self.start_delivery(cx, store, sequence, target);
+        }
+        cx.charge_transfer(cost);
+        true
     }
 
-    fn start_delivery(&mut self, cx: &mut Context, store: &mut LocalStore, sequence: Sequence, target: NodeId) {
+    /// Starts reading a hint for its delivery, and returns the transfer cost.
+    fn start_delivery(&mut self, cx: &mut Context, store: &mut LocalStore, sequence: Sequence, target: NodeId) -> u64 {
         // The layout may have changed since the hint was queued.
-        let Some(hint) = store.hints().get(sequence).filter(|hint| hint.is_for(target)) else { return };
+        let Some(hint) = store.hints().get(sequence).filter(|hint| hint.is_for(target)) else { return 0 };
+        let cost = transfer_cost(1, u64::from(hint.location().length));
         if broken(Mutation::DropHintUndelivered) {
-            return mark_delivered(cx, store, sequence, target);
+            mark_delivered(cx, store, sequence, target);
+            return cost;
         }
         let delivery = HintDelivery { id: HandoffId(cx.next_id()), sequence, target };
-        self.limiter.spend(cx.now.time, transfer_cost(1, u64::from(hint.location().length)));
-        self.in_flight.insert(delivery.id, (delivery, cx.now.time));
+        self.in_flight.insert(delivery.id, (delivery, self.windows.reserve(target, cost, cx.now.time)));
         store.load_hint(cx, delivery);
+        cost
+    }
+
+    /// Ends a delivery that its target has acknowledged, which makes room for the next ones.
+    fn complete(&mut self, cx: &mut Context, id: HandoffId) -> Option<HintDelivery> {
+        let (delivery, reservation) = self.in_flight.remove(&id)?;
+        self.windows.complete(reservation, cx.now.time);
+        cx.timers.set(cx.now.time, Timer::Handoff);
+        Some(delivery)
     }
 
     /// Sends a hint to its target, or merges it locally if this node has become an owner.
@@ -177,7 +185,7 @@ impl Handoff {
         if target != from || !is_final {
             return;
         }
-        self.in_flight.remove(&id);
+        self.complete(cx, id);
         let Some(hint) = store.hints().get(sequence) else { return };
         // A target that is about to lose the partition does not count. The hint stays until the substitutes have it.
         if hint.has_substitute(target) {
@@ -185,7 +193,6 @@ impl Handoff {
         } else if cx.view.layouts.newest().is_primary(hint.partition(), target) {
             mark_delivered(cx, store, sequence, target);
         }
-        cx.timers.set(self.next_delivery_at(cx.now.time), Timer::Handoff);
     }
 
     /// Handles the result of merging a hint locally. A failed merge is retried after the delivery times out.
@@ -203,7 +210,7 @@ impl Handoff {
 
     /// Completes a delivery to this node, whose replica now has the write durably.
     pub(crate) fn on_hint_merged(&mut self, cx: &mut Context, store: &mut LocalStore, id: HandoffId) {
-        if let Some((delivery, _)) = self.in_flight.remove(&id) {
+        if let Some(delivery) = self.complete(cx, id) {
             on_substitute_acknowledged(cx, store, delivery.sequence, delivery.target);
         }
     }
@@ -221,6 +228,8 @@ impl Handoff {
     /// Progress is logged only after the last substitute has acknowledged, so a restart begins again.
     fn redirect(&mut self, cx: &mut Context, store: &mut LocalStore) {
         let newest = Arc::clone(cx.view.layouts.newest());
+        let in_flight: BTreeSet<(Sequence, NodeId)> =
+            self.in_flight.values().map(|(delivery, _)| (delivery.sequence, delivery.target)).collect();
         store.hints_mut().redirect(&newest, |sequence, hint| {
             if hint.former_owners().next().is_some() {
                 cx.emit(NodeEvent::HintRedirected);
@@ -231,11 +240,7 @@ impl Handoff {
                 }
             }
             for node in hint.needed_by().filter(|node| hint.is_for(*node)) {
-                if !self
-                    .in_flight
-                    .values()
-                    .any(|(delivery, _)| (delivery.sequence, delivery.target) == (sequence, node))
-                {
+                if !in_flight.contains(&(sequence, node)) {
                     self.queues.entry(node).or_default().insert(sequence);
                 }
             }

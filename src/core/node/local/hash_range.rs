@@ -1,7 +1,6 @@
 //! Key hash ranges, and how far the running full syncs have progressed through them.
 
 use crate::causal::DotSet;
-use crate::node::context::SessionId;
 use crate::ring::PartitionId;
 use std::collections::BTreeMap;
 
@@ -24,31 +23,26 @@ impl HashRange {
     }
 }
 
-/// For each running full sync, the last range that it has processed and the source's clock.
+/// For each partition with a running full sync, the last range that was processed and the source's clock.
 ///
 /// A delayed write may arrive for a key that the full sync has already passed and that the source has deleted. The
 /// source's clock must apply to that write too, or the write would survive the session's join.
 #[derive(Debug, Default)]
-pub(crate) struct FullSyncRanges(BTreeMap<SessionId, (PartitionId, HashRange, DotSet)>);
+pub(crate) struct FullSyncRanges(BTreeMap<PartitionId, (HashRange, DotSet)>);
 
 impl FullSyncRanges {
-    /// Records that a session has processed all keys up to the end of `range`.
-    pub(crate) fn advance(&mut self, session: SessionId, partition: PartitionId, range: HashRange, clock: DotSet) {
-        self.0.insert(session, (partition, range, clock));
+    /// Records that a partition's session has processed all keys up to the end of `range`.
+    pub(crate) fn advance(&mut self, partition: PartitionId, range: HashRange, clock: DotSet) {
+        self.0.insert(partition, (range, clock));
     }
 
-    pub(crate) fn remove(&mut self, session: SessionId) {
-        self.0.remove(&session);
+    pub(crate) fn remove(&mut self, partition: PartitionId) {
+        self.0.remove(&partition);
     }
 
-    /// Returns the union of the source clocks of all full syncs that have passed `hash`.
+    /// Returns the source's clock if a full sync has passed `hash`, and otherwise an empty set.
     pub(super) fn context_of(&self, partition: PartitionId, hash: u64) -> DotSet {
-        let mut context = DotSet::EMPTY;
-        for (synced, range, clock) in self.0.values() {
-            if *synced == partition && range.ends_after(hash) {
-                context.union(clock);
-            }
-        }
-        context
+        let passed = self.0.get(&partition).filter(|(range, _)| range.ends_after(hash));
+        passed.map_or(DotSet::EMPTY, |(_, clock)| clock.clone())
     }
 }

@@ -5,19 +5,20 @@
 //! the missing dots. The `anti_entropy` module runs the sessions.
 
 use super::Rebalance;
+use super::progress::{BootstrapProgress, ProgressEstimate};
 use super::transfer::{TransferError, TransferProgress};
 use crate::base::{NodeId, Nodes, Time};
-use crate::causal::{DotSet, bytes_of_all};
+use crate::causal::DotSet;
 use crate::control::{LayoutFreshness, TransferMode};
-use crate::node::context::{Context, RateLimiter};
+use crate::node::context::Context;
 use crate::node::local::{Completion, LocalStore, Replica};
-use crate::replication::{Clients, ClockReport, PulledObject};
+use crate::replication::ClockReport;
 use crate::ring::PartitionId;
 use crate::store::Body;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bootstrap state of one shard's partitions. It is not persisted, so a restart begins again.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Bootstrap {
     /// For each partition, the sources that have been synchronized, and their state at that time.
     sources: BTreeMap<PartitionId, BTreeMap<NodeId, SourceState>>,
@@ -26,8 +27,8 @@ pub(crate) struct Bootstrap {
     exact: BTreeSet<PartitionId>,
     /// The highest key hash that any full sync of a partition has reached. Repeating earlier pages is not progress.
     furthest: BTreeMap<PartitionId, u64>,
-    limiter: RateLimiter,
     progress: TransferProgress,
+    estimate: ProgressEstimate,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,23 +48,18 @@ pub(crate) enum BootstrapStep {
 }
 
 impl Bootstrap {
-    pub(crate) fn new(limiter: RateLimiter) -> Self {
-        Self {
-            sources: BTreeMap::new(),
-            exact: BTreeSet::new(),
-            furthest: BTreeMap::new(),
-            limiter,
-            progress: TransferProgress::default(),
-        }
-    }
-
     pub(crate) fn progress(&self) -> &TransferProgress {
         &self.progress
     }
 
-    /// Returns when the rate limit allows the next page, or `None` if it does at `now`.
-    pub(crate) fn busy_until(&self, now: Time) -> Option<Time> {
-        self.limiter.busy_until(now)
+    /// Estimates the data copied and left. `bootstrapping` must be sorted.
+    pub(crate) fn estimate_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
+        self.estimate.summarize(bootstrapping, |partition| if self.exact.contains(&partition) { 1 } else { 2 })
+    }
+
+    /// Records a source's report about a bootstrapping partition.
+    pub(crate) fn on_report(&mut self, report: &ClockReport) {
+        self.estimate.on_report(report);
     }
 
     /// Returns the state that `node` had when its synchronization finished, if one has.
@@ -76,6 +72,7 @@ impl Bootstrap {
         self.sources.remove(&partition);
         self.exact.remove(&partition);
         self.furthest.remove(&partition);
+        self.estimate.forget(partition);
     }
 
     /// Records that a partition starts with an empty clock. The clock is exact only if there are no old keys either,
@@ -95,6 +92,10 @@ impl Bootstrap {
         missing: &DotSet,
     ) -> Option<BootstrapStep> {
         let ClockReport { partition, complete, .. } = *report;
+        if replica.is_empty() && replica.pending_clock().is_empty() {
+            // This covers the partitions that a bootstrap had not reached before a restart.
+            self.exact.insert(partition);
+        }
         if !complete {
             // A bootstrapping source with a lower GC watermark may be an older backup. It must catch up first.
             if report.clock.gc_watermark() < replica.pending_clock().gc_watermark() {
@@ -119,25 +120,22 @@ impl Bootstrap {
         Some(if dots_suffice { BootstrapStep::Remainder } else { BootstrapStep::FullSync })
     }
 
-    /// Accounts for a received page. `full_sync_from` is its first key hash if it belongs to a full sync.
+    /// Accounts for a received page, given the number and total size of its objects. `full_sync_from` is its first key
+    /// hash if it belongs to a full sync. `resume_at` is when the rate limit allows the next page: waiting for it is
+    /// not a stall.
     pub(crate) fn on_page(
         &mut self,
-        now: Time,
         from: NodeId,
         partition: PartitionId,
         full_sync_from: Option<u64>,
-        objects: &[PulledObject],
-        clients: Clients,
+        (objects, bytes): (u64, u64),
+        resume_at: Time,
     ) {
-        let bytes_of = |object: &PulledObject| object.key.as_bytes().len() + bytes_of_all(&object.state.versions);
-        let (count, bytes) = (objects.len() as u64, objects.iter().map(bytes_of).sum::<usize>() as u64);
-        self.progress.on_page(from, count, bytes);
-        self.limiter.record_source(now, clients);
-        self.limiter.spend_page(now, count, bytes);
+        self.progress.on_page(from, objects, bytes);
+        self.estimate.on_page(partition, objects);
         if let Some(at) = full_sync_from.filter(|at| self.furthest.get(&partition).is_none_or(|furthest| at > furthest))
         {
-            // Waiting for the rate limit does not count as a stall.
-            self.progress.advance(self.limiter.busy_until(now).unwrap_or(now));
+            self.progress.advance(resume_at);
             self.furthest.insert(partition, at);
         }
     }
@@ -227,15 +225,14 @@ pub(crate) fn is_bootstrap_paused(cx: &Context) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::context::ClientActivity;
     use std::time::Duration;
 
     #[test]
     fn repeated_page_is_not_progress() {
-        let mut bootstrap = Bootstrap::new(RateLimiter::new(1 << 20, ClientActivity::default()));
+        let mut bootstrap = Bootstrap::default();
         let at = |seconds: u64| Time(seconds * 1_000_000);
         let receive = |bootstrap: &mut Bootstrap, seconds, from| {
-            bootstrap.on_page(at(seconds), NodeId(1), PartitionId(0), Some(from), &[], Clients::Idle)
+            bootstrap.on_page(NodeId(1), PartitionId(0), Some(from), (0, 0), at(seconds))
         };
         receive(&mut bootstrap, 1, 0);
         receive(&mut bootstrap, 40, 0);

@@ -10,9 +10,11 @@
 //! docs/internals/layout-changes.md.
 
 mod bootstrap;
+mod progress;
 mod transfer;
 
 pub(crate) use bootstrap::{Bootstrap, BootstrapStep, SourceState, is_bootstrap_paused};
+pub use progress::{BootstrapProgress, Volume};
 pub(crate) use transfer::TransferProgress;
 pub use transfer::{Transfer, TransferError};
 

@@ -4,7 +4,7 @@ use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::node::local::HintTable;
-use crate::replication::{Message, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId};
+use crate::replication::{Command, Message, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId};
 use crate::store::{RecordLocation, RecoveredHint, Sequence};
 use std::sync::Arc;
 
@@ -120,42 +120,84 @@ fn hint_is_delivered_again_if_logging_its_delivery_fails() {
     assert_eq!(scene.hints(f, c), 0);
 }
 
-/// Makes `f` hold a hundred hints for `c`, which it considers down, and holds its disk reads.
-fn many_hints(scene: &mut Scene) -> (NodeId, NodeId) {
+/// The number of small hints that fit into a new window.
+const FIRST_WINDOW: usize = 63;
+
+/// Makes `f` hold `count` hints for `c`, which it considers down.
+fn many_hints(scene: &mut Scene, count: u64) -> (NodeId, NodeId) {
     let [a, _, c] = scene.primaries();
     let [f] = scene.fallbacks();
     scene.down(a, c);
     scene.down(f, c);
-    for _ in 0..100 {
-        scene.command(a, put("k", "1"));
+    for number in 0..count {
+        scene.command(a, Command { key: Key::new(number.to_be_bytes()).unwrap(), ..put("k", "1") });
+        scene.settle_without(&[c]);
     }
-    scene.settle_without(&[c]);
-    assert_eq!(scene.hints(f, c), 100);
-    scene.hold_reads(f);
+    assert_eq!(scene.hints(f, c), count);
     (c, f)
 }
 
 #[test]
 fn hints_being_read_count_towards_the_in_flight_limit() {
     let mut scene = Scene::of(4);
-    let (c, f) = many_hints(&mut scene);
+    let (c, f) = many_hints(&mut scene, 100);
+    scene.hold_reads(f);
     scene.up(f, c);
     scene.wait(1_000);
-    assert_eq!(scene.reads_waiting(f), 64);
+    assert_eq!(scene.reads_waiting(f), FIRST_WINDOW);
 }
 
 #[test]
-fn handoff_is_rate_limited_while_clients_are_active() {
+fn hints_are_delivered_in_few_round_trips_beside_a_single_request() {
     let mut scene = Scene::of(4);
-    let (c, f) = many_hints(&mut scene);
-    scene.command(f, get("other"));
+    let (c, f) = many_hints(&mut scene, 1_500);
+    scene.wait(1_000);
+    scene.run(f, get("other"));
     scene.up(f, c);
-    let at_once = scene.reads_waiting(f);
-    assert!((15..=25).contains(&at_once), "{at_once} hints were sent in a 30 ms burst");
-    scene.wait(10);
-    assert_eq!(scene.reads_waiting(f), at_once);
-    scene.wait(30);
-    assert!((at_once + 15..=at_once + 25).contains(&scene.reads_waiting(f)));
+    scene.sync_pair(f, c);
+    assert_eq!(scene.hints(f, c), 0);
+}
+
+/// The clients use a node that neither holds nor receives the hints.
+#[test]
+fn handoff_yields_to_the_clients_of_another_node_but_finishes() {
+    const HINTS: u64 = 3_000;
+    let mut scene = Scene::of(4);
+    let (c, f) = many_hints(&mut scene, HINTS);
+    let [a, ..] = scene.primaries();
+    // Runs 1,000 reads per second, which take 2 ms, or `disturbed_ms` for a while after each delivery. Returns the
+    // number of hints delivered meanwhile.
+    let serve = |scene: &mut Scene, disturbed_ms: u64, total_ms: u64| {
+        let (at_start, mut elapsed_ms, mut disturbed_until_ms) = (scene.hints(f, c), 0, 0);
+        while elapsed_ms < total_ms {
+            let (before, latency_ms) =
+                (scene.hints(f, c), if elapsed_ms < disturbed_until_ms { disturbed_ms } else { 2 });
+            (0..latency_ms).for_each(|_| _ = scene.command(a, get("other")));
+            scene.wait(latency_ms);
+            scene.settle();
+            elapsed_ms += latency_ms;
+            if scene.hints(f, c) < before {
+                disturbed_until_ms = elapsed_ms + 20;
+            }
+        }
+        at_start - scene.hints(f, c)
+    };
+    scene.wait(1_000);
+    serve(&mut scene, 2, 600);
+    scene.up(f, c);
+    let at_first = serve(&mut scene, 2, 110);
+    assert!((300..1_400).contains(&at_first), "{at_first} hints were delivered beside busy clients");
+    assert_eq!(scene.event_count(f, NodeEvent::TransfersBackedOff), 0);
+    serve(&mut scene, 4, 700);
+    assert!(scene.event_count(f, NodeEvent::TransfersBackedOff) >= 3);
+    let at_last = serve(&mut scene, 4, 100);
+    assert!((50..150).contains(&at_last), "{at_last} hints were delivered beside slowed clients");
+    serve(&mut scene, 4, 1_500);
+    assert_eq!(scene.hints(f, c), 0);
+    scene.wait(1_000);
+    scene.settle();
+    scene.wait(1_000);
+    assert!(scene.recipients(f).is_empty(), "latency queries end with the transfer");
 }
 
 #[test]

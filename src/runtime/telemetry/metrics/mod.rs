@@ -422,7 +422,7 @@ mod tests {
         let holdings = Arc::new(vec![held.clone(), held]);
         metrics.observe_cache_resize(0, 10);
         metrics.observe_cache_resize(10, 7);
-        let hints = vec![HintStatus { target: NodeId(7), count: 3, bytes: 99 }];
+        let hints = vec![HintStatus::new(NodeId(7), 3, 99)];
         let text = metrics.render(&ClusterStatus {
             hints,
             holdings,
@@ -465,7 +465,7 @@ mod tests {
     #[test]
     fn hint_gauge_is_removed_when_a_target_has_no_hints() {
         let metrics = Metrics::new();
-        let hints = vec![HintStatus { target: NodeId(7), count: 3, bytes: 99 }];
+        let hints = vec![HintStatus::new(NodeId(7), 3, 99)];
         metrics.render(&ClusterStatus { hints, ..ClusterStatus::default() });
         assert!(!metrics.render(&ClusterStatus::default()).contains("target="));
     }

@@ -1,6 +1,6 @@
-//! Metrics for data received while bootstrapping partitions.
+//! Metrics for the progress of bootstrap and hinted handoff.
 
-use super::{gauge, total};
+use super::{TargetLabel, gauge, total};
 use crate::runtime::telemetry::status::{ClusterStatus, TransferStatus};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -13,7 +13,7 @@ struct OwnerLabel {
     owner: String,
 }
 
-/// Bootstrap transfers by source node.
+/// Bootstrap transfers by source node, and estimates of the work that is left.
 #[derive(Debug, Default)]
 pub(super) struct TransferMetrics {
     copies: Family<OwnerLabel, Counter>,
@@ -21,6 +21,10 @@ pub(super) struct TransferMetrics {
     bytes: Family<OwnerLabel, Counter>,
     retries: Family<OwnerLabel, Counter>,
     idle_seconds: Gauge,
+    percent: Gauge,
+    keys_left: Gauge,
+    seconds_left: Gauge,
+    hint_seconds_left: Family<TargetLabel, Gauge>,
 }
 
 impl TransferMetrics {
@@ -35,6 +39,12 @@ impl TransferMetrics {
         registry.register("transfer_retries", "Partition copies that were restarted", self.retries.clone());
         let idle = "Seconds since a pending bootstrap transfer last made progress";
         registry.register("transfer_idle_seconds", idle, self.idle_seconds.clone());
+        registry.register("bootstrap_percent", "Progress of the bootstrap; 100 if there is none", self.percent.clone());
+        registry.register("bootstrap_keys_left", "Estimated keys that are not copied yet", self.keys_left.clone());
+        let left = "Estimated seconds until the bootstrap ends; -1 if it has made no recent progress";
+        registry.register("bootstrap_seconds_left", left, self.seconds_left.clone());
+        let left = "Estimated seconds until a shrinking backlog of hints is delivered";
+        registry.register("hint_seconds_left", left, self.hint_seconds_left.clone());
     }
 
     pub(super) fn observe(&self, status: &ClusterStatus) {
@@ -48,5 +58,13 @@ impl TransferMetrics {
             }
         }
         self.idle_seconds.set(gauge(status.transfer_idle_seconds));
+        let bootstrap = status.bootstrap.as_ref();
+        self.percent.set(bootstrap.map_or(100, |of| gauge(of.percent)));
+        self.keys_left.set(bootstrap.map_or(0, |of| gauge(of.keys_total.saturating_sub(of.keys_done))));
+        self.seconds_left.set(bootstrap.map_or(0, |of| of.seconds_left.map_or(-1, gauge)));
+        self.hint_seconds_left.clear();
+        for (hint, seconds) in status.hints.iter().filter_map(|hint| Some((hint, hint.seconds_left?))) {
+            self.hint_seconds_left.get_or_create(&TargetLabel { target: hint.name.clone() }).set(gauge(seconds));
+        }
     }
 }

@@ -11,8 +11,8 @@ use dunlin::runtime::http::{BodyBudget, HttpLimits, HttpState, serve};
 use dunlin::runtime::process::wall_clock::system_wall_clock;
 use dunlin::runtime::service::{CoreHandle, CoreRequest};
 use dunlin::runtime::telemetry::status::{
-    ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow, PartitionStatus,
-    TransferStatus,
+    BootstrapStatus, ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
+    PartitionStatus, TransferStatus,
 };
 use hyper::header::HeaderName;
 use std::collections::BTreeMap;
@@ -104,8 +104,9 @@ pub(crate) fn status() -> ClusterStatus {
         live_layouts: 1,
         partitions: 4,
         replicas: 3,
-        hints: vec![HintStatus { target: NodeId(3), count: 5, bytes: 500 }],
+        hints: vec![HintStatus::new(NodeId(3), 5, 500)],
         partitions_filling: vec![2],
+        bootstrap: Some(BootstrapStatus { percent: 40, keys_total: 9, seconds_left: Some(12), ..Default::default() }),
         transfers: vec![TransferStatus { owner: "n2".into(), copies: 3, bytes: 70, ..TransferStatus::default() }],
         transfer_idle_seconds: 4,
         ready: true,

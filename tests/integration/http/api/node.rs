@@ -107,7 +107,11 @@ fn status_endpoints_describe_the_node_and_cluster() {
         assert_eq!(cluster["members"][1]["state"], json!("suspect"));
         assert_eq!(cluster["members"][1]["addresses"]["http"], json!("a:3"));
         assert_eq!((&cluster["layout_version"], &cluster["partitions_filling"]), (&json!(7), &json!([2])));
-        assert_eq!(cluster["hints"], json!([{"target": "0000000000000003", "count": 5, "bytes": 500}]));
+        assert_eq!(
+            cluster["hints"],
+            json!([{"target": "0000000000000003", "name": "0000000000000003", "count": 5, "bytes": 500,
+                    "drained_per_second": 0, "seconds_left": null}])
+        );
         let ring = api.get("/cluster/ring").await.json().unwrap();
         assert_eq!(ring["partitions"][1], json!({"partition": 1, "primaries": ["n2", "n3", "n4"]}));
         let held = api.get("/cluster/partitions").await.json().unwrap();
@@ -157,6 +161,9 @@ fn requests_are_counted_by_operation_and_status() {
             "dunlin_transfer_copies_total{owner=\"n2\"} 3",
             "dunlin_transfer_bytes_total{owner=\"n2\"} 70",
             "dunlin_transfer_idle_seconds 4",
+            "dunlin_bootstrap_percent 40",
+            "dunlin_bootstrap_keys_left 9",
+            "dunlin_bootstrap_seconds_left 12",
             "dunlin_members{state=\"alive\"} 2",
         ] {
             assert!(text.lines().any(|found| found == line), "{line} in\n{text}");

@@ -5,7 +5,7 @@ use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
 use dunlin::paxos::Ballot;
 use dunlin::policy::Policies;
 use dunlin::replication::{
-    AntiEntropyMessage, CallKind, CallResult, Clients, ClockEntry, ClockNeed, ClockReport, Command, Condition,
+    AntiEntropyMessage, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command, Condition,
     Eligibility, Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
     ListMessage, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest, PullResponse,
     PulledObject, ReadReply, ReadRequest, ReadResult, Refusal, ReplicaCall, ReplicateRequest, RequestId, StoreReply,
@@ -198,7 +198,8 @@ fn replica_messages() -> Vec<Message> {
 fn anti_entropy_messages() -> Vec<Message> {
     let (session, partition, source) = (3, PartitionId(1), (Actor(3), 9));
     let entry = ClockEntry { partition, clock_hash: 1, data_hash: Some(2), need: ClockNeed::IfDifferent };
-    let report = ClockReport { partition, clock: dots(), complete: true, has_residuals: false, resets: 0 };
+    let report =
+        ClockReport { partition, clock: dots(), complete: true, has_residuals: false, resets: 0, keys: 2, bytes: 9 };
     let object = PulledObject { key: key("k"), state: state(), dots: dot(1, 5).into() };
     let query = KeyQuery { prefix: b"a"[..].into(), from: b"ab"[..].into(), limit: 10 };
     let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")) };
@@ -216,6 +217,7 @@ fn anti_entropy_messages() -> Vec<Message> {
             dots: dots(),
             full_sync_from: Some(0),
             bootstrapping: Some(Actor(3)),
+            max_cost: 1 << 16,
         })),
         Message::AntiEntropy(AntiEntropyMessage::PullResponse(PullResponse {
             session,
@@ -226,11 +228,12 @@ fn anti_entropy_messages() -> Vec<Message> {
             next: Some(7),
             failed: false,
             resets: 0,
-            clients: Clients::Idle,
         })),
         Message::List(ListMessage::Request { request: 4, query, partitions: vec![partition], layout: 1 }),
         Message::List(ListMessage::Response { request: 4, page: Some(page), refused: vec![PartitionId(2)] }),
         Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, digest: 1 }),
         Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
+        Message::LatencyQuery { request: 5, period_ms: 100 },
+        Message::LatencyResponse { request: 5, load: ClientLoad { per_second: 900, tail_us: 2_000 } },
     ]
 }
