@@ -53,7 +53,7 @@ impl Shard {
         Self {
             coordinator: Coordinator::default(),
             replica: ReplicaService::default(),
-            expiry: Expiry::new(PartitionId(cx.me.shard as u32)),
+            expiry: Expiry::default(),
             handoff: Handoff::new(&cx),
             anti_entropy: AntiEntropy::default(),
             sessions: SyncSessions::new(&cx),

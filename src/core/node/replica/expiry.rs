@@ -11,7 +11,7 @@ use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag};
 use crate::replication::{Command, Condition, Operation, Options};
 use crate::ring::PartitionId;
 use crate::store::RecordLocation;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// A node removes nothing if its wall clock differs from the median of its peers' clocks by more than this.
@@ -37,7 +37,8 @@ const MAX_IN_FLIGHT: usize = 256;
 /// three replicas, a sweep takes four hours.
 const SWEEP_KEYS: usize = 64;
 
-/// Keys that the sweep reads per pass if it has not found a TTL recently.
+/// Keys that the sweep reads per pass if it has not found a TTL recently. The first sweep never slows down, because it
+/// rebuilds the schedule that the restart has lost.
 const IDLE_SWEEP_KEYS: usize = 4;
 
 /// Average record size at which the sweep slows down. This limits it to 4 MiB per second.
@@ -46,18 +47,20 @@ const SWEEP_BYTES_PER_KEY: usize = 16 << 10;
 /// Number of passes for which the sweep runs at full speed after it has found a TTL.
 const ACTIVE_PASSES: u32 = 240;
 
-/// Maximum number of partitions that one pass skips while searching for keys to read.
+/// Maximum number of partitions that one pass visits.
 const SWEEP_PARTITIONS: usize = 64;
 
 /// Pause between two sweeps.
 const SWEEP_PAUSE: Duration = Duration::from_secs(3600);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Expiry {
     /// Expiry times and key hashes.
     schedule: BTreeSet<(WallTime, u64)>,
-    /// The partition and key hash at which the sweep continues.
-    cursor: (PartitionId, u64),
+    /// The partitions that the current sweep has not finished, each with the key hash at which it continues.
+    unswept: VecDeque<(PartitionId, u64)>,
+    /// Whether a sweep has finished since the process started.
+    has_swept: bool,
     sweep_paused_until: Time,
     /// Remaining passes at full speed.
     active_passes: u32,
@@ -70,17 +73,6 @@ pub(crate) struct Expiry {
 struct PeerClocks(BTreeMap<NodeId, i64>);
 
 impl Expiry {
-    /// Creates the state of the shard whose lowest partition is `first`.
-    pub(crate) fn new(first: PartitionId) -> Expiry {
-        Expiry {
-            schedule: BTreeSet::new(),
-            cursor: (first, 0),
-            sweep_paused_until: Time::default(),
-            active_passes: 0,
-            clocks: PeerClocks::default(),
-        }
-    }
-
     /// Schedules the committed versions that have a TTL.
     pub(crate) fn on_commit(&mut self, commit: &Commit) {
         if let Change::Stored { key, object } = &commit.change {
@@ -184,32 +176,43 @@ impl Expiry {
         if cx.now.time < self.sweep_paused_until {
             return;
         }
-        let keys = if self.active_passes > 0 { SWEEP_KEYS } else { IDLE_SWEEP_KEYS };
+        if self.unswept.is_empty() {
+            self.unswept = cx.shard_partitions().into_iter().map(|partition| (partition, 0)).collect();
+            // With a fixed start, a node that restarts often would never reach the last partitions.
+            self.unswept.rotate_left((cx.now.wall.0 as usize).checked_rem(self.unswept.len()).unwrap_or(0));
+        }
+        let mut keys = if self.active_passes > 0 || !self.has_swept { SWEEP_KEYS } else { IDLE_SWEEP_KEYS };
+        let mut bytes = keys * SWEEP_BYTES_PER_KEY;
         self.active_passes = self.active_passes.saturating_sub(1);
         for _ in 0..SWEEP_PARTITIONS {
-            let (partition, from) = self.cursor;
-            if partition.0 >= cx.view.layout().partitioning.count() {
-                self.cursor = (PartitionId(cx.me.shard as u32), 0);
-                self.sweep_paused_until = cx.now.time + SWEEP_PAUSE;
-                return;
+            let Some((partition, from)) = self.unswept.pop_front() else { break };
+            // A replica that bootstraps after a restart must not wait for the next sweep.
+            if cx.is_primary(partition) && store.get(partition).is_some_and(|replica| !replica.is_readable()) {
+                self.unswept.push_back((partition, from));
+                continue;
             }
-            self.cursor = (PartitionId(partition.0 + cx.me.shards as u32), 0);
             if !self.is_responsible(cx, store, partition) {
                 continue;
             }
             let index = &store.replica(partition).table().index;
-            let mut bytes = 0;
             let fits = |(_, location): &(u64, RecordLocation)| {
                 let before = bytes;
-                bytes += location.length as usize;
-                before < keys * SWEEP_BYTES_PER_KEY
+                bytes = before.saturating_sub(location.length as usize);
+                before > 0
             };
             let slots: Vec<_> = index.from(from).take(keys).take_while(fits).collect();
-            let Some(&(last, _)) = slots.last() else { continue };
-            if let Some((next, _)) = index.from(last).find(|(hash, _)| *hash > last) {
-                self.cursor = (partition, next);
+            let next = slots.last().and_then(|&(last, _)| index.from(last).find(|(hash, _)| *hash > last));
+            if let Some((next, _)) = next {
+                self.unswept.push_front((partition, next));
             }
-            return slots.into_iter().for_each(|slot| store.read_slot(cx, partition, slot, ReadTag::Expiry));
+            keys -= slots.len();
+            slots.into_iter().for_each(|slot| store.read_slot(cx, partition, slot, ReadTag::Expiry));
+            if keys == 0 || bytes == 0 {
+                break;
+            }
+        }
+        if self.unswept.is_empty() {
+            (self.has_swept, self.sweep_paused_until) = (true, cx.now.time + SWEEP_PAUSE);
         }
     }
 }
@@ -272,7 +275,7 @@ mod tests {
 
     #[test]
     fn schedule_yields_due_keys_in_order_and_drops_the_latest_when_full() {
-        let mut expiry = Expiry::new(PartitionId(0));
+        let mut expiry = Expiry::default();
         expiry.schedule.extend([(WallTime(5), 50), (WallTime(3), 30), (WallTime(9), 90)]);
         assert_eq!(expiry.take_due(WallTime(5), 1), [30]);
         assert_eq!(expiry.take_due(WallTime(5), 9), [50]);
