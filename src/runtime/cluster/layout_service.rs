@@ -2,6 +2,7 @@
 
 use super::control_handle::ControlHandle;
 use super::snapshot::ClusterSnapshot;
+use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
 use crate::base::NodeId;
 use crate::control::{ApplyError, TransferMode};
@@ -10,17 +11,18 @@ use crate::replication::{LayoutTracker, Quorum};
 use crate::ring::{
     ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, StagedChanges,
 };
+use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::Settings;
 use crate::runtime::telemetry::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, Type};
 
 /// Handles layout changes requested at this node.
 ///
-/// Staged changes are local and in memory, and last until they are applied or aborted. Operators can stage changes at
+/// Staged changes are local and durable, and last until they are applied or aborted. Operators can stage changes at
 /// different nodes independently. Once one of them applies, the others get a version conflict.
 #[derive(Debug)]
 pub struct LayoutService {
@@ -31,7 +33,7 @@ pub struct LayoutService {
     max_transfer_rate: Option<u64>,
     /// The default R and W.
     quorums: [Quorum; 2],
-    staged: Mutex<Option<StagedChanges>>,
+    staged: Arc<StagedFile>,
 }
 
 /// A layout change requested by an operator. Nodes are given by name or id.
@@ -154,6 +156,9 @@ pub enum LayoutServiceError {
     /// The node cannot save its layouts, so the request was not attempted.
     #[error("this node cannot save the layouts ({0}); nothing was changed, try another node")]
     DiskFull(String),
+    /// The staged changes cannot be saved.
+    #[error("this node cannot save the staged changes ({0}); nothing was changed, try another node")]
+    Staging(String),
     /// The disk became full while the request was in progress.
     #[error(
         "this node has no disk space to save the layouts; the request may still take effect once it has. Check the \
@@ -165,13 +170,22 @@ pub enum LayoutServiceError {
     ShuttingDown,
 }
 
+impl From<ServeError> for LayoutServiceError {
+    fn from(error: ServeError) -> Self {
+        match error {
+            ServeError::Exhausted(why) => LayoutServiceError::DiskFull(why),
+            other => LayoutServiceError::Staging(other.to_string()),
+        }
+    }
+}
+
 /// Returns the OpenAPI schema of [`TransferMode`], which is defined in the core crate.
 pub(crate) fn transfer_mode_schema() -> ObjectBuilder {
     ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["running", "paused"]))
 }
 
 impl LayoutService {
-    /// Creates the service with no staged changes.
+    /// Creates the service and loads the staged changes.
     pub(crate) fn new(
         control: ControlHandle,
         members: watch::Receiver<Arc<ClusterSnapshot>>,
@@ -180,7 +194,8 @@ impl LayoutService {
     ) -> LayoutService {
         let (max_transfer_rate, defaults) = (settings.repair.timings().max_transfer_rate, &settings.defaults);
         let quorums = [defaults.r, defaults.w];
-        LayoutService { control, members, status, max_transfer_rate, quorums, staged: Mutex::new(None) }
+        let staged = Arc::new(StagedFile::load(&settings.node.data_dir));
+        LayoutService { control, members, status, max_transfer_rate, quorums, staged }
     }
 
     /// Returns the current layouts and the progress of each node.
@@ -195,12 +210,12 @@ impl LayoutService {
             transfers: layouts.transfers,
             nodes: members.trackers.iter().map(|(node, tracker)| progress(&members, *node, tracker)).collect(),
             waiting: waiting_nodes(&members).into_iter().map(|node| node.name).collect(),
-            staged: self.staged().clone(),
+            staged: self.staged.get(layouts.newest()),
         }
     }
 
     /// Stages a change in addition to those already staged.
-    pub fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
+    pub async fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
         let members = self.members();
         let layout = &with_current_addresses(&members);
         let change = change_of(&members, layout, request)?;
@@ -212,15 +227,18 @@ impl LayoutService {
                 layout.node(*node).map(|node| node.name.clone()).unwrap_or_default(),
             ));
         }
-        let mut staged = self.staged();
-        // Changes staged on an older layout version are stale, and using them returns an error.
-        staged.get_or_insert_with(|| StagedChanges::on(layout)).stage(layout, change)?;
-        Ok(())
+        self.update_staged(Arc::new(layout.clone()), move |layout, staged| {
+            // Changes staged before another change was applied are stale, and using them returns an error.
+            let mut staged = staged.unwrap_or_else(|| StagedChanges::on(layout));
+            staged.stage(layout, change)?;
+            Ok(Some(staged))
+        })
+        .await
     }
 
     /// Discards the staged changes.
-    pub fn abort(&self) {
-        *self.staged() = None;
+    pub async fn abort(&self) -> Result<(), LayoutServiceError> {
+        self.update_staged(Arc::clone(self.members().view.layouts.newest()), |_, _| Ok(None)).await
     }
 
     /// Returns the effects of the staged changes, including the estimated data transfer.
@@ -248,7 +266,9 @@ impl LayoutService {
         let (layout, next) = self.planned()?;
         let version = next.version;
         unless_disk_full(self.members.clone(), self.control.apply(layout.version, next)).await?;
-        self.abort();
+        if let Err(error) = self.abort().await {
+            tracing::warn!(%error, "the applied changes are still staged; run `dunlin cluster abort`");
+        }
         Ok(version)
     }
 
@@ -261,7 +281,7 @@ impl LayoutService {
     fn planned(&self) -> Result<(Layout, Layout), LayoutServiceError> {
         let members = self.members();
         let layout = with_current_addresses(&members);
-        let mut staged = self.staged().clone().unwrap_or_else(|| StagedChanges::on(&layout));
+        let mut staged = self.staged.get(&layout).unwrap_or_else(|| StagedChanges::on(&layout));
         // An operator who names the nodes to add or remove gets exactly those.
         let names_nodes =
             |change: &Change| matches!(change, Change::Join { .. } | Change::Leave { .. } | Change::Replace { .. });
@@ -278,9 +298,16 @@ impl LayoutService {
         Arc::clone(&self.members.borrow())
     }
 
-    /// Ignores lock poisoning, because every update is a single assignment.
-    fn staged(&self) -> std::sync::MutexGuard<'_, Option<StagedChanges>> {
-        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn update_staged(
+        &self,
+        layout: Arc<Layout>,
+        change: impl FnOnce(&Layout, Option<StagedChanges>) -> Result<Option<StagedChanges>, LayoutServiceError>
+        + Send
+        + 'static,
+    ) -> Result<(), LayoutServiceError> {
+        let file = Arc::clone(&self.staged);
+        let updated = tokio::task::spawn_blocking(move || file.update(&layout, |staged| change(&layout, staged)));
+        updated.await.map_err(|_| LayoutServiceError::ShuttingDown)?
     }
 }
 

@@ -6,4 +6,5 @@
 pub(crate) mod control_handle;
 pub mod layout_service;
 pub(crate) mod snapshot;
+mod staged_file;
 mod transfer_estimate;

@@ -13,3 +13,9 @@ pub const ADMIN_TOKEN_FILE: &str = "admin-token";
 
 /// File with the id and membership address of each node that has moved since the layout was committed, one per line.
 pub(crate) const ADDRESSES_FILE: &str = "addresses";
+
+/// File with the number of the last segment that the current scrub pass has verified.
+pub(crate) const SCRUB_POSITION_FILE: &str = "scrub-position";
+
+/// File with the layout changes that are staged on this node. It is absent if there are none.
+pub(crate) const STAGED_CHANGES_FILE: &str = "staged-changes.json";

@@ -4,10 +4,15 @@
 
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::node::Input;
+use crate::runtime::data_dir::SCRUB_POSITION_FILE;
 use crate::runtime::storage::backend::NodeDisk;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::store::{CorruptRecords, LostRecord, Reader, RecordRef, ScrubProgress, SegmentScrub};
 use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,9 +40,11 @@ pub(crate) fn start(
     handle: MaintenanceHandle,
     reader: Reader<NodeDisk>,
     bytes_per_second: u64,
+    directory: &Path,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
-    let scrubber = Scrubber { handle, reader, bytes_per_second, metrics };
+    let position_file = directory.join(SCRUB_POSITION_FILE);
+    let scrubber = Scrubber { handle, reader, bytes_per_second, position_file, metrics };
     std::thread::Builder::new().name("scrubber".into()).spawn(move || {
         // `run` returns only when the node shuts down.
         let _ = scrubber.run();
@@ -49,6 +56,7 @@ struct Scrubber {
     handle: MaintenanceHandle,
     reader: Reader<NodeDisk>,
     bytes_per_second: u64,
+    position_file: PathBuf,
     metrics: Arc<Metrics>,
 }
 
@@ -60,7 +68,11 @@ enum ScrubResult {
 
 impl Scrubber {
     fn run(self) -> Result<(), Stopped> {
-        let mut last_scrubbed = 0;
+        // A pass can take days. If each restart began a new one, the newest segments might never be verified.
+        let saved = fs::read_to_string(&self.position_file).ok().and_then(|text| text.parse().ok());
+        let mut last_scrubbed: u32 = saved.unwrap_or(0);
+        // A resumed pass is followed by a whole one without a pause, because files may have changed while the node was down.
+        let mut is_resumed = last_scrubbed != 0;
         let mut waited = MIN_ROUND_INTERVAL;
         loop {
             self.scrub_suspects()?;
@@ -73,13 +85,27 @@ impl Scrubber {
                 Some(segment) => {
                     if self.scrub_segment(segment, self.bytes_per_second)? == ScrubResult::Done {
                         last_scrubbed = segment;
+                        self.save_position(segment);
                     }
                 }
                 None => {
-                    self.metrics.scrubbed_round();
-                    (last_scrubbed, waited) = (0, Duration::ZERO);
+                    if !std::mem::take(&mut is_resumed) {
+                        self.metrics.scrubbed_round();
+                        waited = Duration::ZERO;
+                    }
+                    if std::mem::take(&mut last_scrubbed) != 0 {
+                        self.save_position(0);
+                    }
                 }
             }
+        }
+    }
+
+    /// The file is not synced, because losing it only repeats work.
+    fn save_position(&self, segment: u32) {
+        let file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.position_file);
+        if let Err(error) = file.and_then(|mut file| write!(file, "{segment}")) {
+            tracing::debug!(%error, "cannot save the scrub position");
         }
     }
 

@@ -125,6 +125,6 @@ fn start_maintenance(
     let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     compactor::start(compactor, settings.storage.compaction.0, load, Arc::clone(metrics))?;
     let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), shards.clone());
-    scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, Arc::clone(metrics))?;
+    scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, &settings.node.data_dir, Arc::clone(metrics))?;
     Ok([stop_compactor, stop_scrubber])
 }

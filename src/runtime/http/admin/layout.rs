@@ -43,7 +43,7 @@ pub(super) async fn get_layout(request: ApiRequest) -> Result<Response, Problem>
 
 /// Stage a layout change
 ///
-/// Staged changes are kept only on this node, until they are applied or discarded or the node restarts.
+/// Staged changes are kept only on this node, until they are applied or discarded. They survive a restart.
 #[utoipa::path(
     post, path = "/admin/layout/changes", tag = "layout",
     request_body(content = ChangeRequest, example = json!({"change": "weight", "node": "node1", "capacity": 2})),
@@ -53,7 +53,7 @@ pub(super) async fn stage_change(request: ApiRequest) -> Result<Response, Proble
     let layouts = layouts(&request)?;
     let change: ChangeRequest = serde_json::from_slice(&request.read_body(MAX_BODY_BYTES).await?.value)
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid layout change: {error}")))?;
-    layouts.stage(&change)?;
+    layouts.stage(&change).await?;
     let response = response::json(StatusCode::OK, &Staged { staged: layouts.report().staged });
     Ok(with_change(response, json!({"staged": change})))
 }
@@ -63,7 +63,7 @@ pub(super) async fn stage_change(request: ApiRequest) -> Result<Response, Proble
     (status = 200, description = "No changes are staged", body = Staged),
 ))]
 pub(super) async fn discard_changes(request: ApiRequest) -> Result<Response, Problem> {
-    layouts(&request)?.abort();
+    layouts(&request)?.abort().await?;
     Ok(response::json(StatusCode::OK, &Staged { staged: None }))
 }
 
@@ -134,7 +134,7 @@ impl From<LayoutServiceError> for Problem {
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
             Error::DiskFull(_) => Code::DiskFull,
             Error::Stalled => Code::OutcomeUnknown,
-            Error::ShuttingDown => Code::NotReady,
+            Error::ShuttingDown | Error::Staging(_) => Code::NotReady,
             Error::Apply(error) => match error {
                 ApplyError::Stale { .. } | ApplyError::Lost { .. } | ApplyError::Unrelated { .. } => {
                     Code::PreconditionFailed

@@ -1,0 +1,126 @@
+//! Keeps the staged layout changes of a node across restarts.
+
+use crate::base::NodeId;
+use crate::ring::{Layout, StagedChanges};
+use crate::runtime::data_dir::STAGED_CHANGES_FILE;
+use crate::runtime::data_dir::identity::write_durably;
+use crate::runtime::process::error::ServeError;
+use arc_swap::ArcSwapOption;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The file's format version.
+const FORMAT: u32 = 1;
+
+/// The staged changes and the file that stores them. Reading them never waits for the disk.
+#[derive(Debug)]
+pub(super) struct StagedFile {
+    directory: PathBuf,
+    saved: ArcSwapOption<Saved>,
+    /// Serializes updates.
+    updating: Mutex<()>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Saved {
+    format: u32,
+    /// The id, zone and capacity of each node in the layout that the changes were staged on.
+    nodes: Vec<(NodeId, String, u32)>,
+    /// The replication factor of that layout.
+    replicas: usize,
+    staged: StagedChanges,
+}
+
+impl StagedFile {
+    /// Loads the file. An unreadable file is logged and ignored, because the changes can be staged again.
+    pub(super) fn load(directory: &Path) -> StagedFile {
+        let path = directory.join(STAGED_CHANGES_FILE);
+        let saved = read(&path).unwrap_or_else(|error| {
+            tracing::warn!(file = %path.display(), %error, "cannot load the staged layout changes; stage them again");
+            None
+        });
+        StagedFile { directory: directory.into(), saved: ArcSwapOption::from_pointee(saved), updating: Mutex::new(()) }
+    }
+
+    /// Returns the staged changes. They are rebased on `layout` if it has the nodes and replication factor that they were
+    /// staged on, because actor GC creates layout versions without an operator.
+    pub(super) fn get(&self, layout: &Layout) -> Option<StagedChanges> {
+        let saved = self.saved.load_full()?;
+        let is_equivalent = saved.nodes == nodes_of(layout) && saved.replicas == layout.replicas;
+        let base = if is_equivalent { layout.version } else { saved.staged.base };
+        Some(StagedChanges { base, ..saved.staged.clone() })
+    }
+
+    /// Durably replaces the staged changes with the result of `change`, which must be based on `layout`. Blocks. After an
+    /// error the previous changes remain.
+    pub(super) fn update<E: From<ServeError>>(
+        &self,
+        layout: &Layout,
+        change: impl FnOnce(Option<StagedChanges>) -> Result<Option<StagedChanges>, E>,
+    ) -> Result<(), E> {
+        let _updating = self.updating.lock().unwrap_or_else(PoisonError::into_inner);
+        let saved = change(self.get(layout))?.map(|staged| Saved {
+            format: FORMAT,
+            nodes: nodes_of(layout),
+            replicas: layout.replicas,
+            staged,
+        });
+        let path = self.directory.join(STAGED_CHANGES_FILE);
+        match &saved {
+            Some(saved) => {
+                let text = serde_json::to_vec(saved).map_err(|error| ServeError::Failed(error.to_string()))?;
+                write_durably(&self.directory, STAGED_CHANGES_FILE, &text)?;
+            }
+            None => match fs::remove_file(&path).and_then(|()| File::open(&self.directory)?.sync_all()) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(ServeError::from_io(&path, &error).into());
+                }
+                _ => {}
+            },
+        }
+        self.saved.store(saved.map(Arc::new));
+        Ok(())
+    }
+}
+
+/// Leaves out the addresses, which change without an operator.
+fn nodes_of(layout: &Layout) -> Vec<(NodeId, String, u32)> {
+    layout.nodes.iter().map(|node| (node.id, node.zone.clone(), node.capacity)).collect()
+}
+
+fn read(path: &Path) -> io::Result<Option<Saved>> {
+    let saved: Saved = match fs::read(path) {
+        Ok(bytes) => serde_json::from_slice(&bytes)?,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    if saved.format != FORMAT {
+        return Err(io::Error::other(format!("unsupported format {}", saved.format)));
+    }
+    Ok(Some(saved))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::LayoutState;
+    use crate::ring::{Change, ChangeError};
+
+    #[test]
+    fn staged_changes_outlast_actor_gc_but_not_another_change() {
+        let state: LayoutState = serde_json::from_str(include_str!("../../../tests/golden/layouts-1.json")).unwrap();
+        let (layout, directory) = (state.newest(), tempfile::tempdir().unwrap());
+        let weight = Change::Weight { node: layout.nodes[0].id, capacity: 77 };
+        let staged = StagedChanges { base: layout.version, changes: vec![weight] };
+        StagedFile::load(directory.path()).update(layout, |_| Ok::<_, ServeError>(Some(staged))).unwrap();
+        let file = StagedFile::load(directory.path());
+        let collected = layout.next_for_actor_gc(layout.nodes.iter().map(|node| node.id.0).collect()).unwrap();
+        let changed = file.get(&collected).unwrap().plan(&collected).unwrap();
+        assert!(matches!(file.get(&changed).unwrap().plan(&changed), Err(ChangeError::Outdated { .. })));
+        file.update(layout, |_| Ok::<_, ServeError>(None)).unwrap();
+        assert_eq!(StagedFile::load(directory.path()).get(layout), None);
+    }
+}
