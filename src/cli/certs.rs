@@ -119,7 +119,7 @@ impl Issue {
         let node = node.ok_or_else(|| {
             let name = &self.node;
             Failure::new(match &self.url {
-                Some(url) => format!("{url} reports no live node named {name:?}"),
+                Some(url) => format!("{url} knows no node named {name:?}"),
                 None => {
                     format!(
                         "node {name:?} is not in the initial layout; if it joined later, pass --url with the \

@@ -92,7 +92,7 @@ impl Invite {
             Authority::load(layout.cluster, &directory.join(AUTHORITY_FILE), &directory.join(AUTHORITY_KEY_FILE));
         let authority = authority.map_err(|error| Failure::new(format!("{}: {error}", directory.display())))?;
         let known = match &self.url {
-            Some(url) => members(url, &self.login)?,
+            Some(url) => members(url, &self.login, &["alive"])?,
             None => nodes(&layout),
         };
         let name = self.issuer_name(directory, &layout).map_err(Failure::new)?;
@@ -137,13 +137,15 @@ fn nodes(layout: &Layout) -> Vec<Member> {
     known.collect()
 }
 
-/// Returns the id of the live member called `name`, according to the node at `url`.
+/// Returns the id of the member called `name`, according to the node at `url`. It may be down, because a lost node needs a
+/// certificate for its old id.
 pub(crate) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Option<NodeId>, Failure> {
-    Ok(members(url, login)?.into_iter().find(|member| member.name == name).map(|member| member.id))
+    let members = members(url, login, &["alive", "suspect", "down", "left"])?;
+    Ok(members.into_iter().find(|member| member.name == name).map(|member| member.id))
 }
 
-/// Returns the members that the node at `url` reports as alive.
-fn members(url: &str, login: &LoginArgs) -> Result<Vec<Member>, Failure> {
+/// Returns the members that the node at `url` reports in one of `states`, in the order of `states`.
+fn members(url: &str, login: &LoginArgs, states: &[&str]) -> Result<Vec<Member>, Failure> {
     let failed = |error: String| Failure::new(format!("{url}/cluster: {error}"));
     let client = login.client([url]).map_err(|error| failed(error.to_string()))?;
     let response =
@@ -154,7 +156,8 @@ fn members(url: &str, login: &LoginArgs) -> Result<Vec<Member>, Failure> {
     }
     let status: Value = response.json().ok_or_else(|| failed("the response is not JSON".into()))?;
     let members = status.get("members").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-    let alive = members.iter().filter(|member| member.get("state").and_then(Value::as_str) == Some("alive"));
+    let in_state =
+        |state| members.iter().filter(move |member| member.get("state").and_then(Value::as_str) == Some(state));
     let known = |member: &Value| {
         let text = |path: &str| member.pointer(path).and_then(Value::as_str).map(str::to_owned);
         Some(Member {
@@ -164,7 +167,7 @@ fn members(url: &str, login: &LoginArgs) -> Result<Vec<Member>, Failure> {
             membership_address: text("/addresses/membership")?,
         })
     };
-    Ok(alive.filter_map(known).collect())
+    Ok(states.iter().copied().flat_map(in_state).filter_map(known).collect())
 }
 
 fn read(path: &Path) -> Result<String, String> {

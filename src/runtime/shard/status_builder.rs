@@ -5,7 +5,7 @@ use crate::causal::Actor;
 use crate::control::{LayoutFreshness, View};
 use crate::membership::Member;
 use crate::node::{PartitionReport, Transfer};
-use crate::ring::PartitionId;
+use crate::ring::{LayoutNode, PartitionId};
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::telemetry::progress::{ProgressTracker, time_left};
 use crate::runtime::telemetry::status::{
@@ -64,7 +64,7 @@ impl StatusBuilder {
             node: self.node.clone(),
             transfers,
             transfer_idle_seconds: node.transfer_idle.as_secs(),
-            members,
+            members: members.into_iter().chain(self.unseen_members(view)).collect(),
             layout_version: view.layout().version,
             live_layouts: view.layouts.versions.len(),
             partitions: view.layout().partitioning.count(),
@@ -78,6 +78,25 @@ impl StatusBuilder {
             holdings,
             actors: Arc::new(actors),
         }
+    }
+
+    /// Returns the nodes of the newest layout that are missing from the member table, which a restart empties.
+    fn unseen_members(&self, view: &View) -> impl Iterator<Item = MemberStatus> {
+        let is_unseen = |node: &&LayoutNode| node.id != view.me && self.members.members.get(&node.id).is_none();
+        view.layouts.newest().nodes.iter().filter(is_unseen).map(|node| MemberStatus {
+            name: node.name.clone(),
+            id: node.id,
+            state: MemberState::Down,
+            addresses: MemberAddresses {
+                peer: node.address.clone(),
+                membership: node.membership_address.clone(),
+                http: String::new(),
+            },
+            zone: node.zone.clone(),
+            capacity: u64::from(node.capacity),
+            incarnation: 0,
+            version: String::new(),
+        })
     }
 
     /// Returns the reasons why the node is not ready to serve clients.

@@ -12,7 +12,8 @@ use utoipa::ToSchema;
 pub struct ClusterStatus {
     /// This node.
     pub node: NodeStatus,
-    /// All known members, including this node.
+    /// All known members, including this node. A node of the layout that has not been heard from since this node
+    /// started is down, and has no incarnation, HTTP address or version.
     pub members: Vec<MemberStatus>,
     /// The version of the current layout.
     pub layout_version: u64,
