@@ -1,6 +1,6 @@
 //! Verifies the credentials of clients.
 
-use super::caller::{Caller, RulesFreshness};
+use super::caller::{AccessDenied, Caller, RulesFreshness};
 use super::password::{PasswordCheck, PasswordVerifierCache};
 use super::role::{Grant, Role};
 use super::rules::AccessRules;
@@ -22,6 +22,8 @@ pub struct Authenticator {
     passwords: PasswordVerifierCache,
     /// Whether the node has compared its policies with a peer since it started.
     synchronized: AtomicBool,
+    /// Whether the node has stopped waiting for that, and serves under the policies on its disk.
+    uses_saved_rules: AtomicBool,
 }
 
 /// Whether clients without credentials are admitted while the cluster has no users or tokens.
@@ -65,6 +67,7 @@ impl Authenticator {
             admin,
             passwords: PasswordVerifierCache::new(),
             synchronized: AtomicBool::new(true),
+            uses_saved_rules: AtomicBool::new(false),
         }
     }
 
@@ -80,8 +83,36 @@ impl Authenticator {
         self.synchronized.store(true, Ordering::Release);
     }
 
-    fn is_unsynchronized(&self) -> bool {
-        !self.synchronized.load(Ordering::Acquire)
+    /// Stops waiting for peers. Until the policies are synchronized, the saved ones decide every request, but users and
+    /// tokens cannot be changed: see [`authorize_credential_change`](Self::authorize_credential_change).
+    pub fn use_saved_rules(&self) {
+        self.uses_saved_rules.store(true, Ordering::Release);
+    }
+
+    /// Returns whether clients get final decisions: the node has users or tokens, or may assume that none exist.
+    pub(crate) fn can_authenticate(&self) -> bool {
+        self.freshness() != RulesFreshness::PossiblyStale || self.rules.load().requires_authentication
+    }
+
+    /// Checks that `caller`, an admin, may change users and tokens. Under saved rules only the node's admin token may. Any
+    /// other caller may have lost its access while the node was down, and the change would restore it on all nodes.
+    pub fn authorize_credential_change(&self, caller: &Caller) -> Result<(), AccessDenied> {
+        let is_current = caller.freshness().unwrap_or_else(|| self.freshness()) == RulesFreshness::Synchronized;
+        if is_current { Ok(()) } else { Err(AccessDenied::SavedRules) }
+    }
+
+    fn freshness(&self) -> RulesFreshness {
+        if self.synchronized.load(Ordering::Acquire) {
+            RulesFreshness::Synchronized
+        } else if self.uses_saved_rules.load(Ordering::Acquire) {
+            RulesFreshness::Saved
+        } else {
+            RulesFreshness::PossiblyStale
+        }
+    }
+
+    fn admits_anonymous(&self, rules: &AccessRules) -> bool {
+        self.anonymous_access == AnonymousAccess::Allowed && !rules.requires_authentication
     }
 
     /// Replaces the rules. The change applies from the next request.
@@ -97,20 +128,23 @@ impl Authenticator {
     /// Returns whether every client has all permissions, regardless of its credentials.
     pub fn is_open(&self) -> bool {
         // The flag must be read before the rules, because the rules are published before the flag is set.
-        self.anonymous_access == AnonymousAccess::Allowed
-            && !self.is_unsynchronized()
-            && !self.rules.load().requires_authentication
+        self.freshness() == RulesFreshness::Synchronized && self.admits_anonymous(&self.rules.load())
     }
 
     /// Identifies the caller. A token or a cached password costs one BLAKE3 hash; any other password costs an Argon2
     /// hash.
     pub async fn authenticate(&self, credentials: Credentials<'_>, now: WallTime) -> Result<Caller, AuthError> {
         // The flag must be read before the rules, because the rules are published before the flag is set.
-        let is_unsynchronized = self.is_unsynchronized();
-        let freshness = if is_unsynchronized { RulesFreshness::PossiblyStale } else { RulesFreshness::Synchronized };
+        let freshness = self.freshness();
+        let is_unsynchronized = freshness == RulesFreshness::PossiblyStale;
         let rejection = if is_unsynchronized { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
-        if let Some(text) = credentials.bearer {
-            return self.authenticate_token(text, now, freshness).ok_or(rejection);
+        let token = credentials.bearer.map(|text| self.authenticate_token(text, now, freshness).ok_or(rejection));
+        // Like an open cluster, saved rules without users ignore all credentials except the node's admin token.
+        if freshness == RulesFreshness::Saved && self.admits_anonymous(&self.rules.load()) {
+            return Ok(token.and_then(Result::ok).unwrap_or(Caller::Unrestricted));
+        }
+        if let Some(caller) = token {
+            return caller;
         }
         if let Some((name, password)) = credentials.basic {
             return self.authenticate_user(name, password, freshness).await.map_err(|error| match error {
@@ -122,7 +156,7 @@ impl Authenticator {
         let named = credentials.certificate.and_then(|name| Some((name, rules.users.get(name)?)));
         Ok(match named {
             Some((name, user)) => Caller::authenticated(format!("user {name}"), user.grants.clone(), freshness),
-            None if self.anonymous_access == AnonymousAccess::Allowed && !rules.requires_authentication => {
+            None if self.admits_anonymous(&rules) => {
                 if is_unsynchronized {
                     Caller::Unsynchronized
                 } else {

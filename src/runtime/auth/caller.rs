@@ -31,6 +31,8 @@ pub(super) enum RulesFreshness {
     Synchronized,
     /// The rules were loaded from disk at startup. The grants may have been revoked while the node was down.
     PossiblyStale,
+    /// Like `PossiblyStale`, but the node has stopped waiting for its peers.
+    Saved,
 }
 
 /// The reason that a caller may not perform an operation.
@@ -39,6 +41,12 @@ pub enum AccessDenied {
     /// The node cannot decide until it has received the current users and tokens from a peer.
     #[error("the node is starting and has not synchronized users and tokens yet; retry")]
     NotSynchronized,
+    /// The node serves under its saved users and tokens, and the request would change them.
+    #[error(
+        "this node has not synchronized users and tokens since it started, so they cannot be changed here; start more \
+         nodes, or authenticate with the admin-token file in this node's data directory"
+    )]
+    SavedRules,
     /// The caller sent no credentials.
     #[error("authentication is required: send a bearer token, a user name and password, or a client certificate")]
     Unauthenticated,
@@ -83,6 +91,14 @@ impl Caller {
             Role::Public | Role::Metrics | Role::Admin => "",
         };
         Err(AccessDenied::Forbidden { caller: principal.name.clone(), role, scope })
+    }
+
+    /// Returns the freshness of the rules that authenticated the caller, or `None` if it is anonymous.
+    pub(super) fn freshness(&self) -> Option<RulesFreshness> {
+        match self {
+            Caller::Authenticated(principal) => Some(principal.freshness),
+            Caller::Unrestricted | Caller::Unsynchronized | Caller::Unauthenticated => None,
+        }
     }
 
     /// Returns whether the caller has `role` for at least one prefix.

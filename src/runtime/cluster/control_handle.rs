@@ -30,12 +30,10 @@ pub(crate) enum ControlRequest {
         /// Receives the result once the change is durable.
         response: oneshot::Sender<Result<(), ApplyError>>,
     },
-    /// Sets or removes a policy.
-    SetPolicy {
-        /// The policy's name.
-        name: String,
-        /// The new value, or `None` to remove the policy.
-        value: Option<String>,
+    /// Sets or removes policies atomically.
+    SetPolicies {
+        /// The name of each policy, with its new value or `None` to remove it.
+        entries: Vec<(String, Option<String>)>,
         /// Receives the result.
         response: oneshot::Sender<Result<(), PolicyError>>,
     },
@@ -92,8 +90,13 @@ impl ControlHandle {
 
     /// Sets a policy, or removes it if `value` is `None`. Returns `None` if the control thread has exited.
     pub(crate) async fn set_policy(&self, name: String, value: Option<String>) -> Option<Result<(), PolicyError>> {
+        self.set_policies(vec![(name, value)]).await
+    }
+
+    /// Like [`Self::set_policy`], for several policies that change together or not at all.
+    pub(crate) async fn set_policies(&self, entries: Vec<(String, Option<String>)>) -> Option<Result<(), PolicyError>> {
         let (response, receiver) = oneshot::channel();
-        self.messages.send(ControlRequest::SetPolicy { name, value, response }).await.ok()?;
+        self.messages.send(ControlRequest::SetPolicies { entries, response }).await.ok()?;
         receiver.await.ok()
     }
 }

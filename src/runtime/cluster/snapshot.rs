@@ -34,7 +34,7 @@ pub(crate) struct ClusterSnapshot {
     pub(crate) persist_stall: Option<String>,
     /// This node's copy of the policies.
     pub(crate) policies: Arc<Policies>,
-    /// Whether the node can authenticate clients: it has users or tokens, or has confirmed with a peer that none exist.
+    /// Whether the node can authenticate clients: it has users or tokens, or may assume that none exist.
     pub(crate) credentials_synced: bool,
 }
 

@@ -10,7 +10,7 @@ use crate::runtime::auth::Authenticator;
 use crate::runtime::cluster::control_handle::{ControlInbox, ControlRequest};
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};
-use crate::runtime::data_dir::policies::save_policies;
+use crate::runtime::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
 use crate::runtime::process::error::ServeError;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::runtime::transport::Transport;
@@ -24,6 +24,10 @@ use tokio::task::JoinHandle;
 
 /// How long a leaving node keeps announcing its departure and finishing requests from peers.
 pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(1);
+
+/// How long a restarted node waits for its peers' users and tokens before it serves under the saved ones. Running peers
+/// respond much sooner, and a majority that starts together is synchronized after three seconds.
+const SAVED_POLICIES_DELAY: Duration = Duration::from_secs(5);
 
 /// A file write in progress, if any.
 type Saving = Option<JoinHandle<Result<(), String>>>;
@@ -51,6 +55,9 @@ pub(super) struct ControlTask {
     halted: Option<ServeError>,
     /// The data directory.
     directory: PathBuf,
+    policy_writer: PolicyWriter,
+    /// Whether the saved policies take effect if no peer responds within [`SAVED_POLICIES_DELAY`].
+    may_use_saved_policies: bool,
     saving_layouts: Saving,
     saving_policies: Saving,
     persist_stall: PersistStall,
@@ -67,6 +74,7 @@ impl ControlTask {
         control: Control,
         endpoint: DetectorEndpoint,
         directory: PathBuf,
+        saved: SavedPolicies,
         context: ControlContext,
     ) -> Self {
         Self {
@@ -74,6 +82,8 @@ impl ControlTask {
             endpoint,
             context,
             halted: None,
+            may_use_saved_policies: saved.history == PolicyHistory::Synchronized,
+            policy_writer: PolicyWriter::new(directory.clone(), saved),
             directory,
             saving_layouts: None,
             saving_policies: None,
@@ -89,10 +99,8 @@ impl ControlTask {
     pub(super) async fn run(mut self) {
         let started = Instant::now();
         let (mut effects, mut persist_stall) = (Vec::new(), self.persist_stall.subscribe());
-        let links = self.context.links.borrow_and_update().clone();
-        self.handle(started, ControlInput::Links(links), &mut effects);
-        // Publish once now, because a single-node cluster may never have another change.
-        self.publish();
+        let saved_policies_due = (started + SAVED_POLICIES_DELAY).into();
+        self.begin(started, &mut effects);
         loop {
             let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
@@ -113,6 +121,7 @@ impl ControlTask {
                 next = saved(&mut self.saving_layouts, ControlInput::Persisted) => next,
                 next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
                 Ok(()) = persist_stall.changed() => Next::Publish,
+                () = tokio::time::sleep_until(saved_policies_due), if self.may_use_saved_policies => Next::UseSavedPolicies,
                 // Use a new timer each time. Most deadlines belong to pings that get a response, and a stale timer
                 // would wake the thread.
                 () = tokio::time::sleep_until(due.into()) => {
@@ -123,6 +132,10 @@ impl ControlTask {
             let input = match next {
                 Next::Input(input) => input,
                 Next::Request(request) => self.take(request),
+                Next::UseSavedPolicies => {
+                    self.use_saved_policies();
+                    continue;
+                }
                 Next::Publish => {
                     self.publish();
                     continue;
@@ -147,6 +160,35 @@ impl ControlTask {
         }
     }
 
+    fn begin(&mut self, started: Instant, effects: &mut Vec<ControlEffect>) {
+        // The only node of a layout has no peers to synchronize with.
+        if self.control.policies_synced() {
+            self.on_policies_synced();
+        }
+        let links = self.context.links.borrow_and_update().clone();
+        self.handle(started, ControlInput::Links(links), effects);
+        // Publish once now, because a single-node cluster may never have another change.
+        self.publish();
+    }
+
+    fn use_saved_policies(&mut self) {
+        self.may_use_saved_policies = false;
+        self.context.authenticator.use_saved_rules();
+        tracing::warn!("too few peers have responded; serving under the saved users and tokens until they do");
+        self.publish();
+    }
+
+    fn on_policies_synced(&mut self) {
+        self.may_use_saved_policies = false;
+        self.context.authenticator.mark_synchronized();
+        let writer = self.policy_writer.clone();
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = writer.mark_synchronized() {
+                tracing::warn!(%error, "cannot save the policies; after a restart this node will wait for a peer");
+            }
+        });
+    }
+
     async fn announce_leave(&mut self, started: Instant, effects: &mut Vec<ControlEffect>) {
         let gossip = async {
             while let Some(packet) = self.endpoint.recv().await {
@@ -163,10 +205,10 @@ impl ControlTask {
             ControlRequest::Apply { expected, layout, response } => {
                 ControlInput::Apply { request: self.register(response), expected, layout }
             }
-            ControlRequest::SetPolicy { name, value, response } => {
+            ControlRequest::SetPolicies { entries, response } => {
                 self.last_request += 1;
                 self.policy_requests.insert(self.last_request, response);
-                ControlInput::Policies(PolicyInput::Write { request: self.last_request, name, value })
+                ControlInput::Policies(PolicyInput::WriteAll { request: self.last_request, entries })
             }
             ControlRequest::SetTransfers { mode, response } => {
                 ControlInput::SetTransfers { request: self.register(response), mode }
@@ -197,10 +239,9 @@ impl ControlTask {
     /// Saves the policies. A full disk is fatal here, because a node that waited would keep accepting revoked
     /// credentials.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
-        let directory = self.directory.clone();
-        self.saving_policies = Some(tokio::task::spawn_blocking(move || {
-            save_policies(&directory, &policies).map_err(|error| error.to_string())
-        }));
+        let writer = self.policy_writer.clone();
+        self.saving_policies =
+            Some(tokio::task::spawn_blocking(move || writer.save(&policies).map_err(|error| error.to_string())));
     }
 
     fn handle(&mut self, started: Instant, input: ControlInput, effects: &mut Vec<ControlEffect>) {
@@ -230,7 +271,7 @@ impl ControlTask {
                     needs_publish = true;
                 }
                 ControlEffect::PoliciesSynced => {
-                    self.context.authenticator.mark_synchronized();
+                    self.on_policies_synced();
                     needs_publish = true;
                 }
                 ControlEffect::PolicyWritten { request, result } => {
@@ -267,8 +308,7 @@ impl ControlTask {
             halted: self.halted.clone(),
             persist_stall: self.persist_stall.borrow().clone(),
             policies: Arc::clone(self.control.policies()),
-            credentials_synced: self.control.policies_synced()
-                || self.context.authenticator.rules().requires_authentication,
+            credentials_synced: self.context.authenticator.can_authenticate(),
         }));
     }
 }
@@ -288,6 +328,8 @@ enum Next {
     Request(ControlRequest),
     /// Saving the layouts has stalled or recovered.
     Publish,
+    /// [`SAVED_POLICIES_DELAY`] has passed without a policy sync.
+    UseSavedPolicies,
     /// The layouts or policies could not be saved.
     Failed(String),
 }

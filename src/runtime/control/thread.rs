@@ -6,6 +6,7 @@ use crate::base::Random;
 use crate::control::{Control, LayoutReplicator, PolicyReplicator};
 use crate::membership::{Detector, Identity};
 use crate::runtime::data_dir::identity::NodeIdentity;
+use crate::runtime::data_dir::policies::SavedPolicies;
 use crate::runtime::process::SHUTDOWN_TIMEOUT;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::Settings;
@@ -43,7 +44,8 @@ impl ControlThread {
             PolicyReplicator::new(identity.node, identity.policies.clone(), entropy()).with_initial_sync(nodes);
         let control =
             Control::new(identity.node, layouts, policies, detector, shards).with_actor_gc(settings.cluster.actor_gc);
-        let task = ControlTask::new(control, endpoint, directory.clone(), context);
+        let saved = SavedPolicies { policies: identity.policies.clone(), history: identity.policy_history };
+        let task = ControlTask::new(control, endpoint, directory.clone(), saved, context);
         let thread = std::thread::Builder::new()
             .name("membership".into())
             .spawn(move || {

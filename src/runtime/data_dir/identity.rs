@@ -2,8 +2,8 @@
 
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, load_layouts};
-use super::policies::{POLICIES_FILE, load_policies};
-use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE};
+use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
+use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
 use crate::base::{ClusterId, NodeId, WallTime};
 use crate::control::LayoutState;
 use crate::policy::Policies;
@@ -53,6 +53,8 @@ pub(crate) fn is_own_file(name: &FileName) -> bool {
         ADMIN_TOKEN_FILE,
         INCARNATION_FILE,
         ADDRESSES_FILE,
+        SCRUB_POSITION_FILE,
+        STAGED_CHANGES_FILE,
     ];
     own.contains(&name) || is_join_file(name)
 }
@@ -65,6 +67,7 @@ pub(crate) struct NodeIdentity {
     pub(crate) layouts: LayoutState,
     pub(crate) prior_membership: PriorMembership,
     pub(crate) policies: Policies,
+    pub(crate) policy_history: PolicyHistory,
     pub(crate) reset_key: [u8; 64],
     pub(crate) connection_key: u64,
     /// Higher than at any previous start.
@@ -87,7 +90,7 @@ impl NodeIdentity {
         create_data_dir(directory)?;
         let (initial, first) = layout(settings, directory)?;
         let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
-        let policies = load_policies(directory)?;
+        let SavedPolicies { policies, history: policy_history } = load_policies(directory)?;
         let layout = Layout::clone(layouts.newest());
         check(settings, &layout)?;
         let node = node_of(settings, &layout, directory)?;
@@ -108,6 +111,7 @@ impl NodeIdentity {
             layouts,
             prior_membership: past,
             policies,
+            policy_history,
             reset_key,
             connection_key,
             incarnation,

@@ -6,55 +6,118 @@ use crate::runtime::process::error::ServeError;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
-/// Created when the first policy is set. Only the owner can read it, because it contains password hashes.
+/// Created when the node first synchronizes its policies. Only the owner can read it, because it contains password
+/// hashes.
 pub(crate) const POLICIES_FILE: &str = "policies.json";
 
 /// The file's format version.
 const FORMAT: u32 = 1;
 
+/// Whether a node has ever had all policies of its cluster. Only then does the absence of users on its disk mean that
+/// the cluster had none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum PolicyHistory {
+    #[default]
+    Synchronized,
+    /// The data directory is new or was wiped.
+    NeverSynchronized,
+}
+
+/// The contents of the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SavedPolicies {
+    pub(crate) policies: Policies,
+    pub(crate) history: PolicyHistory,
+}
+
+/// Writes the file for a running node. All methods block.
+#[derive(Debug, Clone)]
+pub(crate) struct PolicyWriter {
+    directory: PathBuf,
+    /// Locked during a write.
+    saved: Arc<Mutex<SavedPolicies>>,
+}
+
 #[derive(Serialize)]
 struct PoliciesFile<'a> {
     format: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<PolicyHistory>,
     #[serde(flatten)]
     policies: &'a Policies,
 }
 
 /// The part of the file that is parsed first, to check the format version.
 #[derive(Deserialize)]
-struct FormatHeader {
+struct Header {
     format: u32,
+    #[serde(default)]
+    history: PolicyHistory,
 }
 
-/// Loads the policies. A missing file counts as empty.
-pub(crate) fn load_policies(directory: &Path) -> Result<Policies, ServeError> {
+impl PolicyWriter {
+    /// Creates the writer for a file that holds `saved`.
+    pub(crate) fn new(directory: PathBuf, saved: SavedPolicies) -> PolicyWriter {
+        PolicyWriter { directory, saved: Arc::new(Mutex::new(saved)) }
+    }
+
+    /// Atomically replaces the saved policies.
+    pub(crate) fn save(&self, policies: &Policies) -> Result<(), ServeError> {
+        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        write(&self.directory, policies, saved.history)?;
+        saved.policies = policies.clone();
+        Ok(())
+    }
+
+    /// Records that the saved policies are complete. Writes the file only the first time.
+    pub(crate) fn mark_synchronized(&self) -> Result<(), ServeError> {
+        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        match std::mem::replace(&mut saved.history, PolicyHistory::Synchronized) {
+            PolicyHistory::Synchronized => Ok(()),
+            PolicyHistory::NeverSynchronized => save_policies(&self.directory, &saved.policies),
+        }
+    }
+}
+
+/// Loads the policies. A missing file counts as empty and never synchronized.
+pub(crate) fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     let path = directory.join(POLICIES_FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Policies::default()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Ok(SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized });
+        }
         Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
     parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}", path.display())))
 }
 
-/// Atomically replaces the saved policies.
+/// Atomically replaces the saved policies with a complete copy of the cluster's.
 pub(crate) fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
-    let text = serialize(policies).map_err(|error| ServeError::Failed(error.to_string()))?;
+    write(directory, policies, PolicyHistory::Synchronized)
+}
+
+fn write(directory: &Path, policies: &Policies, history: PolicyHistory) -> Result<(), ServeError> {
+    let text = serialize(policies, history).map_err(|error| ServeError::Failed(error.to_string()))?;
     write_durably(directory, POLICIES_FILE, text.as_bytes())
 }
 
-fn serialize(policies: &Policies) -> serde_json::Result<String> {
-    serde_json::to_string(&PoliciesFile { format: FORMAT, policies })
+fn serialize(policies: &Policies, history: PolicyHistory) -> serde_json::Result<String> {
+    let history = (history != PolicyHistory::default()).then_some(history);
+    serde_json::to_string(&PoliciesFile { format: FORMAT, history, policies })
 }
 
-fn parse(text: &str) -> Result<Policies, String> {
+fn parse(text: &str) -> Result<SavedPolicies, String> {
     let not_policies = |error| format!("invalid policies file: {error}");
-    let FormatHeader { format } = serde_json::from_str(text).map_err(not_policies)?;
+    let Header { format, history } = serde_json::from_str(text).map_err(not_policies)?;
     if format != FORMAT {
         return Err(format!("unsupported format {format}; this version supports format {FORMAT}"));
     }
-    serde_json::from_str(text).map_err(not_policies)
+    Ok(SavedPolicies { policies: serde_json::from_str(text).map_err(not_policies)?, history })
 }
 
 #[cfg(test)]
@@ -66,10 +129,10 @@ mod tests {
 
     #[test]
     fn golden_file_round_trips() {
-        let policies = parse(GOLDEN).unwrap();
+        let SavedPolicies { policies, history } = parse(GOLDEN).unwrap();
         assert_eq!(policies.get("namespace/logs/"), Some(r#"{"ttl_ms":600000}"#));
         assert_eq!((policies.get("token/a1"), policies.version("token/a1").is_some()), (None, true));
-        assert_eq!(serialize(&policies).unwrap(), GOLDEN.trim_end());
+        assert_eq!(serialize(&policies, history).unwrap(), GOLDEN.trim_end());
     }
 
     #[test]
@@ -83,10 +146,13 @@ mod tests {
     fn saved_policies_are_reloaded_and_readable_only_by_the_owner() {
         use std::os::unix::fs::PermissionsExt;
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(load_policies(directory.path()).unwrap(), Policies::default());
-        let policies = parse(GOLDEN).unwrap();
-        save_policies(directory.path(), &policies).unwrap();
-        assert_eq!(load_policies(directory.path()).unwrap(), policies);
+        let load = || load_policies(directory.path()).unwrap();
+        assert_eq!(load().policies, Policies::default());
+        let (writer, golden) = (PolicyWriter::new(directory.path().into(), load()), parse(GOLDEN).unwrap());
+        writer.save(&golden.policies).unwrap();
+        assert_eq!(load(), SavedPolicies { history: PolicyHistory::NeverSynchronized, ..golden.clone() });
+        writer.mark_synchronized().unwrap();
+        assert_eq!(load(), golden);
         let mode = fs::metadata(directory.path().join(POLICIES_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }

@@ -72,6 +72,13 @@ pub enum PolicyInput {
         /// The new value, or `None` to remove the entry.
         value: Option<String>,
     },
+    /// Like [`PolicyInput::Write`], for several entries. Either all of them become durable on this node, or none.
+    WriteAll {
+        /// A request id chosen by the driver, unique among requests in flight.
+        request: u64,
+        /// The name of each entry, with its new value or `None` to remove it.
+        entries: Vec<(String, Option<String>)>,
+    },
     /// The last [`PolicyEffect::Persist`] is durable.
     Persisted,
     /// The complete set of peers that are up.
@@ -147,12 +154,8 @@ impl PolicyReplicator {
     pub fn handle(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<PolicyEffect>) {
         match input {
             PolicyInput::Message { from, message } => self.receive(now.time, from, message, effects),
-            PolicyInput::Write { request, name, value } => {
-                match Arc::make_mut(&mut self.state).write(now.wall, self.me, &name, value) {
-                    Ok(()) => self.deferred.push(Deferred::Written(request)),
-                    Err(error) => effects.push(PolicyEffect::Written { request, result: Err(error) }),
-                }
-            }
+            PolicyInput::Write { request, name, value } => self.write(now, request, vec![(name, value)], effects),
+            PolicyInput::WriteAll { request, entries } => self.write(now, request, entries, effects),
             PolicyInput::Persisted => self.persisted(effects),
             PolicyInput::Peers(peers) => self.set_peers(peers, effects),
             PolicyInput::Tick => {}
@@ -199,6 +202,23 @@ impl PolicyReplicator {
     fn defer(&mut self, deferred: Deferred) {
         if !self.deferred.contains(&deferred) {
             self.deferred.push(deferred);
+        }
+    }
+
+    fn write(
+        &mut self,
+        now: Now,
+        request: u64,
+        entries: Vec<(String, Option<String>)>,
+        effects: &mut Vec<PolicyEffect>,
+    ) {
+        let mut changed = Policies::clone(&self.state);
+        match entries.into_iter().try_for_each(|(name, value)| changed.write(now.wall, self.me, &name, value)) {
+            Ok(()) => {
+                self.state = Arc::new(changed);
+                self.deferred.push(Deferred::Written(request));
+            }
+            Err(error) => effects.push(PolicyEffect::Written { request, result: Err(error) }),
         }
     }
 

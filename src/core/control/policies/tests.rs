@@ -196,3 +196,19 @@ fn write_is_not_visible_before_it_is_durable() {
     let (done, published) = handle(PolicyInput::Persisted);
     assert!(published && done.contains(&PolicyEffect::Written { request: 5, result: Ok(()) }), "{done:?}");
 }
+
+#[test]
+fn several_entries_are_written_together_or_not_at_all() {
+    let mut replicator = PolicyReplicator::new(NodeId(1), Policies::default(), Random::from_seed(1));
+    let mut write = |names: [&str; 2]| {
+        let (mut effects, entries) = (Vec::new(), names.map(|name| (name.into(), Some("1".into()))).to_vec());
+        let now = Now { time: Time(1), wall: WallTime(1) };
+        replicator.handle(now, PolicyInput::WriteAll { request: 5, entries }, &mut effects);
+        effects
+    };
+    let refused = write(["a", ""]);
+    assert!(matches!(refused[..], [PolicyEffect::Written { result: Err(_), .. }]), "{refused:?}");
+    let accepted = write(["b", "c"]);
+    let [PolicyEffect::Persist(policies)] = &accepted[..] else { panic!("{accepted:?}") };
+    assert_eq!(policies.iter().map(|(name, _)| name).collect::<Vec<_>>(), ["b", "c"]);
+}

@@ -96,7 +96,7 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
     responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
 )]
 pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
     let (name, user): (String, UserRequest) = (name(&request)?, parse_json(&body.value)?);
     let change = json!({"user": name, "set": user.redacted()});
     admin.set_user(&name, user).await?;
@@ -110,7 +110,7 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     responses((status = 204, description = "The user was removed")),
 )]
 pub(super) async fn remove_user(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, name) = (admin(&request)?, name(&request)?);
+    let (admin, name) = (credential_admin(&request)?, name(&request)?);
     admin.remove_user(&name).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"user": name, "removed": true})))
 }
@@ -138,7 +138,7 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
     responses((status = 201, description = "The new token. Its secret cannot be retrieved again.", body = NewToken)),
 )]
 pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
     let settings: TokenRequest = parse_json(&body.value)?;
     let token = admin.create_token(settings.clone(), request.state.service.now()).await?;
     let mut response = response::json(StatusCode::CREATED, &token);
@@ -153,9 +153,15 @@ pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Proble
     responses((status = 204, description = "The token was revoked")),
 )]
 pub(super) async fn revoke_token(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, id) = (admin(&request)?, name(&request)?);
+    let (admin, id) = (credential_admin(&request)?, name(&request)?);
     admin.revoke_token(&id).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"token": id, "revoked": true})))
+}
+
+/// Like [`admin`], for a request that changes users or tokens.
+pub(super) fn credential_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
+    request.state.service.authenticator().authorize_credential_change(&request.caller)?;
+    admin(request)
 }
 
 fn admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
@@ -167,7 +173,7 @@ fn admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
 }
 
 /// Parses a JSON body. The error does not quote the offending value, which could be a password.
-fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     serde_json::from_slice(body).map_err(|error| {
         let message = error.to_string();
         let reason = match message.split_once("expected ") {

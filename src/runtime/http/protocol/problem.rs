@@ -120,7 +120,7 @@ impl From<AccessDenied> for Problem {
     fn from(denied: AccessDenied) -> Problem {
         let detail = denied.to_string();
         match denied {
-            AccessDenied::NotSynchronized => Problem::transient(Code::NotReady, detail),
+            AccessDenied::NotSynchronized | AccessDenied::SavedRules => Problem::transient(Code::NotReady, detail),
             AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
             AccessDenied::Forbidden { role, .. } => {
                 Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(role.name())).not_retryable()
