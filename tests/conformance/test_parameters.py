@@ -66,6 +66,7 @@ def test_ttl_has_units_and_bounds(node: Node, key: str, source: str) -> None:
         assert node.request("GET", key)["dunlin-expires-at"] == expires_at
     for ttl in ["0", "-5", "1.5h", "soon", "36501d", "99999999999999999999", ""]:
         assert put(ttl)[0] == 400
+    assert put("none") == (204, None)
     assert node.put(key, "x")["dunlin-expires-at"] is None
 
 

@@ -70,7 +70,7 @@ pub struct PutArgs {
     /// Content type to store with the value
     #[arg(long)]
     pub content_type: Option<String>,
-    /// Time to live, e.g. 10m, 1h or 7d
+    /// Time to live, e.g. 10m, 1h or 7d, or none to override the namespace's default
     #[arg(long)]
     pub ttl: Option<String>,
 }

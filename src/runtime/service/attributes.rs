@@ -25,7 +25,16 @@ const CURL_DEFAULT_TYPE: &str = "application/x-www-form-urlencoded";
 pub struct ValueAttributes {
     content_type: String,
     metadata: Vec<(String, String)>,
-    ttl_ms: Option<u64>,
+    ttl: Option<Ttl>,
+}
+
+/// The time to live that a request sets. It overrides the default of the namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ttl {
+    /// The value expires after this many milliseconds.
+    Millis(u64),
+    /// The value does not expire.
+    Unlimited,
 }
 
 /// The reason that the attributes of a value are invalid.
@@ -47,11 +56,11 @@ pub enum AttributeError {
 
 impl ValueAttributes {
     /// Validates the attributes. Metadata names are converted to lower case, and entries with an empty name are dropped.
-    /// Without `ttl_ms` the default of the namespace applies.
+    /// Without `ttl` the default of the namespace applies.
     pub fn new(
         content_type: Option<&str>,
         metadata: BTreeMap<String, String>,
-        ttl_ms: Option<u64>,
+        ttl: Option<Ttl>,
     ) -> Result<ValueAttributes, AttributeError> {
         let content_type = content_type.unwrap_or_default();
         if !is_printable(content_type) || content_type.trim().len() > MAX_CONTENT_TYPE_BYTES {
@@ -60,12 +69,17 @@ impl ValueAttributes {
         let content_type = Some(content_type.trim())
             .filter(|given| !given.is_empty() && !given.eq_ignore_ascii_case(CURL_DEFAULT_TYPE))
             .unwrap_or(DEFAULT_CONTENT_TYPE);
-        Ok(ValueAttributes { content_type: content_type.into(), metadata: normalize_metadata(metadata)?, ttl_ms })
+        Ok(ValueAttributes { content_type: content_type.into(), metadata: normalize_metadata(metadata)?, ttl })
     }
 
     pub(super) fn into_content(self, value: Bytes, default_ttl_ms: Option<u64>) -> NewContent {
-        let ValueAttributes { content_type, metadata, ttl_ms } = self;
-        NewContent { value, content_type, metadata, ttl_ms: ttl_ms.or(default_ttl_ms) }
+        let ValueAttributes { content_type, metadata, ttl } = self;
+        let ttl_ms = match ttl {
+            Some(Ttl::Millis(ttl_ms)) => Some(ttl_ms),
+            Some(Ttl::Unlimited) => None,
+            None => default_ttl_ms,
+        };
+        NewContent { value, content_type, metadata, ttl_ms }
     }
 }
 

@@ -26,7 +26,7 @@ mod token_secrets;
 
 pub use access_admin::{AccessAdmin, AccessError, NewToken, TokenRequest, UserRequest};
 pub use attributes::{
-    AttributeError, DEFAULT_CONTENT_TYPE, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_TTL_MS, ValueAttributes,
+    AttributeError, DEFAULT_CONTENT_TYPE, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_TTL_MS, Ttl, ValueAttributes,
 };
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 pub use error::ServiceError;

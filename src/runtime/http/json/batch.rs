@@ -61,7 +61,7 @@ pub(crate) enum TimeToLive {
 pub(crate) struct Seconds(pub(crate) u64);
 
 #[derive(Debug, Deserialize, ToSchema)]
-#[schema(pattern = "^[0-9]+(ms|s|m|h|d)?$")]
+#[schema(pattern = "^([0-9]+(ms|s|m|h|d)?|none)$")]
 pub(crate) struct DurationText(pub(crate) String);
 
 /// One result per operation, in request order.

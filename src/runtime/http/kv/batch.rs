@@ -11,8 +11,8 @@ use crate::runtime::http::protocol::problem::{Code, Problem};
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::service::{
-    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, ValueAttributes,
-    WriteRequest,
+    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, Ttl,
+    ValueAttributes, WriteRequest,
 };
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -109,8 +109,9 @@ fn parse(
             let value = decode("value", value, value_b64)?;
             key.and_then(|key| {
                 let preconditions = preconditions(context, if_match, if_none_match)?;
-                let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(ttl_ms).transpose()?)
-                    .map_err(|error| headers::invalid_attribute(error, "content_type", "metadata"))?;
+                let attributes =
+                    ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(parse_ttl).transpose()?)
+                        .map_err(|error| headers::invalid_attribute(error, "content_type", "metadata"))?;
                 Ok(Operation::Put(WriteRequest { key, options, preconditions }, attributes, value.into()))
             })
         }
@@ -142,12 +143,12 @@ fn preconditions(
     })
 }
 
-fn ttl_ms(ttl: TimeToLive) -> Result<u64, Problem> {
+fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
     let text = match ttl {
         TimeToLive::Seconds(seconds) => seconds.0.to_string(),
         TimeToLive::Text(text) => text.0,
     };
-    query::ttl_ms("ttl", text.trim())
+    query::ttl("ttl", text.trim())
 }
 
 /// Encodes a reply. If its values exceed the remaining `budget` of bytes, the result is a 503 instead.

@@ -4,7 +4,8 @@ use super::query;
 use crate::runtime::http::protocol::problem::{Code, Problem};
 use crate::runtime::http::protocol::response::{CONTEXT, META_PREFIX, TTL};
 use crate::runtime::service::{
-    AttributeError, EntityTag, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, ValueAttributes,
+    AttributeError, EntityTag, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl,
+    ValueAttributes,
 };
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use std::borrow::Cow;
@@ -40,18 +41,18 @@ pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem>
         .ok_or_else(|| Problem::invalid_parameter(name, "is malformed", &["*", "\"<token>\", ..."]))
 }
 
-/// Parses `Content-Type`, `Dunlin-Meta-*` and `Dunlin-TTL`. `query_ttl_ms` is the `ttl` parameter, which excludes the header.
-pub(super) fn attributes(headers: &HeaderMap, query_ttl_ms: Option<u64>) -> Result<ValueAttributes, Problem> {
-    let mut ttl_ms = query_ttl_ms;
+/// Parses `Content-Type`, `Dunlin-Meta-*` and `Dunlin-TTL`. `query_ttl` is the `ttl` parameter, which excludes the header.
+pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<ValueAttributes, Problem> {
+    let mut ttl = query_ttl;
     for value in headers.get_all(TTL) {
-        if ttl_ms.is_some() {
+        if ttl.is_some() {
             let allowed = ["one ttl parameter or one Dunlin-TTL header"];
             return Err(Problem::invalid_parameter("Dunlin-TTL", "sets the time to live a second time", &allowed));
         }
-        ttl_ms = Some(query::ttl_ms("Dunlin-TTL", text(value).trim())?);
+        ttl = Some(query::ttl("Dunlin-TTL", text(value).trim())?);
     }
     let content_type = headers.get(CONTENT_TYPE).map(text);
-    ValueAttributes::new(content_type.as_deref(), metadata(headers), ttl_ms)
+    ValueAttributes::new(content_type.as_deref(), metadata(headers), ttl)
         .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))
 }
 
@@ -127,8 +128,10 @@ mod tests {
 
     #[test]
     fn ttl_comes_from_either_the_header_or_the_query() {
-        let parse = |pairs: &[_], ttl_ms| attributes(&headers(pairs), ttl_ms).map_err(|problem| problem.0.code);
-        let with_ttl = |ttl_ms| Ok(ValueAttributes::new(None, BTreeMap::new(), Some(ttl_ms)).unwrap());
+        let parse = |pairs: &[_], ttl_ms: Option<u64>| {
+            attributes(&headers(pairs), ttl_ms.map(Ttl::Millis)).map_err(|problem| problem.0.code)
+        };
+        let with_ttl = |ttl_ms| Ok(ValueAttributes::new(None, BTreeMap::new(), Some(Ttl::Millis(ttl_ms))).unwrap());
         assert_eq!(parse(&[("dunlin-ttl", "600")], None), with_ttl(600_000));
         assert_eq!(parse(&[], Some(5)), with_ttl(5));
         assert_eq!(parse(&[("dunlin-ttl", "1")], Some(5)), Err(Code::ParameterInvalid));

@@ -45,8 +45,12 @@ const EXPLAIN: Parameter = query(
     Value("1"),
     "Report the calls to replicas in the `Dunlin-Explain` header",
 );
-const TTL: Parameter =
-    query("ttl", Kind::Duration, Value("10m"), "Time to live from 1ms to 100 years. A bare number is in seconds.");
+const TTL: Parameter = query(
+    "ttl",
+    Kind::Ttl,
+    Value("10m"),
+    "Time to live from 1ms to 100 years. A bare number is in seconds. `none` overrides the default of the namespace.",
+);
 const SIBLING: Parameter = query(
     "sibling",
     Kind::Text,
@@ -95,12 +99,8 @@ const IF_NONE_MATCH: Parameter = header(
     Value("*"),
     "Proceed only if the current ETag does not match. `*` requires that the key has no value.",
 );
-const TTL_HEADER: Parameter = header(
-    "Dunlin-TTL",
-    Kind::Duration,
-    Value("600"),
-    "Alternative to the `ttl` parameter. Cannot be combined with it.",
-);
+const TTL_HEADER: Parameter =
+    header("Dunlin-TTL", Kind::Ttl, Value("600"), "Alternative to the `ttl` parameter. Cannot be combined with it.");
 const METADATA: Parameter = header(
     "Dunlin-Meta-*",
     Kind::Text,

@@ -6,13 +6,13 @@ use crate::runtime::http::json::problem::Limit;
 use crate::runtime::http::protocol::endpoint::Endpoint;
 use crate::runtime::http::protocol::path::percent_decoded;
 use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::service::{MAX_TTL_MS, RequestOptions, Selection};
+use crate::runtime::service::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
 
 /// The parsed query of a key or batch request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct KeyQuery {
     pub(super) options: RequestOptions,
-    pub(super) ttl_ms: Option<u64>,
+    pub(super) ttl: Option<Ttl>,
     pub(super) selection: Selection,
 }
 
@@ -30,7 +30,7 @@ impl KeyQuery {
             Problem::invalid_parameter(name, "is not percent-encoded UTF-8", &["percent-encoded text"])
         })?;
         match name {
-            "ttl" => self.ttl_ms = Some(ttl_ms(name, &value)?),
+            "ttl" => self.ttl = Some(ttl(name, &value)?),
             "sibling" | "resolve" if self.selection != Selection::All => {
                 let allowed = ["sibling", "resolve"];
                 return Err(Problem::invalid_parameter("resolve", "cannot be combined with sibling", &allowed));
@@ -60,9 +60,9 @@ pub(super) fn set_option(options: &mut RequestOptions, name: &str, value: &str) 
     Ok(())
 }
 
-/// Parses a time to live into milliseconds. A bare number is in seconds.
-pub(super) fn ttl_ms(name: &str, value: &str) -> Result<u64, Problem> {
-    duration_ms(name, value, "s", MAX_TTL_MS)
+/// Parses a time to live: a duration or `none`. A bare number is in seconds.
+pub(super) fn ttl(name: &str, value: &str) -> Result<Ttl, Problem> {
+    if value == "none" { Ok(Ttl::Unlimited) } else { duration_ms(name, value, "s", MAX_TTL_MS).map(Ttl::Millis) }
 }
 
 /// Parses a decimal number. Unlike `str::parse`, this rejects a leading `+`.
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!((read.options.timeout_ms, read.selection), (Some(500), Selection::Newest));
         let put = parse("w=3&r=all&ttl=10m&timeout=2s", PUT).unwrap();
         assert_eq!((put.options.w, put.options.r), (Some(Quorum::Count(3)), Some(Quorum::All)));
-        assert_eq!((put.ttl_ms, put.options.timeout_ms), (Some(600_000), Some(2_000)));
+        assert_eq!((put.ttl, put.options.timeout_ms), (Some(Ttl::Millis(600_000)), Some(2_000)));
         assert_eq!(parse("sibling=a-1", GET).unwrap().selection, Selection::Sibling("a-1".into()));
         assert_eq!(parse("&w=quorum&", DELETE).unwrap().options.w, Some(Quorum::Majority));
     }
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn bare_number_uses_the_default_unit_of_its_parameter() {
         assert_eq!(parse("timeout=500", GET).unwrap().options.timeout_ms, Some(500));
-        assert_eq!(parse("ttl=600", PUT).unwrap().ttl_ms, Some(600_000));
+        assert_eq!(parse("ttl=600", PUT).unwrap().ttl, Some(Ttl::Millis(600_000)));
     }
 
     #[test]

@@ -101,10 +101,10 @@ async fn put_value(
     endpoint: &Endpoint,
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
-    let KeyQuery { options, ttl_ms, .. } = KeyQuery::parse(endpoint, head.uri.query())?;
+    let KeyQuery { options, ttl, .. } = KeyQuery::parse(endpoint, head.uri.query())?;
     let preconditions = headers::preconditions(&head.headers)?;
     let put = state.service.prepare_put(caller, WriteRequest { key, options, preconditions })?;
-    let attributes = headers::attributes(&head.headers, ttl_ms)?;
+    let attributes = headers::attributes(&head.headers, ttl)?;
     // `received` holds its share of the body budget until the write completes.
     let received = state.read_body(&head.headers, body, state.limits.max_value_bytes).await?;
     Ok(write_response(put.execute(attributes, received.value.clone()).await, state))

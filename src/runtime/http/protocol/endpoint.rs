@@ -49,6 +49,8 @@ pub(crate) enum Kind {
     Quorum,
     Boolean,
     Duration,
+    /// A duration, or `none`.
+    Ttl,
     /// An integer with an inclusive minimum and maximum.
     Integer(usize, usize),
     OneOf(&'static [&'static str]),
