@@ -23,7 +23,7 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of idle connections per node.
 pub const MAX_IDLE_PER_NODE: usize = 1024;
 
-/// Maximum size of a response body. It exceeds the largest response that a node produces (all siblings in base64).
+/// Default maximum size of a response body. A listing page with many large values can exceed it.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// An HTTP client for a fixed list of nodes, without discovery or retries. Requires a Tokio runtime.
@@ -34,6 +34,7 @@ pub struct Client {
     bases: Vec<String>,
     next: AtomicUsize,
     timeout: Duration,
+    max_response_bytes: usize,
 }
 
 /// The reason why a request received no response.
@@ -95,12 +96,25 @@ impl Client {
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(MAX_IDLE_PER_NODE)
             .build(connector);
-        Ok(Client { connections, security, bases, next: AtomicUsize::new(0), timeout: RESPONSE_TIMEOUT })
+        Ok(Client {
+            connections,
+            security,
+            bases,
+            next: AtomicUsize::new(0),
+            timeout: RESPONSE_TIMEOUT,
+            max_response_bytes: MAX_RESPONSE_BYTES,
+        })
     }
 
     /// Sets the response timeout. The default is [`RESPONSE_TIMEOUT`].
     pub fn with_timeout(mut self, timeout: Duration) -> Client {
         self.timeout = timeout;
+        self
+    }
+
+    /// Sets the maximum size of a response body in bytes. The default is [`MAX_RESPONSE_BYTES`].
+    pub fn with_max_response_bytes(mut self, bytes: usize) -> Client {
+        self.max_response_bytes = bytes;
         self
     }
 
@@ -184,7 +198,7 @@ impl Client {
             }
         })?;
         let (head, body) = response.into_parts();
-        let collected = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+        let collected = Limited::new(body, self.max_response_bytes).collect().await;
         let body =
             collected.map_err(|error| ClientError::Broken { url: base.to_owned(), reason: error.to_string() })?;
         Ok(Response { status: head.status, headers: head.headers, body: body.to_bytes() })

@@ -1,15 +1,13 @@
 //! `dunlin list` and `dunlin export`.
 
+use super::entry::{key_bytes, key_fields, line_of};
 use super::kv::{Exit, Output};
-use super::pages::{ClusterArgs, Pages, RangeArgs};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use super::pages::{Pages, RangeArgs};
+use super::session::{ClusterArgs, Session};
+use crate::client::{Method, Request};
 use clap::Args;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::io;
-
-/// Number of keys requested per page.
-const PAGE_KEYS: usize = 1000;
 
 /// List keys in byte order, one per line
 #[derive(Debug, Clone, Args)]
@@ -26,25 +24,85 @@ pub(crate) struct ListArgs {
     pub(super) json: bool,
 }
 
-/// Export keys and all their values as JSON lines, for `dunlin import`
+/// Export keys and their values as JSON lines, for `dunlin import`
+///
+/// An export has no users, tokens or namespaces. To include them, use `dunlin backup`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
     #[command(flatten)]
     pub(super) range: RangeArgs,
+    #[command(flatten)]
+    pub(super) quorum: ReadQuorum,
+}
+
+/// The read quorum of an export or backup. The node's default does not apply, because it may be too low to see every
+/// acknowledged write.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ReadQuorum {
+    /// Read quorum: 1..N, one, quorum or all. With 1, a lone surviving node can be read, but writes that it missed are
+    /// left out
+    #[arg(long, default_value = "quorum")]
+    r: String,
+}
+
+/// Produces the lines of an export.
+pub(crate) struct Exporter<'a> {
+    session: &'a Session,
+    pages: Pages<'a>,
+    quorum: &'a ReadQuorum,
+}
+
+impl ReadQuorum {
+    /// Returns the query parameters. A restarted node without peers serves only sloppy reads.
+    fn parameters(&self) -> [(&str, &str); 2] {
+        [("r", &self.r), ("sloppy", if matches!(self.r.as_str(), "1" | "one") { "true" } else { "false" })]
+    }
+}
+
+impl<'a> Exporter<'a> {
+    pub(crate) fn new(session: &'a Session, range: &RangeArgs, quorum: &'a ReadQuorum) -> Exporter<'a> {
+        let [r, sloppy] = quorum.parameters();
+        Exporter { session, pages: Pages::new(session, range, &[("values", "true"), r, sloppy]), quorum }
+    }
+
+    /// Returns the next lines in key order, possibly none, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Value>>, String> {
+        let Some(items) = self.pages.next(usize::MAX).await? else { return Ok(None) };
+        let mut lines = Vec::with_capacity(items.len());
+        for item in items {
+            let item = if item.get("versions").is_some() { self.resolve(item).await? } else { item };
+            let without_value = || format!("the node sent no value for {}", Value::Object(key_fields(&item)));
+            lines.push(line_of(&item).ok_or_else(without_value)?);
+        }
+        Ok(Some(lines))
+    }
+
+    /// Reads a key that has several values. If its namespace resolves them, returns only the value that clients get,
+    /// because an import of all would turn them into a conflict.
+    async fn resolve(&self, item: Value) -> Result<Value, String> {
+        let mut operation = key_fields(&item);
+        operation.insert("op".into(), "get".into());
+        let request = Request::raw(Method::POST, "/batch").body(json!({"ops": [operation]}).to_string());
+        let request =
+            self.quorum.parameters().iter().fold(request, |request, (name, value)| request.query(name, value));
+        let response = self.session.fetch(self.session.with_timeout(request)).await?;
+        let result = response.json().and_then(|mut body| body.pointer_mut("/results/0").map(Value::take));
+        Ok(result.filter(|result| result.get("status") == Some(&200.into())).unwrap_or(item))
+    }
 }
 
 /// Prints the keys in the range. Returns `Err` only if writing the output fails.
 pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
     let mut left = args.limit.unwrap_or(usize::MAX);
-    let client = match args.cluster.client() {
-        Ok(client) => client,
+    let session = match args.cluster.session() {
+        Ok(session) => session,
         Err(error) => return failed(&mut output, &error),
     };
-    let mut pages = Pages::new(&client, &args.cluster, &args.range, "false");
+    let mut pages = Pages::new(&session, &args.range, &[]);
     while left > 0 {
-        let items = match pages.next(left.min(PAGE_KEYS)).await {
+        let items = match pages.next(left).await {
             Ok(Some(items)) => items,
             Ok(None) => break,
             Err(error) => return failed(&mut output, &error),
@@ -59,20 +117,16 @@ pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<
     Ok(Exit::Done)
 }
 
-/// Prints the keys in the range with all their values. Returns `Err` only if writing the output fails.
+/// Prints the keys in the range with their values. Returns `Err` only if writing the output fails.
 pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exit> {
-    let client = match args.cluster.client() {
-        Ok(client) => client,
+    let session = match args.cluster.session() {
+        Ok(session) => session,
         Err(error) => return failed(&mut output, &error),
     };
-    let mut pages = Pages::new(&client, &args.cluster, &args.range, "true");
+    let mut exporter = Exporter::new(&session, &args.range, &args.quorum);
     loop {
-        match pages.next(PAGE_KEYS).await {
-            Ok(Some(items)) => {
-                for item in &items {
-                    writeln!(output.stdout, "{}", exported(item))?;
-                }
-            }
+        match exporter.next().await {
+            Ok(Some(lines)) => lines.iter().try_for_each(|line| writeln!(output.stdout, "{line}"))?,
             Ok(None) => break,
             Err(error) => {
                 output.stdout.flush()?;
@@ -84,61 +138,8 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
     Ok(Exit::Done)
 }
 
-/// Converts a listing item into an export line. Values become base64, and cluster-specific fields are dropped.
-fn exported(item: &Value) -> Value {
-    let single = [item.clone()];
-    let versions = item.get("versions").and_then(Value::as_array).map_or(&single[..], Vec::as_slice);
-    let mut line = Map::new();
-    for name in ["key", "key_b64"] {
-        line.extend(item.get(name).map(|key| (name.to_owned(), key.clone())));
-    }
-    line.insert("siblings".into(), versions.iter().map(exported_version).collect());
-    Value::Object(line)
-}
-
-fn exported_version(version: &Value) -> Value {
-    let value = match version.get("value").and_then(Value::as_str) {
-        Some(text) => STANDARD.encode(text).into(),
-        None => version.get("value_b64").cloned().unwrap_or_default(),
-    };
-    let mut exported = Map::from_iter([("value_b64".to_owned(), value)]);
-    for name in ["content_type", "metadata", "modified", "expires_at"] {
-        let field = version.get(name).filter(|field| !field.is_null() && **field != json!({}));
-        exported.extend(field.map(|field| (name.to_owned(), field.clone())));
-    }
-    Value::Object(exported)
-}
-
-/// Returns the key of a listing item or an export line.
-pub(super) fn key_bytes(item: &Value) -> Option<Vec<u8>> {
-    match item.get("key").and_then(Value::as_str) {
-        Some(key) => Some(key.as_bytes().to_vec()),
-        None => STANDARD.decode(item.get("key_b64")?.as_str()?).ok(),
-    }
-}
-
-fn failed(output: &mut Output<'_>, error: &str) -> io::Result<Exit> {
+/// Prints an error and returns the exit status for it.
+pub(super) fn failed(output: &mut Output<'_>, error: &str) -> io::Result<Exit> {
     writeln!(output.stderr, "dunlin: {error}")?;
     Ok(Exit::Failed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn export_line_has_base64_values_and_no_context() {
-        let one = json!({"key": "k", "size": 1, "siblings": 1, "context": "t", "value": "x",
-            "content_type": "text/plain", "modified": "m", "metadata": {"a": "b"}});
-        let sibling =
-            json!({"value_b64": "eA==", "content_type": "text/plain", "modified": "m", "metadata": {"a": "b"}});
-        assert_eq!(exported(&one), json!({"key": "k", "siblings": [sibling]}));
-        let two = json!({"key_b64": "/w==", "siblings": 2, "versions": [
-            {"id": "1", "value_b64": "/w==", "content_type": "t", "modified": "m", "expires_at": null, "node": "n"},
-            {"id": "2", "value": "", "content_type": "t", "modified": "n", "expires_at": "e"}]});
-        let line = exported(&two);
-        assert_eq!(line["siblings"][0], json!({"value_b64": "/w==", "content_type": "t", "modified": "m"}));
-        assert_eq!((&line["siblings"][1]["value_b64"], &line["siblings"][1]["expires_at"]), (&json!(""), &json!("e")));
-        assert_eq!(key_bytes(&line), Some(vec![0xff]));
-    }
 }

@@ -2,10 +2,13 @@
 //!
 //! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
+pub(super) mod entry;
 pub(super) mod export;
 pub(super) mod import;
 pub mod kv;
-mod pages;
+pub(super) mod pages;
+mod replace;
+pub(super) mod session;
 
 use crate::cli::process::block_on::block_on;
 use crate::cli::process::exit::ExitStatus;
@@ -55,7 +58,8 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
         if args.file == "-" {
             return import::import(args, &mut BufReader::new(io::stdin()), output).await;
         }
-        import::import(args, &mut BufReader::new(File::open(&args.file)?), output).await
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", args.file.display()));
+        import::import(args, &mut BufReader::new(File::open(&args.file).map_err(named)?), output).await
     })
 }
 

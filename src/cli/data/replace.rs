@@ -1,0 +1,138 @@
+//! Replaces the values of one key with those of an export line, whatever the settings of its namespace.
+//!
+//! The first value is a conditional write without a context. Such a write supersedes all current values, and
+//! `blind_writes` does not apply to it. Each further value has a context that covers no value, so it becomes a sibling.
+
+use super::entry::{Entry, Sibling};
+use super::session::{Session, describe_problem};
+use crate::base::limits::MAX_SIBLINGS;
+use crate::client::{Request, Response, StatusCode};
+use crate::runtime::service::{MAX_TTL_MS, ValueAttributes};
+use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+/// Maximum number of conditional writes for the first value. More than two are needed only if other clients create and
+/// delete the key at the same time.
+const MAX_CONDITIONAL_WRITES: usize = 8;
+
+/// Maximum number of times that all values of a key are written.
+const MAX_ROUNDS: usize = 4;
+
+/// The outcome for a key that did not fail.
+pub(super) enum Replaced {
+    Completely,
+    /// All values were written, but the namespace returns only the newest.
+    NewestOnly,
+    /// All values had expired, so nothing was written.
+    Expired,
+}
+
+pub(super) enum ReplaceError {
+    /// This key was refused.
+    Key(String),
+    /// The cluster cannot take any writes.
+    Cluster(String),
+}
+
+/// One round of writes to a key.
+struct KeyWriter<'a> {
+    session: &'a Session,
+    key: &'a [u8],
+    /// Whether any request was sent more than once.
+    has_repeated: AtomicBool,
+}
+
+/// Makes the unexpired values of `entry` the only values of its key. Safe to repeat.
+pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced, ReplaceError> {
+    let (key, now) = (entry.key.as_slice(), SystemTime::now());
+    let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.expires_at.is_none_or(|at| at > now)).collect();
+    for Sibling { content_type, metadata, .. } in &live {
+        let checked = ValueAttributes::new(Some(content_type), metadata.clone(), None);
+        checked.map_err(|error| ReplaceError::Key(format!("the content type or metadata {error}")))?;
+    }
+    let mut rounds = 0;
+    loop {
+        let writer = KeyWriter { session, key, has_repeated: AtomicBool::new(false) };
+        let outcome = writer.write_all(&live).await;
+        rounds += 1;
+        // A repeated write may have been applied twice and left an extra sibling, which the next round supersedes.
+        let is_final = matches!(outcome, Err(ReplaceError::Cluster(_))) || !writer.has_repeated.into_inner();
+        if is_final || rounds == MAX_ROUNDS {
+            return outcome;
+        }
+    }
+}
+
+impl KeyWriter<'_> {
+    async fn write_all(&self, live: &[&Sibling]) -> Result<Replaced, ReplaceError> {
+        let key = self.key;
+        // Oldest first, so that the order by modification time is preserved.
+        let mut siblings = live.iter().take(MAX_SIBLINGS).rev();
+        let Some(oldest) = siblings.next() else { return Ok(Replaced::Expired) };
+        self.write_first(oldest).await?;
+        for sibling in siblings {
+            // No sibling has this id, so the response is a 404 whose context covers no value.
+            let absent = self.send(|| Request::head(key).query("sibling", "none")).await?;
+            let context = absent.context().ok_or_else(|| refused(&absent))?;
+            succeeded(&self.send(|| put(key, sibling).context(context)).await?)?;
+        }
+        if live.len() > MAX_SIBLINGS {
+            let all = live.len();
+            return Err(ReplaceError::Key(format!(
+                "only the newest {MAX_SIBLINGS} of its {all} siblings were written"
+            )));
+        }
+        let is_resolved = live.len() > 1 && self.send(|| Request::head(key)).await?.status == StatusCode::OK;
+        Ok(if is_resolved { Replaced::NewestOnly } else { Replaced::Completely })
+    }
+
+    async fn write_first(&self, sibling: &Sibling) -> Result<(), ReplaceError> {
+        for condition in [IF_NONE_MATCH, IF_MATCH].iter().cycle().take(MAX_CONDITIONAL_WRITES) {
+            let response = self.send(|| put(self.key, sibling).header(condition.clone(), "*")).await?;
+            if response.status != StatusCode::PRECONDITION_FAILED {
+                return succeeded(&response);
+            }
+        }
+        Err(ReplaceError::Key("other clients keep creating and deleting the key".into()))
+    }
+
+    async fn send(&self, request: impl Fn() -> Request) -> Result<Response, ReplaceError> {
+        let mut attempts = 0;
+        let counted = || {
+            attempts += 1;
+            self.session.with_timeout(request())
+        };
+        let response = self.session.send(counted).await;
+        self.has_repeated.fetch_or(attempts > 1, Ordering::Relaxed);
+        response.map_err(ReplaceError::Cluster)
+    }
+}
+
+fn succeeded(response: &Response) -> Result<(), ReplaceError> {
+    if response.status.is_success() { Ok(()) } else { Err(refused(response)) }
+}
+
+fn refused(response: &Response) -> ReplaceError {
+    let problem = describe_problem(response);
+    match response.status {
+        StatusCode::INSUFFICIENT_STORAGE => ReplaceError::Cluster(problem),
+        StatusCode::PAYLOAD_TOO_LARGE => ReplaceError::Key(format!("{problem}; raise limits.max_value_bytes")),
+        _ => ReplaceError::Key(problem),
+    }
+}
+
+/// Builds the write of one value. The TTL is always explicit, so that the namespace's default does not apply.
+fn put(key: &[u8], sibling: &Sibling) -> Request {
+    let ttl = sibling.expires_at.map_or("none".into(), |at| {
+        let left = at.duration_since(SystemTime::now()).unwrap_or_default();
+        format!("{}ms", left.as_millis().clamp(1, MAX_TTL_MS.into()))
+    });
+    let request =
+        Request::put(key, sibling.value.clone()).query("ttl", &ttl).header(CONTENT_TYPE, &sibling.content_type);
+    // `replace` has checked that the names are valid.
+    let metadata = sibling.metadata.iter();
+    let headers =
+        metadata.filter_map(|(name, value)| Some((HeaderName::try_from(format!("dunlin-meta-{name}")).ok()?, value)));
+    headers.fold(request, |request, (name, value)| request.header(name, value))
+}

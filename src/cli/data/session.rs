@@ -1,0 +1,111 @@
+//! The connection of a command that sends many requests, and that must outlast the restart of a node.
+
+use crate::cli::remote::DEFAULT_URL;
+use crate::cli::remote::login::LoginArgs;
+use crate::client::{Client, ClientError, Request, Response, StatusCode};
+use clap::Args;
+use serde_json::Value;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// Maximum attempts for a request until the first one has succeeded. They outlast a node's startup.
+const MAX_FIRST_ATTEMPTS: u32 = 8;
+
+/// Maximum attempts for a later request. They outlast a node's restart.
+const MAX_ATTEMPTS: u32 = 30;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Maximum size of a response. A listing page can hold 32 values of the maximum size, and JSON can take six bytes for
+/// each of their bytes.
+const MAX_PAGE_RESPONSE_BYTES: usize = 2 << 30;
+
+/// Connection options of the multi-key commands.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ClusterArgs {
+    /// URL of any node
+    #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL)]
+    pub(crate) url: String,
+    #[command(flatten)]
+    login: LoginArgs,
+    /// Server-side timeout for each request, e.g. 500ms or 2s
+    #[arg(long)]
+    timeout: Option<String>,
+}
+
+/// A client that retries transient failures. Every request must be safe to repeat.
+pub(crate) struct Session {
+    client: Client,
+    timeout: Option<String>,
+    /// Until a request has succeeded, a connection failure probably means a wrong URL and is not retried.
+    has_succeeded: AtomicBool,
+}
+
+impl ClusterArgs {
+    pub(crate) fn session(&self) -> Result<Session, String> {
+        let client = self.login.client([self.url.as_str()]).map_err(|error| error.to_string())?;
+        let client = client.with_max_response_bytes(MAX_PAGE_RESPONSE_BYTES);
+        Ok(Session { client, timeout: self.timeout.clone(), has_succeeded: AtomicBool::new(false) })
+    }
+}
+
+impl Session {
+    /// Adds the `timeout` parameter to a request for keys, if one was given.
+    pub(super) fn with_timeout(&self, request: Request) -> Request {
+        match &self.timeout {
+            Some(timeout) => request.query("timeout", timeout),
+            None => request,
+        }
+    }
+
+    /// Sends a request and returns the response if its status is 2xx.
+    pub(crate) async fn fetch(&self, request: Request) -> Result<Response, String> {
+        let response = self.send(|| request.clone()).await?;
+        if response.status.is_success() { Ok(response) } else { Err(describe_problem(&response)) }
+    }
+
+    /// Sends the result of `request` until the response is not a transient failure. An error means that other requests
+    /// would fail too: the cluster is unavailable, or it rejects the credentials.
+    pub(super) async fn send(&self, mut request: impl FnMut() -> Request) -> Result<Response, String> {
+        let mut attempts = 0;
+        loop {
+            let request = request();
+            let is_batch = request.path.starts_with("/batch");
+            let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
+            let failure = match self.client.send(request).await {
+                Ok(response) if response.status == StatusCode::UNAUTHORIZED => return Err(describe_problem(&response)),
+                Ok(response) if is_transient(response.status.as_u16().into()) => describe_problem(&response),
+                Ok(response) if is_batch && has_transient_result(&response) => "too few replicas responded".into(),
+                Ok(response) => {
+                    self.has_succeeded.store(true, Ordering::Relaxed);
+                    return Ok(response);
+                }
+                Err(error @ (ClientError::Unreachable { .. } | ClientError::Broken { .. })) if has_succeeded => {
+                    error.to_string()
+                }
+                Err(error) => return Err(error.to_string()),
+            };
+            attempts += 1;
+            if attempts >= if has_succeeded { MAX_ATTEMPTS } else { MAX_FIRST_ATTEMPTS } {
+                return Err(failure);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// A 502 comes from a proxy whose node is down.
+fn is_transient(status: u64) -> bool {
+    matches!(status, 429 | 502..=504)
+}
+
+fn has_transient_result(batch: &Response) -> bool {
+    batch.json().and_then(|body| body.pointer("/results/0/status")?.as_u64()).is_some_and(is_transient)
+}
+
+/// Formats an error response as `status: title: detail`.
+pub(super) fn describe_problem(response: &Response) -> String {
+    let Some(problem) = response.json() else { return response.status.to_string() };
+    let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+    format!("{}: {}: {}", response.status.as_u16(), text("title"), text("detail"))
+}
