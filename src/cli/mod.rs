@@ -64,6 +64,7 @@ enum Command {
     #[command(subcommand)]
     Token(access::TokenCommand),
     Backup(backup::Backup),
+    Restore(backup::Restore),
     Inspect(inspect::Inspect),
     Bench(Box<bench::Bench>),
     Completion(completion::Completion),
@@ -98,6 +99,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Import(args) => return data::import(&args),
         Command::Inspect(inspect) => inspect.run(),
         Command::Backup(backup) => backup.run(),
+        Command::Restore(restore) => restore.run(),
         Command::Bench(bench) => bench.run(),
         Command::Completion(completion) => completion.run(),
     };

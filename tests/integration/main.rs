@@ -8,6 +8,7 @@ mod configs;
 mod deployment;
 mod http;
 mod placement;
+mod procedures;
 mod support;
 mod tidy;
 mod transport;

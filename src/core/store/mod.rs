@@ -36,7 +36,7 @@ mod scrub;
 mod segment;
 
 pub use backup::{BackupError, BackupSummary, Linked, back_up};
-pub use cipher::{Encryption, SecretKey};
+pub use cipher::{ArchiveCipher, Encryption, SecretKey};
 pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, PackedRecord};
 pub use compaction::{
     Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, MAX_COMPACTION_KEY_FILES, Progress, RecordRef,

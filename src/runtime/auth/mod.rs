@@ -23,6 +23,6 @@ pub use compression::NamespaceCompression;
 pub use password::{MAX_PASSWORD_BYTES, PasswordHash};
 pub use role::{Grant, Role};
 pub use rules::{AccessRules, Token, User};
-pub(super) use rules::{policy_of_token, policy_of_user};
+pub(super) use rules::{RESTORE_POLICY, policy_of_token, policy_of_user};
 pub(super) use setup::{create_authenticator, write_admin_token};
 pub use token::BearerToken;

@@ -12,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const USER: &str = "user/";
 const TOKEN: &str = "token/";
 
+/// The name of the policy that holds the id of a backup while it is being restored.
+pub(crate) const RESTORE_POLICY: &str = "restore";
+
 /// An immutable snapshot of the access rules.
 #[derive(Debug, Default)]
 pub struct AccessRules {
@@ -23,6 +26,8 @@ pub struct AccessRules {
     pub tokens: BTreeMap<String, Token>,
     /// Whether any user or token policy exists, including one that could not be parsed.
     pub requires_authentication: bool,
+    /// The id of the backup whose restore has started but not completed.
+    pub restoring: Option<String>,
     /// The names of all policies, including those that could not be parsed.
     policy_names: BTreeSet<String>,
 }
@@ -57,7 +62,8 @@ pub struct Token {
 impl AccessRules {
     /// Parses the policies. An invalid user or token has no permissions, and an invalid namespace is ignored.
     pub fn of(policies: &Policies) -> AccessRules {
-        let mut rules = AccessRules::default();
+        let restoring = policies.get(RESTORE_POLICY).map(str::to_owned);
+        let mut rules = AccessRules { restoring, ..AccessRules::default() };
         for (name, text) in policies.iter() {
             rules.policy_names.insert(name.to_owned());
             rules.requires_authentication |= name.starts_with(USER) || name.starts_with(TOKEN);

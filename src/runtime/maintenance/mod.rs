@@ -4,5 +4,6 @@ pub mod backup;
 mod compaction_throttle;
 pub(crate) mod compactor;
 pub(crate) mod handle;
+pub(crate) mod restore;
 pub(crate) mod scrubber;
 pub(crate) mod unknown_files;

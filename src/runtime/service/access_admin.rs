@@ -4,11 +4,12 @@ use super::attributes::MAX_TTL_MS;
 use crate::base::WallTime;
 use crate::policy::{KeyPrefix, Namespace, PolicyError, namespace_entry_name};
 use crate::runtime::auth::{
-    Authenticator, BearerToken, Grant, MAX_PASSWORD_BYTES, PasswordHash, Role, Token, User, policy_of_token,
-    policy_of_user,
+    AccessRules, Authenticator, BearerToken, Grant, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Role, Token,
+    User, policy_of_token, policy_of_user,
 };
 use crate::runtime::cluster::control_handle::ControlHandle;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -82,6 +83,18 @@ pub struct NewToken {
     pub id: String,
     /// The value to send as `Authorization: Bearer`.
     pub token: String,
+}
+
+/// Users and tokens as they are stored, with the hashes of their passwords and secrets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StoredCredentials {
+    /// Users by name.
+    #[schema(value_type = Object)]
+    pub users: BTreeMap<String, User>,
+    /// Tokens by id.
+    #[schema(value_type = Object)]
+    pub tokens: BTreeMap<String, Token>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -174,6 +187,36 @@ impl AccessAdmin {
         self.remove(policy, || format!("token {id:?}")).await
     }
 
+    /// Records that the backup with this id is being restored, so that an interrupted restore can be recognized.
+    pub async fn start_restore(&self, backup: String) -> Result<(), AccessError> {
+        Ok(self.control.set_policy(RESTORE_POLICY.into(), Some(backup)).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
+    /// Adds or replaces `credentials` and ends the restore, in one atomic change. Other users and tokens are kept.
+    pub async fn complete_restore(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
+        let mut entries = vec![(RESTORE_POLICY.to_owned(), None)];
+        for (name, user) in &credentials.users {
+            check_user_name(name)?;
+            check_grant_list(&user.grants)?;
+            entries.push((policy_of_user(name), Some(to_text(user)?)));
+        }
+        for (id, token) in &credentials.tokens {
+            check_grant_list(&token.grants)?;
+            entries.push((policy_of_token(id), Some(to_text(token)?)));
+        }
+        let mut after = AccessRules::default();
+        (after.users, after.tokens) = {
+            let before = self.authenticator.rules();
+            (before.users.clone(), before.tokens.clone())
+        };
+        after.users.extend(credentials.users);
+        after.tokens.extend(credentials.tokens);
+        if entries.len() > 1 && !after.has_other_admin("") {
+            return Err(AccessError::Invalid("the cluster would have no admin; create an admin user first".into()));
+        }
+        Ok(self.control.set_policies(entries).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
     /// Periodically removes tokens that expired more than a day ago. Never returns. Every node runs this; a removal by
     /// one node replicates to the others.
     pub(crate) async fn sweep_expired_tokens(&self, now: impl Fn() -> WallTime) {
@@ -196,15 +239,7 @@ impl AccessAdmin {
     /// access.
     fn check_grants(&self, policy: &str, grants: &[Grant], lifetime: Lifetime) -> Result<(), AccessError> {
         let invalid = |reason: &str| Err(AccessError::Invalid(reason.into()));
-        if !(1..=MAX_GRANTS).contains(&grants.len()) {
-            return Err(AccessError::Invalid(format!(
-                "between 1 and {MAX_GRANTS} grants are required, but {} were given",
-                grants.len()
-            )));
-        }
-        if !grants.iter().all(Grant::is_valid) {
-            return invalid("the admin role applies to the whole cluster and cannot have a prefix");
-        }
+        check_grant_list(grants)?;
         let is_admin = grants.iter().any(|grant| grant.role == Role::Admin);
         if (is_admin && lifetime == Lifetime::Permanent) || self.authenticator.rules().has_other_admin(policy) {
             return Ok(());
@@ -229,8 +264,7 @@ impl AccessAdmin {
     }
 
     async fn set(&self, name: String, value: &impl Serialize) -> Result<(), AccessError> {
-        let text = serde_json::to_string(value).map_err(|error| AccessError::Invalid(error.to_string()))?;
-        Ok(self.control.set_policy(name, Some(text)).await.ok_or(AccessError::ShuttingDown)??)
+        Ok(self.control.set_policy(name, Some(to_text(value)?)).await.ok_or(AccessError::ShuttingDown)??)
     }
 
     async fn remove(&self, name: String, describe: impl FnOnce() -> String) -> Result<(), AccessError> {
@@ -239,6 +273,25 @@ impl AccessAdmin {
         }
         Ok(self.control.set_policy(name, None).await.ok_or(AccessError::ShuttingDown)??)
     }
+}
+
+fn to_text(value: &impl Serialize) -> Result<String, AccessError> {
+    serde_json::to_string(value).map_err(|error| AccessError::Invalid(error.to_string()))
+}
+
+fn check_grant_list(grants: &[Grant]) -> Result<(), AccessError> {
+    if !(1..=MAX_GRANTS).contains(&grants.len()) {
+        let given = grants.len();
+        return Err(AccessError::Invalid(format!(
+            "between 1 and {MAX_GRANTS} grants are required, but {given} were given"
+        )));
+    }
+    if !grants.iter().all(Grant::is_valid) {
+        return Err(AccessError::Invalid(
+            "the admin role applies to the whole cluster and cannot have a prefix".into(),
+        ));
+    }
+    Ok(())
 }
 
 fn check_user_name(name: &str) -> Result<(), AccessError> {

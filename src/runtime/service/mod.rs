@@ -24,7 +24,7 @@ mod response;
 mod spans;
 mod token_secrets;
 
-pub use access_admin::{AccessAdmin, AccessError, NewToken, TokenRequest, UserRequest};
+pub use access_admin::{AccessAdmin, AccessError, NewToken, StoredCredentials, TokenRequest, UserRequest};
 pub use attributes::{
     AttributeError, DEFAULT_CONTENT_TYPE, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_TTL_MS, Ttl, ValueAttributes,
 };

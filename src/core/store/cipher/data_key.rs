@@ -10,6 +10,7 @@ const FRAMES: &str = "dunlin 2026-11 frames of segments";
 const KEY_FILES: &str = "dunlin 2026-11 blocks of key files";
 const FILTERS: &str = "dunlin 2026-11 filters of key files";
 const WRAPPING: &str = "dunlin 2026-11 wrapped data keys";
+const ARCHIVES: &str = "dunlin 2026-12 blocks of cluster backups";
 
 /// The subkeys derived from one data key.
 pub(crate) struct DataKey {
@@ -63,6 +64,27 @@ impl DataKey {
     pub(crate) fn filter_hash(&self, key: &[u8]) -> u64 {
         let hash = blake3::keyed_hash(&self.filters, key);
         hash.as_bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
+    }
+}
+
+/// Encrypts the blocks of one cluster backup file with a key of its own.
+pub struct ArchiveCipher(Aes256GcmSiv);
+
+impl ArchiveCipher {
+    /// Derives the file's key from `master` and `salt`, which must be random and unique to the file.
+    pub fn new(master: &SecretKey, salt: &[u8]) -> ArchiveCipher {
+        ArchiveCipher(cipher(ARCHIVES, &SecretKey::new(blake3::keyed_hash(master.bytes(), salt).into())))
+    }
+
+    /// Encrypts block number `index` in place and appends the authentication tag.
+    pub fn encrypt(&self, index: u64, associated_data: &[u8], block: &mut Vec<u8>) {
+        let tag = encrypt(&self.0, CipherPosition { generation: index, offset: 0, associated_data }, block);
+        block.extend(tag);
+    }
+
+    /// Decrypts block number `index`. Returns `None` if the key is wrong or the block was modified or moved.
+    pub fn decrypt(&self, index: u64, associated_data: &[u8], block: &[u8]) -> Option<Vec<u8>> {
+        decrypt(&self.0, CipherPosition { generation: index, offset: 0, associated_data }, block)
     }
 }
 

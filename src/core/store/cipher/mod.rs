@@ -17,6 +17,7 @@ mod secret;
 #[cfg(test)]
 mod tests;
 
+pub use data_key::ArchiveCipher;
 pub(crate) use data_key::{CipherPosition, DataKey};
 pub(crate) use file::intact_keys;
 pub(crate) use ring::{DataKeys, SegmentKey};

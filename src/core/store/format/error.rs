@@ -10,7 +10,7 @@ pub enum OpenError {
     #[error("the data directory is in use by another process")]
     Locked,
     /// The directory is an interrupted backup.
-    #[error("the directory is an incomplete backup; take a new backup")]
+    #[error("the directory is an incomplete backup or restore; repeat `dunlin backup` or `dunlin restore`")]
     UnfinishedBackup,
     /// A file was written by a newer version of Dunlin.
     #[error("{file} has unsupported format version {format}; use the version of Dunlin that wrote it")]

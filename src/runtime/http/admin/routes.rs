@@ -1,6 +1,6 @@
 //! The operator routes, with their roles and error codes.
 
-use super::{access, layout, status};
+use super::{access, backup, layout, status};
 use crate::runtime::auth::Role;
 use crate::runtime::http::protocol::endpoint::{Endpoint, KEY};
 use crate::runtime::http::protocol::problem::Code;
@@ -30,8 +30,8 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(CLUSTER, routes!(status::get_partitions)),
         Route::new(ADMIN, routes!(layout::create_ticket)).errors(&[BODY_ERRORS, LAYOUT_ERRORS]),
         Route::new(ADMIN, routes!(layout::get_layout)),
-        Route::new(ADMIN, routes!(layout::stage_change)).errors(&[BODY_ERRORS, LAYOUT_ERRORS]),
-        Route::new(ADMIN, routes!(layout::discard_changes)),
+        Route::new(ADMIN, routes!(layout::stage_change)).errors(&[BODY_ERRORS, LAYOUT_ERRORS, &[Code::DiskFull]]),
+        Route::new(ADMIN, routes!(layout::discard_changes)).errors(&[&[Code::DiskFull]]),
         Route::new(ADMIN, routes!(layout::get_plan)).errors(&[LAYOUT_ERRORS]),
         Route::new(ADMIN, routes!(layout::apply_changes)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::pause_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
@@ -45,5 +45,9 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(access::list_tokens)),
         Route::new(ADMIN, routes!(access::create_token)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(access::revoke_token)).errors(&[NAME_ERRORS, POLICY_ERRORS, REMOVE_ADMIN_ERRORS]),
+        Route::new(ADMIN, routes!(backup::export_credentials)),
+        Route::new(ADMIN, routes!(backup::get_restore)),
+        Route::new(ADMIN, routes!(backup::start_restore)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(backup::complete_restore)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
     ]
 }

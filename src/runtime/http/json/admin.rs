@@ -60,6 +60,20 @@ pub(crate) struct Tokens {
     pub(crate) tokens: Vec<TokenInfo>,
 }
 
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RestoreRequest {
+    /// The id of the backup.
+    pub(crate) backup: String,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct RestoreStatus {
+    /// The id of the backup, or null if no restore is in progress.
+    #[schema(required)]
+    pub(crate) backup: Option<String>,
+}
+
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Staged {
     /// The changes that are staged on this node.

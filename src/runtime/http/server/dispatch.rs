@@ -1,7 +1,7 @@
 //! Takes one request to its handler, and does the work that follows every response.
 
 use crate::runtime::auth::{Caller, Role};
-use crate::runtime::http::audit::AuditEntry;
+use crate::runtime::http::audit::{AuditEntry, Change};
 use crate::runtime::http::middleware::admission;
 #[cfg(feature = "otlp")]
 use crate::runtime::http::middleware::traces;
@@ -99,12 +99,13 @@ async fn drain(head: &Parts, body: &mut Incoming, status: StatusCode) {
     }
 }
 
-/// Logs denied requests and admin requests that are not read-only.
+/// Logs denied requests, and admin requests that are not read-only or whose handler has described them.
 fn audit(state: &HttpState, peer: &Peer, head: &Parts, routed: Option<&Routed>, response: &Response) {
     let status = response.status();
     let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-    let is_admin_change = routed.is_some_and(|routed| routed.endpoint.role == Role::Admin) && !head.method.is_safe();
-    if !is_denied && !is_admin_change {
+    let is_admin = routed.is_some_and(|routed| routed.endpoint.role == Role::Admin);
+    let is_audited = is_admin && (!head.method.is_safe() || response.extensions().get::<Change>().is_some());
+    if !is_denied && !is_audited {
         return;
     }
     let entry = AuditEntry {

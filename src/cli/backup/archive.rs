@@ -1,0 +1,255 @@
+//! The file format of a cluster backup: a byte stream in compressed, checksummed and optionally encrypted blocks.
+//!
+//! ```text
+//! file:   header, block, block, ..., last block
+//! header: "DUNLINBK" | format (1 byte) | encrypted (1 byte) | salt (32 random bytes)
+//! block:  length (4 bytes, little-endian) | is last (1 byte) | payload | checksum (32 bytes)
+//! ```
+//!
+//! A payload is zstd data, encrypted with AES-256-GCM-SIV if the header says so. The checksum is the BLAKE3 hash of the
+//! header, the block's index and the block. Blocks therefore cannot be reordered or mixed between files, and the flag
+//! on the last one reveals truncation (the STREAM construction, Hoang et al., 2015).
+
+use crate::cli::data::import::BACKUP_MAGIC;
+use crate::store::{ArchiveCipher, SecretKey};
+use std::io::{self, BufRead, Cursor, ErrorKind, Read, Write};
+
+const FORMAT: u8 = 1;
+
+/// Maximum number of stream bytes in a block.
+const BLOCK_BYTES: usize = 1 << 20;
+
+/// Maximum size of a payload. Compression and encryption add far less than this to incompressible data.
+const MAX_PAYLOAD_BYTES: usize = 2 * BLOCK_BYTES;
+
+/// The fastest regular zstd level, so that compression does not slow the backup down.
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// Why a file cannot be read. It is returned inside an [`io::Error`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum ArchiveError {
+    #[error("the file is not a Dunlin backup; for the output of `dunlin export`, use `dunlin import`")]
+    NotBackup,
+    #[error("the backup has format {0}, but this version reads format {FORMAT}")]
+    Format(u8),
+    #[error("the backup is truncated")]
+    Truncated,
+    #[error("the backup is corrupt: the checksum of block {0} does not match")]
+    Corrupt(u64),
+    #[error("the backup is corrupt: it has data after its last block")]
+    TrailingData,
+    #[error("the backup is encrypted; pass its key with --encryption-key-file")]
+    KeyNeeded,
+    #[error("the encryption key cannot decrypt this backup")]
+    WrongKey,
+}
+
+impl From<ArchiveError> for io::Error {
+    fn from(error: ArchiveError) -> io::Error {
+        io::Error::new(ErrorKind::InvalidData, error)
+    }
+}
+
+struct Header {
+    encrypted: u8,
+    salt: [u8; 32],
+}
+
+impl Header {
+    fn encode(&self) -> Vec<u8> {
+        [&BACKUP_MAGIC[..], &[FORMAT, self.encrypted], &self.salt].concat()
+    }
+
+    fn checksum(&self, index: u64, is_last: u8, payload: &[u8]) -> [u8; 32] {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&self.encode()).update(&index.to_le_bytes()).update(&[is_last]).update(payload);
+        hasher.finalize().into()
+    }
+}
+
+/// Writes a backup file. The file is incomplete until [`ArchiveWriter::finish`] returns.
+pub(super) struct ArchiveWriter<W> {
+    output: W,
+    header: Header,
+    cipher: Option<ArchiveCipher>,
+    index: u64,
+    buffer: Vec<u8>,
+}
+
+impl<W: Write> ArchiveWriter<W> {
+    /// Writes the header. With a `key`, the contents are encrypted.
+    pub(super) fn new(mut output: W, key: Option<&SecretKey>) -> io::Result<Self> {
+        let header = Header { encrypted: key.is_some().into(), salt: rand::random() };
+        output.write_all(&header.encode())?;
+        let cipher = key.map(|key| ArchiveCipher::new(key, &header.salt));
+        Ok(ArchiveWriter { output, header, cipher, index: 0, buffer: Vec::new() })
+    }
+
+    /// Appends `line` and a line feed to the stream.
+    pub(super) fn write_line(&mut self, line: &str) -> io::Result<()> {
+        for mut bytes in [line.as_bytes(), b"\n"] {
+            while let Some((fitting, rest)) = bytes.split_at_checked(BLOCK_BYTES - self.buffer.len()) {
+                self.buffer.extend(fitting);
+                self.write_block(0)?;
+                bytes = rest;
+            }
+            self.buffer.extend(bytes);
+        }
+        Ok(())
+    }
+
+    /// Writes the last block and returns the output.
+    pub(super) fn finish(mut self) -> io::Result<W> {
+        self.write_block(1)?;
+        Ok(self.output)
+    }
+
+    fn write_block(&mut self, is_last: u8) -> io::Result<()> {
+        let mut payload = zstd::bulk::compress(&self.buffer, COMPRESSION_LEVEL)?;
+        if let Some(cipher) = &self.cipher {
+            cipher.encrypt(self.index, &[is_last], &mut payload);
+        }
+        let length = u32::try_from(payload.len()).map_err(io::Error::other)?.to_le_bytes();
+        let checksum = self.header.checksum(self.index, is_last, &payload);
+        self.output.write_all(&[&length[..], &[is_last], &payload, &checksum].concat())?;
+        self.index += 1;
+        self.buffer.clear();
+        Ok(())
+    }
+}
+
+/// Reads the stream of a backup file. It returns only verified bytes, and ends without an error only if the whole file
+/// is intact.
+pub(super) struct ArchiveReader<R> {
+    input: R,
+    header: Header,
+    /// One cipher for each key that may have encrypted the file.
+    ciphers: Vec<ArchiveCipher>,
+    /// The index of the next block, or `None` after the last one.
+    next: Option<u64>,
+    block: Cursor<Vec<u8>>,
+}
+
+impl<R: Read> ArchiveReader<R> {
+    /// Reads the header. If the file is encrypted, one of `keys` must be its key.
+    pub(super) fn new(mut input: R, keys: &[SecretKey]) -> io::Result<Self> {
+        if read_array(&mut input)? != BACKUP_MAGIC {
+            return Err(ArchiveError::NotBackup.into());
+        }
+        let [format, encrypted] = read_array(&mut input)?;
+        if format != FORMAT {
+            return Err(ArchiveError::Format(format).into());
+        }
+        let header = Header { encrypted, salt: read_array(&mut input)? };
+        let ciphers = keys.iter().map(|key| ArchiveCipher::new(key, &header.salt)).collect();
+        Ok(ArchiveReader { input, header, ciphers, next: Some(0), block: Cursor::default() })
+    }
+
+    /// Returns a string that identifies this backup and its copies.
+    pub(super) fn id(&self) -> String {
+        blake3::hash(&self.header.salt).to_hex().chars().take(16).collect()
+    }
+
+    fn read_block(&mut self, index: u64) -> io::Result<()> {
+        let length = u32::from_le_bytes(read_array(&mut self.input)?) as usize;
+        if length > MAX_PAYLOAD_BYTES {
+            return Err(ArchiveError::Corrupt(index).into());
+        }
+        let ([is_last], mut payload) = (read_array(&mut self.input)?, vec![0; length]);
+        read_exact(&mut self.input, &mut payload)?;
+        if read_array(&mut self.input)? != self.header.checksum(index, is_last, &payload) {
+            return Err(ArchiveError::Corrupt(index).into());
+        }
+        if is_last != 0 && self.input.read(&mut [0])? > 0 {
+            return Err(ArchiveError::TrailingData.into());
+        }
+        if self.header.encrypted != 0 {
+            let error = if self.ciphers.is_empty() { ArchiveError::KeyNeeded } else { ArchiveError::WrongKey };
+            payload =
+                self.ciphers.iter().find_map(|cipher| cipher.decrypt(index, &[is_last], &payload)).ok_or(error)?;
+        }
+        self.block = Cursor::new(zstd::bulk::decompress(&payload, BLOCK_BYTES)?);
+        self.next = (is_last == 0).then_some(index + 1);
+        Ok(())
+    }
+}
+
+impl<R: Read> BufRead for ArchiveReader<R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.block.fill_buf()?.is_empty()
+            && let Some(index) = self.next
+        {
+            self.read_block(index)?;
+        }
+        self.block.fill_buf()
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.block.consume(bytes);
+    }
+}
+
+impl<R: Read> Read for ArchiveReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.fill_buf()?;
+        self.block.read(buffer)
+    }
+}
+
+fn read_array<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    read_exact(input, &mut bytes)?;
+    Ok(bytes)
+}
+
+fn read_exact(input: &mut impl Read, bytes: &mut [u8]) -> io::Result<()> {
+    input.read_exact(bytes).map_err(|error| match error.kind() {
+        ErrorKind::UnexpectedEof => ArchiveError::Truncated.into(),
+        _ => error,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(line: &str, key: Option<&SecretKey>) -> Vec<u8> {
+        let mut writer = ArchiveWriter::new(Vec::new(), key).unwrap();
+        writer.write_line(line).unwrap();
+        writer.finish().unwrap()
+    }
+
+    fn read(file: &[u8], keys: &[SecretKey]) -> Result<String, ArchiveError> {
+        ArchiveReader::new(file, keys).and_then(io::read_to_string).map_err(|error| error.downcast().unwrap())
+    }
+
+    #[test]
+    fn stream_round_trips_across_block_boundaries() {
+        for length in [0, BLOCK_BYTES - 1, BLOCK_BYTES, 2 * BLOCK_BYTES + 5] {
+            let line = "x".repeat(length);
+            assert!(read(&write(&line, None), &[]) == Ok(format!("{line}\n")), "{length}");
+        }
+    }
+
+    #[test]
+    fn every_truncation_and_changed_byte_is_detected() {
+        let file = write(&"x".repeat(BLOCK_BYTES + 1), None);
+        for position in 0..file.len() {
+            assert_eq!(read(&file[..position], &[]), Err(ArchiveError::Truncated), "{position}");
+            let mut changed = file.clone();
+            changed[position] ^= 1;
+            assert!(read(&changed, &[]).is_err(), "{position}");
+        }
+        assert_eq!(read(&[&file[..], &[0]].concat(), &[]), Err(ArchiveError::TrailingData));
+    }
+
+    #[test]
+    fn encrypted_file_needs_one_of_its_keys() {
+        let [other, key] = [1, 2].map(|byte| SecretKey::new([byte; 32]));
+        let file = write("plain words", Some(&key));
+        assert!(!file.windows(5).any(|window| window == b"plain"));
+        assert_eq!(read(&file, &[]), Err(ArchiveError::KeyNeeded));
+        assert_eq!(read(&file, std::slice::from_ref(&other)), Err(ArchiveError::WrongKey));
+        assert_eq!(read(&file, &[other, key]).as_deref(), Ok("plain words\n"));
+    }
+}

@@ -1,0 +1,55 @@
+//! Writes a cluster backup.
+
+use super::archive::ArchiveWriter;
+use super::manifest::{Contents, Manifest};
+use crate::cli::data::export::{Exporter, ReadQuorum};
+use crate::cli::data::pages::RangeArgs;
+use crate::cli::data::session::Session;
+use crate::runtime::maintenance::restore::Existing;
+use crate::store::SecretKey;
+use indicatif::{ProgressBar, ProgressFinish};
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// Writes all keys and policies to the file `to`, which only its owner can read. The file appears atomically, and is
+/// durable on return.
+pub(super) async fn create(
+    session: &Session,
+    quorum: &ReadQuorum,
+    to: &Path,
+    key: Option<&SecretKey>,
+    existing: Existing,
+) -> io::Result<Contents> {
+    let to = std::path::absolute(to)?;
+    let Some((directory, name)) = to.parent().zip(to.file_name()).filter(|_| !to.is_dir()) else {
+        return Err(io::Error::other("it is a directory; a cluster backup is one file, so give a file name"));
+    };
+    if to.exists() && !to.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    if to.exists() && existing == Existing::Refuse {
+        return Err(io::Error::other("the file exists; choose another name, or replace it with --force"));
+    }
+    let manifest = Manifest::fetch(session).await.map_err(io::Error::other)?;
+    std::fs::create_dir_all(directory)?;
+    // The temporary file has mode 600, and is removed after an error.
+    let file = tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(directory)?;
+    let mut archive = ArchiveWriter::new(file, key)?;
+    archive.write_line(&serde_json::to_string(&manifest)?)?;
+    let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    let (mut exporter, mut keys) = (Exporter::new(session, &RangeArgs::default(), quorum), 0);
+    while let Some(lines) = exporter.next().await.map_err(io::Error::other)? {
+        lines.iter().try_for_each(|line| archive.write_line(&line.to_string()))?;
+        keys += lines.len() as u64;
+        progress.set_message(format!("{keys} keys"));
+    }
+    let file = archive.finish()?;
+    file.as_file().sync_all()?;
+    match existing {
+        Existing::Refuse => file.persist_noclobber(&to)?,
+        Existing::Overwrite => file.persist(&to)?,
+    };
+    File::open(directory)?.sync_all()?;
+    Ok(manifest.contents(keys))
+}

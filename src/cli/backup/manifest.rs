@@ -1,0 +1,70 @@
+//! The first line of a cluster backup. All further lines have the format of `dunlin export`.
+
+use crate::cli::data::session::Session;
+use crate::client::{Method, Request};
+use crate::policy::KeyPrefix;
+use crate::runtime::service::StoredCredentials;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::fmt;
+use std::time::SystemTime;
+
+/// The policies of a cluster at one time.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    /// When the policies were read, in RFC 3339 format.
+    pub(super) created_at: String,
+    pub(super) namespaces: Vec<Namespace>,
+    pub(super) credentials: StoredCredentials,
+}
+
+/// A namespace as the API lists it. The settings are not interpreted, so a backup includes all that the cluster has.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Namespace {
+    pub(super) prefix: KeyPrefix,
+    #[serde(flatten)]
+    pub(super) settings: Map<String, Value>,
+}
+
+/// The number of items in a backup.
+#[derive(Debug, Serialize)]
+pub(super) struct Contents {
+    pub(super) created_at: String,
+    pub(super) keys: u64,
+    namespaces: usize,
+    users: usize,
+    tokens: usize,
+}
+
+impl Manifest {
+    /// Reads the current policies of a cluster. Requires the admin role.
+    pub(super) async fn fetch(session: &Session) -> Result<Manifest, String> {
+        Ok(Manifest {
+            created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
+            credentials: fetch_json(session, "/admin/credentials", "").await?,
+            namespaces: fetch_json(session, "/admin/namespaces", "/namespaces").await?,
+        })
+    }
+
+    /// Describes a backup with this manifest and `keys` keys.
+    pub(super) fn contents(&self, keys: u64) -> Contents {
+        let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens } } = self;
+        let created_at = created_at.clone();
+        Contents { created_at, keys, namespaces: namespaces.len(), users: users.len(), tokens: tokens.len() }
+    }
+}
+
+impl fmt::Display for Contents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Contents { keys, namespaces, users, tokens, .. } = self;
+        write!(f, "{keys} keys, {namespaces} namespaces, {users} users and {tokens} tokens")
+    }
+}
+
+/// Sends `GET path` and parses the part of the response that the JSON `pointer` selects.
+pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str, pointer: &str) -> Result<T, String> {
+    let response = session.fetch(Request::raw(Method::GET, path)).await.map_err(|error| format!("{path}: {error}"))?;
+    let part = response.json().and_then(|body| T::deserialize(body.pointer(pointer)?).ok());
+    part.ok_or_else(|| format!("{path}: unexpected response; check that --url points to a Dunlin node of this version"))
+}

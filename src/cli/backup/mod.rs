@@ -1,0 +1,180 @@
+//! `dunlin backup` and `dunlin restore`, for a whole cluster or for one node. See docs/guide/backup.md.
+//!
+//! A cluster backup is one file, written and restored through the HTTP API. A node backup is a copy of a data directory.
+
+mod archive;
+mod create;
+mod manifest;
+mod node;
+mod restore;
+
+use crate::cli::data::export::ReadQuorum;
+use crate::cli::data::session::ClusterArgs;
+use crate::cli::process::block_on::{block_on, cannot_start};
+use crate::cli::process::exit::Failure;
+use crate::cli::process::stdout::OutputFormat;
+use crate::runtime::maintenance::restore::{Existing, restore_node, verify_node};
+use crate::runtime::process::open_files::OpenFiles;
+use crate::runtime::storage::encryption::{encryption, key_variable};
+use crate::store::Encryption;
+use restore::VerifiedBackup;
+use serde_json::json;
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+const BACKUP_USAGE: &str = "dunlin backup --to <FILE> [--url <URL>] [OPTIONS]    (whole cluster)
+       dunlin backup <DATA_DIR> --to <DIR>                  (one node)";
+
+const RESTORE_USAGE: &str = "dunlin restore <FILE> [--url <URL>] [OPTIONS]    (whole cluster)
+       dunlin restore <DIR> --to <DATA_DIR>             (one node)";
+
+/// Back up the whole cluster to one file, with its users, tokens and namespaces; or back up one node
+///
+/// A cluster backup runs on any machine and needs the admin role. It contains every key written before the command
+/// started, and `dunlin restore` loads it into a cluster of any size. With a data directory as the argument, the command
+/// copies that directory instead, whether or not its node is running. See docs/guide/backup.md.
+///
+/// Exit status: 0 success, 1 failure.
+#[derive(clap::Args)]
+#[command(override_usage = BACKUP_USAGE)]
+pub(super) struct Backup {
+    /// Back up only the node with this data directory
+    #[arg(value_name = "DATA_DIR", conflicts_with_all = ["encryption_key_file", "force", "r"])]
+    dir: Option<PathBuf>,
+    /// The file to write. For one node, a directory, which must be empty or absent
+    #[arg(long, value_name = "PATH")]
+    to: PathBuf,
+    /// Encrypt the backup with this key: 32 random bytes or 64 hexadecimal digits
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Option<PathBuf>,
+    /// Replace the file if it exists, once the new backup is complete
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    quorum: ReadQuorum,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+/// Restore a backup of the whole cluster or of one node
+///
+/// A cluster backup is loaded into a running, empty cluster of any size, and needs the admin role there. A node backup is
+/// copied into the data directory of a stopped node. The backup is verified before anything is written. If the restore is
+/// interrupted, run the same command again. See docs/guide/backup.md.
+///
+/// Exit status: 0 success, 1 failure.
+#[derive(clap::Args)]
+#[command(override_usage = RESTORE_USAGE)]
+pub(super) struct Restore {
+    /// The file or directory that `dunlin backup` wrote
+    backup: PathBuf,
+    /// For a node backup: the data directory to restore into
+    #[arg(long, value_name = "DATA_DIR")]
+    to: Option<PathBuf>,
+    /// Only verify the backup. Needs no cluster
+    #[arg(long, conflicts_with_all = ["to", "force"])]
+    check: bool,
+    /// Restore even if the target is not empty. In a cluster, everything that is in the backup is overwritten and the rest
+    /// is kept. In a data directory, the old files are moved to a subdirectory
+    #[arg(long)]
+    force: bool,
+    /// The key of an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Vec<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    #[command(flatten)]
+    format: OutputFormat,
+}
+
+impl Backup {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        if let Some(data) = &self.dir {
+            return node::back_up_node(data, &self.to, self.format);
+        }
+        let encryption = load_keys(self.encryption_key_file.as_slice())?;
+        let key = encryption.as_ref().and_then(|encryption| encryption.master_keys.first());
+        let (to, existing) = (self.to.display(), if self.force { Existing::Overwrite } else { Existing::Refuse });
+        let session = self.cluster.session().map_err(Failure::usage)?;
+        let contents = block_on(create::create(&session, &self.quorum, &self.to, key, existing))
+            .map_err(|error| cannot_start(&error))?
+            .map_err(|error| Failure::new(format!("cannot back up {} to {to}: {error}", self.cluster.url)))?;
+        match key {
+            Some(_) => eprintln!("the backup is encrypted, and cannot be restored without the key"),
+            None => eprintln!(
+                "warning: the backup is not encrypted, even if the cluster's disks are. It contains all values and \
+                 password hashes; to encrypt it, pass --encryption-key-file"
+            ),
+        }
+        let done = json!({"file": to.to_string(), "encrypted": key.is_some(), "contents": contents});
+        // The backup is complete, so a failure to print must not change the exit status.
+        let _ = self.format.print(&done, &format!("backed up {contents} to {to}\n"));
+        Ok(())
+    }
+}
+
+impl Restore {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let encryption = load_keys(&self.encryption_key_file)?;
+        if self.backup.is_dir() { self.restore_node(encryption.as_ref()) } else { self.restore_cluster(encryption) }
+    }
+
+    fn restore_cluster(&self, encryption: Option<Encryption>) -> Result<(), Failure> {
+        let keys = encryption.map(|encryption| encryption.master_keys).unwrap_or_default();
+        let backup = VerifiedBackup::open(&self.backup, &keys).map_err(|error| self.invalid(&error))?;
+        if self.to.is_some() {
+            return Err(Failure::usage("a cluster backup is restored into a running cluster; use --url, not --to"));
+        }
+        let contents = backup.contents();
+        let description = format!("{contents} from {}", contents.created_at);
+        if self.check {
+            return self
+                .format
+                .print(&json!({"contents": contents}), &format!("the backup is intact: {description}\n"));
+        }
+        let session = Arc::new(self.cluster.session().map_err(Failure::usage)?);
+        let summary = block_on(backup.restore(&session, self.existing()))
+            .map_err(|error| cannot_start(&error))?
+            .map_err(|error| Failure::new(format!("cannot restore into {}: {error}", self.cluster.url)))?;
+        let done = json!({"contents": contents, "keys": summary});
+        self.format.print(&done, &format!("restored {description}: {summary}\n"))
+    }
+
+    fn restore_node(&self, encryption: Option<&Encryption>) -> Result<(), Failure> {
+        OpenFiles::raise();
+        verify_node(&self.backup, encryption).map_err(|error| self.invalid(&error))?;
+        if self.check {
+            return self.format.print(&json!({"directory": self.backup.to_string_lossy()}), "the backup is intact\n");
+        }
+        let Some(data) = &self.to else {
+            return Err(Failure::usage(
+                "this is a backup of one node; stop the node and pass --to with its data directory",
+            ));
+        };
+        let moved_to = restore_node(&self.backup, data, self.existing())
+            .map_err(|error| Failure::new(format!("cannot restore into {}: {error}", data.display())))?;
+        let moved_to = moved_to.map(|path| path.display().to_string());
+        if let Some(path) = &moved_to {
+            eprintln!("the previous files are in {path}; delete it once the node is ready");
+        }
+        let done = json!({"directory": data.to_string_lossy(), "previous_files": moved_to});
+        self.format.print(&done, &format!("restored {}; now start the node\n", data.display()))
+    }
+
+    fn existing(&self) -> Existing {
+        if self.force { Existing::Overwrite } else { Existing::Refuse }
+    }
+
+    fn invalid(&self, error: &dyn Display) -> Failure {
+        Failure::new(format!("{}: {error}; nothing was written", self.backup.display()))
+    }
+}
+
+/// Loads keys from `files`, or else from the environment variable that nodes use.
+fn load_keys(files: &[PathBuf]) -> Result<Option<Encryption>, Failure> {
+    let variable = key_variable().filter(|_| files.is_empty());
+    encryption(files, variable.as_deref()).map_err(|error| Failure::usage(error.to_string()))
+}

@@ -1,0 +1,154 @@
+//! Restores a cluster backup into a running cluster.
+//!
+//! 1. Verify the whole file, and check that the cluster has no keys.
+//! 2. Record the backup's id in the cluster. It lets the same restore continue after an interruption.
+//! 3. Create the namespaces, because some settings can be given only to an empty namespace.
+//! 4. Import the keys.
+//! 5. Add the users and tokens and remove the id, in one atomic change. This comes last because it can invalidate the
+//!    operator's credentials, and the first user ends anonymous access.
+
+use super::archive::ArchiveReader;
+use super::manifest::{Contents, Manifest, Namespace, fetch_json};
+use crate::cli::data::entry::Entry;
+use crate::cli::data::import::{Summary, import_lines};
+use crate::cli::data::pages::{Pages, RangeArgs};
+use crate::cli::data::session::Session;
+use crate::client::{Method, Request, escaped};
+use crate::runtime::maintenance::restore::Existing;
+use crate::runtime::service::StoredCredentials;
+use crate::store::SecretKey;
+use indicatif::{ProgressBar, ProgressFinish};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, Seek};
+use std::path::Path;
+use std::sync::Arc;
+
+/// A backup file that has been read once without errors.
+pub(super) struct VerifiedBackup {
+    id: String,
+    manifest: Manifest,
+    keys: u64,
+    /// Reads the file a second time. It is positioned at the first key.
+    lines: io::Split<ArchiveReader<File>>,
+}
+
+impl VerifiedBackup {
+    /// Reads and checks the whole file. If it is encrypted, one of `encryption_keys` must be its key.
+    pub(super) fn open(path: &Path, encryption_keys: &[SecretKey]) -> io::Result<VerifiedBackup> {
+        let mut file = File::open(path)?;
+        if !file.metadata()?.is_file() {
+            return Err(io::Error::other("the backup must be a regular file, because it is read twice"));
+        }
+        let archive = ArchiveReader::new(&file, encryption_keys)?;
+        let (id, mut lines, mut keys) = (archive.id(), archive.split(b'\n'), 0);
+        let manifest = serde_json::from_slice(&lines.next().transpose()?.unwrap_or_default())?;
+        for line in lines {
+            keys += 1;
+            Entry::parse(&line?).map_err(|error| io::Error::other(format!("key number {keys}: {error}")))?;
+        }
+        file.rewind()?;
+        let mut lines = ArchiveReader::new(file, encryption_keys)?.split(b'\n');
+        lines.next().transpose()?;
+        Ok(VerifiedBackup { id, manifest, keys, lines })
+    }
+
+    pub(super) fn contents(&self) -> Contents {
+        self.manifest.contents(self.keys)
+    }
+
+    /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept.
+    pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary, String> {
+        let VerifiedBackup { id, manifest, keys, lines } = self;
+        let target = Manifest::fetch(session).await?;
+        let restoring: Option<String> = fetch_json(session, "/admin/restore", "/backup").await?;
+        if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session).await? {
+            return Err(
+                "the cluster is not empty, so nothing was written. Restore into a new cluster, or pass --force \
+                        to overwrite the keys, namespaces, users and tokens that are also in the backup"
+                    .into(),
+            );
+        }
+        let incomplete = |error: String| format!("{error}; the restore is incomplete, so run the same command again");
+        send_json(session, Method::PUT, "/admin/restore", &json!({"backup": id})).await?;
+        restore_namespaces(session, manifest.namespaces, &target.namespaces, existing).await.map_err(incomplete)?;
+
+        let progress = ProgressBar::new(keys).with_finish(ProgressFinish::AndClear);
+        let imported = import_lines(session, progress.wrap_iter(lines), &mut io::stderr()).await;
+        let summary = imported.map_err(|error| incomplete(error.to_string()))?;
+        if !summary.is_complete() {
+            return Err(incomplete(format!("{summary}; users and tokens were not restored")));
+        }
+
+        let StoredCredentials { mut users, mut tokens } = manifest.credentials;
+        if existing == Existing::Refuse {
+            keep_existing("user", &mut users, &target.credentials.users);
+            keep_existing("token", &mut tokens, &target.credentials.tokens);
+        }
+        let credentials = StoredCredentials { users, tokens };
+        send_json(session, Method::POST, "/admin/restore/complete", &credentials).await.map_err(incomplete)?;
+        if target.credentials == StoredCredentials::default() && credentials != target.credentials {
+            eprintln!("the cluster now requires authentication; use a user or token from the backup");
+        }
+        Ok(summary)
+    }
+}
+
+async fn has_keys(session: &Session) -> Result<bool, String> {
+    let mut pages = Pages::new(session, &RangeArgs::default(), &[("r", "quorum"), ("sloppy", "false")]);
+    while let Some(items) = pages.next(1).await? {
+        if !items.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn restore_namespaces(
+    session: &Session,
+    namespaces: Vec<Namespace>,
+    present: &[Namespace],
+    existing: Existing,
+) -> Result<(), String> {
+    let replicas: usize = fetch_json(session, "/cluster", "/replicas").await?;
+    for Namespace { prefix, mut settings } in namespaces {
+        for (name, quorum) in settings.iter_mut().filter(|(name, _)| matches!(name.as_str(), "r" | "w")) {
+            if quorum.as_str().and_then(|count| count.parse::<usize>().ok()).is_some_and(|count| count > replicas) {
+                eprintln!(
+                    "namespace {prefix:?}: {name} = {quorum} exceeds the {replicas} replicas, so it becomes \"all\""
+                );
+                *quorum = Value::from("all");
+            }
+        }
+        match present.iter().find(|namespace| namespace.prefix == prefix) {
+            Some(namespace) if namespace.settings == settings => {}
+            Some(_) if existing == Existing::Refuse => report_kept("namespace", &prefix.to_string()),
+            _ => {
+                let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
+                send_json(session, Method::PUT, &path, &settings).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Removes the entries from `restored` that the cluster already has with other settings.
+fn keep_existing<T: PartialEq>(kind: &str, restored: &mut BTreeMap<String, T>, present: &BTreeMap<String, T>) {
+    for (name, entry) in present {
+        if restored.remove(name).is_some_and(|restored| restored != *entry) {
+            report_kept(kind, name);
+        }
+    }
+}
+
+fn report_kept(kind: &str, name: &str) {
+    eprintln!("{kind} {name:?} exists and differs from the backup; it was kept, and --force would replace it");
+}
+
+async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<(), String> {
+    let body = serde_json::to_vec(body).map_err(|error| error.to_string())?;
+    let response = session.fetch(Request::raw(method, path).body(body)).await;
+    response.map(drop).map_err(|error| format!("{path}: {error}"))
+}

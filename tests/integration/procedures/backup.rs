@@ -1,0 +1,125 @@
+//! `dunlin backup` of a whole cluster, and `dunlin restore`.
+
+use super::commands::{contents, fails, path, run, send, set_namespace, single_node, succeeds, write_samples};
+use crate::support::manual_cluster::{Cluster, free_port_pair};
+use dunlin::client::{Method, Request};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+#[test]
+fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
+    let source = Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())));
+    let [a, b, c] = ["a", "b", "c"].map(|name| source.serve(name, &[]));
+    let url = a.wait_ready().url();
+    write_samples(&a, "guarded/");
+    set_namespace(&a, "guarded/", r#"{"blind_writes":"reject","ttl_ms":600000,"w":"3"}"#);
+    succeeds(&["user", "add", "root", "--role", "admin", "--password", "secret", "--url", &url]);
+    let root = ["--user", "root:secret", "--url", &url];
+    let token = succeeds(&[&["token", "create", "--role", "read"], &root[..]].concat());
+    let (token, file) = (token.lines().next().unwrap(), path(&source, "backup"));
+    fails(&["backup", "--to", &file, "--token", token, "--url", &url], "403");
+    let output = succeeds(&[&["backup", "--to", &file], &root[..]].concat());
+    assert!(
+        output.contains("5 keys, 1 namespaces, 1 users and 1 tokens") && output.contains("not encrypted"),
+        "{output}"
+    );
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    fails(&[&["backup", "--to", &file], &root[..]].concat(), "the file exists");
+    a.wait_for_log("/admin/credentials");
+    let expected = contents(&root);
+    drop((a, b, c));
+
+    let (_target, node) = single_node(&[]);
+    let url = node.url();
+    fails(&["import", &file, "--url", &url], "use `dunlin restore`");
+    let output = succeeds(&["restore", &file, "--url", &url]);
+    assert!(output.contains("requires authentication") && output.contains("becomes \"all\""), "{output}");
+    assert_eq!(node.send(Request::get(b"guarded/plain")).status, 401);
+    assert_eq!(contents(&["--token", token, "--url", &url]), expected);
+    fails(&["put", "guarded/new", "x", "--user", "root:secret", "--url", &url], "context");
+}
+
+#[test]
+fn damaged_backup_or_occupied_cluster_is_refused_before_any_write() {
+    let (source, from) = single_node(&[]);
+    write_samples(&from, "");
+    set_namespace(&from, "logs/", "{}");
+    let [file, damaged, key, other_key] = ["backup", "damaged", "key", "other-key"].map(|name| path(&source, name));
+    fs::write(&key, "0f".repeat(32)).unwrap();
+    fs::write(&other_key, "1e".repeat(32)).unwrap();
+    succeeds(&["backup", "--to", &file, "--encryption-key-file", &key, "--url", &from.url()]);
+    assert!(succeeds(&["restore", &file, "--check", "--encryption-key-file", &key]).contains("5 keys"));
+
+    let (_target, node) = single_node(&[]);
+    let (url, bytes) = (node.url(), fs::read(&file).unwrap());
+    let restore = |file| ["restore", file, "--encryption-key-file", &key, "--url", &url];
+    fails(&["restore", &file, "--url", &url], "the backup is encrypted");
+    fails(&["restore", &file, "--encryption-key-file", &other_key, "--url", &url], "cannot decrypt");
+    let mut flipped = bytes.clone();
+    flipped[bytes.len() / 2] ^= 1;
+    for (bytes, reason) in [(&bytes[..bytes.len() - 1], "truncated"), (&flipped, "corrupt")] {
+        fs::write(&damaged, bytes).unwrap();
+        fails(&restore(&damaged), reason);
+    }
+    send(&node, Request::put(b"plain", "newer"));
+    send(&node, Request::put(b"extra", "kept"));
+    fails(&restore(&file), "the cluster is not empty");
+    assert_eq!(contents(&["--url", &url]).len(), 2);
+    assert_eq!(node.send(Request::raw(Method::GET, "/admin/namespaces")).body, r#"{"namespaces":[]}"#);
+
+    succeeds(&[&restore(&file)[..], &["--force"]].concat());
+    assert_eq!([b"plain", b"extra"].map(|key| node.send(Request::get(key)).body), ["value", "kept"]);
+    fails(&restore(&file), "the cluster is not empty");
+}
+
+#[test]
+fn incomplete_restore_continues_after_a_restart_and_keeps_the_operators_password() {
+    let (source, from) = single_node(&[]);
+    write_samples(&from, "");
+    send(&from, Request::put(b"large", vec![0; 2000]));
+    let (file, url) = (path(&source, "backup"), from.url());
+    succeeds(&["user", "add", "root", "--role", "admin", "--password", "old", "--url", &url]);
+    succeeds(&["user", "add", "ada", "--role", "read", "--password", "ada", "--user", "root:old", "--url", &url]);
+    succeeds(&["backup", "--to", &file, "--user", "root:old", "--url", &url]);
+
+    let (target, node) = single_node(&["--limits-max-value-bytes", "1KiB"]);
+    succeeds(&["user", "add", "root", "--role", "admin", "--password", "new", "--url", &node.url()]);
+    let output = fails(&["restore", &file, "--user", "root:new", "--url", &node.url()], "run the same command again");
+    assert!(output.contains("key \"large\": 413"), "{output}");
+    drop(node);
+    let node = target.serve("a", &[]);
+    let restore = ["restore", &file, "--user", "root:new", "--url", &node.wait_ready().url()];
+    assert!(succeeds(&restore).contains("user \"root\" exists"));
+    assert_eq!(contents(&["--user", "ada:ada", "--url", &node.url()]), contents(&["--user", "ada:ada", "--url", &url]));
+    succeeds(&[&restore[..], &["--force"]].concat());
+    let accepts = |user| run(&["get", "plain", "--user", user, "--url", &node.url()]).0 == Some(0);
+    assert_eq!(["root:old", "root:new"].map(accepts), [true, false]);
+}
+
+#[test]
+fn node_backup_is_verified_and_never_silently_replaces_data() {
+    let (cluster, node) = single_node(&[]);
+    let [data, backup, damaged] = ["cluster/a/data", "backup", "damaged"].map(|name| path(&cluster, name));
+    send(&node, Request::put(b"key", "before"));
+    succeeds(&["backup", &data, "--to", &backup]);
+    succeeds(&["backup", &data, "--to", &damaged]);
+    send(&node, Request::put(b"key", "after"));
+    fails(&["restore", &backup, "--to", &data, "--force"], "a node is running");
+    drop(node);
+
+    let mut files = fs::read_dir(&damaged).unwrap().map(|entry| entry.unwrap().path());
+    let segment = files.find(|path| path.extension().is_some_and(|extension| extension == "log")).unwrap();
+    let bytes = fs::read(&segment).unwrap();
+    fs::remove_file(&segment).unwrap();
+    fs::write(&segment, &bytes[..bytes.len() - 16]).unwrap();
+    fails(&["restore", &damaged, "--to", &data, "--force"], "corrupt");
+    fails(&["restore", &backup], "pass --to");
+    fails(&["restore", &backup, "--to", &data], "not empty");
+    assert!(succeeds(&["restore", &backup, "--to", &data, "--force"]).contains("the previous files are in"));
+    // This is the state after an interruption during the copy.
+    fs::write(format!("{data}/backup-unfinished"), "restore\n").unwrap();
+    fs::write(format!("{data}/manifest"), "").unwrap();
+    succeeds(&["restore", &backup, "--to", &data]);
+    let node = cluster.serve("a", &[]);
+    assert_eq!(node.wait_ready().send(Request::get(b"key")).body, "before");
+}

@@ -1,0 +1,120 @@
+//! A restart does not make a node forget what it needs to serve or to finish its work.
+
+use super::commands::{fails, path, run, send, single_node, succeeds};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::wait_for;
+use dunlin::client::{Method, Request};
+use serde_json::{Value, json};
+use std::fs;
+
+fn three_nodes() -> Cluster {
+    Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())))
+}
+
+/// Starts all nodes, writes `key` to all of them, and returns once `a` has saved its policies.
+fn start_and_write(cluster: &Cluster) -> [Node; 3] {
+    let nodes = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
+    let write = Request::put(b"key", "value").query("w", "all").query("sloppy", "false");
+    wait_for("a write to all nodes", || nodes[0].send(write.clone()).status.is_success().then_some(()));
+    wait_for("the policies to be saved", || cluster.home().join("a/data/policies.json").exists().then_some(()));
+    nodes
+}
+
+#[test]
+fn lone_restarted_node_serves_anonymous_clients_but_a_wiped_one_does_not() {
+    let (cluster, other) = (three_nodes(), three_nodes());
+    drop(start_and_write(&cluster));
+    fs::remove_dir_all(other.home().join("a/data")).unwrap();
+    let wiped = other.serve("a", &[]);
+    // The wiped node starts first, so it has waited longer than the restarted one.
+    wiped.url();
+    let node = cluster.serve("a", &[]);
+    let read = Request::get(b"key").query("r", "1");
+    wait_for("the node to serve", || (node.send(read.clone()).body == "value").then_some(()));
+    send(&node, Request::put(b"new", "value").query("w", "1"));
+    assert!(wiped.send(read).json().unwrap()["detail"].as_str().unwrap().contains("not synchronized users"));
+
+    // Recovering from the loss of a majority needs these commands on the survivor.
+    let url = node.url();
+    assert_eq!(node.members().iter().filter(|(_, _, state)| state == "down").count(), 2);
+    succeeds(&["certs", "issue", "--dir", &path(&cluster, "cluster"), "--node", "b", "--url", &url]);
+    assert!(succeeds(&["backup", "--to", &path(&cluster, "backup"), "--r", "1", "--url", &url]).contains("2 keys"));
+    fails(&["token", "create", "--role", "admin", "--url", &url], "admin-token");
+    let own = fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap();
+    succeeds(&["token", "create", "--role", "admin", "--token", &own, "--url", &url]);
+    assert_eq!(node.send(Request::get(b"key").query("r", "1")).status, 401);
+}
+
+#[test]
+fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
+    let cluster = three_nodes();
+    let nodes = start_and_write(&cluster);
+    let url = nodes[0].url();
+    succeeds(&["user", "add", "root", "--role", "admin", "--password", "secret", "--url", &url]);
+    let root = ["--user", "root:secret", "--url", &url];
+    let token = succeeds(&[&["token", "create", "--role", "read"], &root[..]].concat());
+    let token = token.lines().next().unwrap();
+    succeeds(&[&["token", "revoke", token.split('_').nth(1).unwrap()], &root[..]].concat());
+    drop(nodes);
+
+    let node = cluster.serve("a", &[]);
+    let url = node.url();
+    let root = ["--user", "root:secret", "--url", &url];
+    let read = || run(&[&["get", "key", "--r", "1"], &root[..]].concat());
+    node.wait_for_log("serving under the saved users and tokens");
+    wait_for("the node to serve", || (read() == (Some(0), "value".into())).then_some(()));
+    succeeds(&[&["cluster", "layout"], &root[..]].concat());
+    fails(&["get", "key", "--r", "1", "--token", token, "--url", &url], "revoked");
+    assert_eq!(node.send(Request::get(b"key").query("r", "1")).status, 401);
+    let create = [&["token", "create", "--role", "admin"], &root[..]].concat();
+    fails(&create, "admin-token");
+    let _peer = cluster.serve("b", &[]);
+    wait_for("the node to synchronize", || (run(&create).0 == Some(0)).then_some(()));
+}
+
+#[test]
+fn staged_changes_and_pause_survive_a_crash() {
+    let (cluster, node) = single_node(&[]);
+    let layout = |node: &Node| node.wait_ready().send(Request::raw(Method::GET, "/admin/layout")).json().unwrap();
+    succeeds(&["cluster", "weight", "a", "7", "--url", &node.url()]);
+    succeeds(&["cluster", "pause", "--url", &node.url()]);
+    drop(node);
+    let node = cluster.serve("a", &[]);
+    assert_eq!(layout(&node)["transfers"], "paused");
+    succeeds(&["cluster", "apply", "--url", &node.url()]);
+    drop(node);
+    let after = layout(&cluster.serve("a", &[]));
+    assert_eq!((&after["layout"]["nodes"][0]["capacity"], &after["staged"]), (&json!(7), &Value::Null));
+}
+
+#[test]
+fn values_written_before_a_crash_are_removed_when_they_expire() {
+    // If each pass of the sweep read only one partition, this would take longer than the test waits.
+    let cluster = Cluster::init_partitions(&[("a", free_port_pair())], 1024);
+    let node = cluster.serve("a", &[]);
+    let put = |number: usize| json!({"op": "put", "key": number.to_string(), "value": "", "ttl": "2s"});
+    let batch = json!({"ops": (0..800).map(put).collect::<Vec<_>>()}).to_string();
+    send(node.wait_ready(), Request::raw(Method::POST, "/batch").body(batch));
+    send(&node, Request::put(b"stays", ""));
+    drop(node);
+    let node = cluster.serve("a", &[]);
+    wait_for("the expired keys to be removed", || {
+        let report = node.send(Request::raw(Method::GET, "/cluster/partitions")).json().unwrap();
+        let keys: u64 = report["partitions"].as_array()?.iter().map(|of| of["keys"].as_u64().unwrap()).sum();
+        (keys == 1).then_some(())
+    });
+}
+
+#[test]
+fn scrub_continues_where_it_was_before_a_restart() {
+    let flags = ["--storage-segment-bytes", "1MiB", "--storage-compression", "none"];
+    let (cluster, node) = single_node(&[&flags[..], &["--storage-scrub", "0"]].concat());
+    (0..4).for_each(|number| send(&node, Request::put(&[number], vec![number; 700_000])));
+    node.stop();
+    let file = cluster.home().join("a/data/scrub-position");
+    fs::write(&file, "2").unwrap();
+    // At this rate the node saves its position every two seconds.
+    let _node = cluster.serve("a", &[&flags[..], &["--storage-scrub", "512KiB"]].concat());
+    let saved = || fs::read_to_string(&file).ok()?.parse::<u32>().ok();
+    assert!(wait_for("the scrub to advance", || saved().filter(|position| *position != 2)) > 2);
+}
