@@ -233,7 +233,7 @@ def free_port_pair():
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("binary", help="the dunlin binary")
-    parser.add_argument("--keys", type=int, default=300_000)
+    parser.add_argument("--keys", type=int, default=200_000)
     parser.add_argument("--value-size", default="100", help="as for `dunlin bench`")
     parser.add_argument("--workload", default="a", help="the workload at half load, as for `dunlin bench`")
     parser.add_argument("--seconds", type=int, default=8, help="duration of each latency measurement")
