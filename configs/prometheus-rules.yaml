@@ -96,6 +96,14 @@ groups:
           summary: "the certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Renew a peer certificate with dunlin certs issue, and an http certificate with dunlin certs http or your own CA. Nodes load new files without a restart."
 
+      - alert: DunlinClockSkew
+        expr: max by (member) (abs(dunlin_clock_skew_seconds)) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ $labels.member }} differs from the cluster time by {{ $value | humanizeDuration }}"
+          description: "The node uses the median of all clocks instead, which is right only while most clocks are. Check NTP on that node."
+
       - alert: DunlinChangeWaits
         expr: max(dunlin_live_layouts) > 1 and on() count(up{job="dunlin"} == 0) > 0
         for: 15m

@@ -56,7 +56,8 @@ pub(super) enum TokenCommand {
 pub(super) struct SetNamespace {
     /// Key prefix, percent-encoded; '' matches all keys
     prefix: KeyPrefix,
-    /// How to handle concurrent writes: siblings (keep all) or newest (discard the others) [default: siblings]
+    /// How to handle concurrent writes: auto (the newest plain write wins, other values are kept), siblings (keep all)
+    /// or newest (discard the others) [default: auto]
     #[arg(long, value_parser = named::<Conflicts>)]
     conflicts: Option<Conflicts>,
     /// How to handle writes without a context: overwrite, sibling or reject [default: overwrite]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// The values of a key: none, one, or several siblings from concurrent writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadResult {
-    /// The values, newest first.
+    /// The values, newest first. Of racing plain writes, a node returns only the newest by default.
     pub siblings: Vec<Sibling>,
     /// Number of siblings that did not fit in the response. Each can be read individually with `?sibling=`.
     pub omitted: usize,

@@ -3,6 +3,7 @@
 use super::auth::{
     ADMIN_TOKEN_FILE, Authenticator, Grant, NamespaceCompression, Role, create_authenticator, write_admin_token,
 };
+use super::cluster::clock::ClusterClock;
 use super::cluster::control_handle::control_channel;
 use super::cluster::layout_service::LayoutService;
 use super::cluster::snapshot::{ClusterSnapshot, Lifecycle};
@@ -43,7 +44,8 @@ use tokio::sync::{mpsc, watch};
 
 /// Runs a node until `shutdown` completes or a fatal error occurs.
 ///
-/// `clock` is the wall clock for timestamps and expiry. Certificates are always validated against the system time.
+/// `clock` is the local wall clock, from which the cluster time derives. Certificates are always validated against the
+/// system time.
 pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     OpenFiles::raise().report(settings.limits.max_connections as usize);
     let identity = NodeIdentity::load(&settings, clock())?;
@@ -73,8 +75,9 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let metrics = Arc::new(Metrics::new());
     write_admin_token(&settings, &admin)?;
     let http_tls = HttpTls::from_settings(&settings.tls)?;
+    let clock = ClusterClock::new(clock);
     let context = ControlContext {
-        wall_clock: clock,
+        clock: clock.clone(),
         links: transport.connected(),
         snapshots,
         lifecycle: lifecycle.subscribe(),
@@ -90,7 +93,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
 
     let drivers = Drivers::new(DriverParts {
         settings: &settings,
-        clock,
+        clock: clock.clone(),
         epoch,
         sharding,
         view,
@@ -103,9 +106,9 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         store,
         metrics: Arc::clone(&metrics),
     })?;
-    let mut state = http_state(&settings, clock, drivers.core.clone(), metrics, Arc::clone(&authenticator))?;
+    let mut state = http_state(&settings, clock.clone(), drivers.core.clone(), metrics, Arc::clone(&authenticator))?;
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
-    secure_remote_access(&settings, &identity, &authenticator, &access, clock).await?;
+    secure_remote_access(&settings, &identity, &authenticator, &access, &clock).await?;
     (state.access, state.issuer) = (Some(access), issuer);
     state.layouts = Some(LayoutService::new(control, cluster, drivers.status.clone(), &settings));
     state.tls = http_tls;
@@ -136,7 +139,7 @@ async fn secure_remote_access(
     identity: &NodeIdentity,
     authenticator: &Authenticator,
     access: &AccessAdmin,
-    clock: WallClock,
+    clock: &ClusterClock,
 ) -> Result<(), ServeError> {
     if settings.node.http_address.ip().is_loopback() || settings.tls.allow_insecure_http {
         return Ok(());
@@ -158,7 +161,7 @@ async fn secure_remote_access(
     }
     let grants = vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }];
     let request = TokenRequest { grants, ttl_ms: None, note: "generated at startup".into() };
-    let created = access.create_token(request, clock()).await;
+    let created = access.create_token(request, clock.now()).await;
     let token = created.map_err(|error| ServeError::Failed(format!("cannot create an admin token: {error}")))?.token;
     // Not a log event, so that the log level cannot suppress it.
     eprintln!(
@@ -359,7 +362,7 @@ fn own_identity(
 
 fn http_state(
     settings: &Settings,
-    clock: WallClock,
+    clock: ClusterClock,
     core: CoreHandle,
     metrics: Arc<Metrics>,
     authenticator: Arc<Authenticator>,
@@ -374,7 +377,7 @@ fn http_state(
         authenticator,
         defaults: settings.defaults.options(),
         metrics,
-        wall_clock: clock,
+        clock,
         max_value_bytes: limits.max_value_bytes,
         max_listings: limits.max_listings,
     });

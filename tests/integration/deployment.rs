@@ -5,7 +5,9 @@ use dunlin::node::NodeEvent;
 use dunlin::replication::{Failure, Outcome};
 use dunlin::runtime::settings::SETTING_SPECS;
 use dunlin::runtime::telemetry::metrics::Metrics;
-use dunlin::runtime::telemetry::status::{ClusterStatus, HintStatus, TransferStatus};
+use dunlin::runtime::telemetry::status::{
+    ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, TransferStatus,
+};
 use dunlin::runtime::transport::TransportCounters;
 use std::collections::BTreeSet;
 use std::fs;
@@ -34,7 +36,18 @@ fn metrics() -> String {
     metrics.observe_peers(&TransportCounters::default());
     let hints = vec![HintStatus { seconds_left: Some(1), ..HintStatus::new(NodeId(1), 1, 1) }];
     let transfers = vec![TransferStatus { owner: "a".into(), ..TransferStatus::default() }];
-    metrics.render(&ClusterStatus { hints, transfers, ..ClusterStatus::default() })
+    let members = vec![MemberStatus {
+        name: "a".into(),
+        id: NodeId(1),
+        state: MemberState::Alive,
+        incarnation: 1,
+        addresses: MemberAddresses::default(),
+        zone: String::new(),
+        capacity: 1,
+        version: String::new(),
+        clock_skew_ms: Some(0),
+    }];
+    metrics.render(&ClusterStatus { members, hints, transfers, ..ClusterStatus::default() })
 }
 
 /// Returns the metric names registered in the source code. A labeled metric is exported only once it has a sample.

@@ -3,7 +3,9 @@
 #![cfg(feature = "runtime")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
 
+mod clock_skew;
 mod cluster;
+mod concurrency;
 mod configs;
 mod deployment;
 mod http;

@@ -170,6 +170,7 @@ fn with_value(number: u64, bytes: usize) -> Message {
         metadata: Vec::new(),
         written_at: HybridTime::default(),
         expires_at: None,
+        plain: false,
     };
     let dot = Dot { actor: Actor(1), counter: 1 };
     Message::Replicate(ReplicateRequest {

@@ -17,7 +17,7 @@ pub use cluster::{
 };
 pub use history::{
     Lineage, ObservedPage, ObservedRead, Superseded, check_accurate_errors, check_dots, check_integrity, check_listing,
-    check_lost, check_resurrected, check_resurrected_at_end, check_siblings, check_stale, covers,
+    check_lost, check_one_winner, check_resurrected, check_resurrected_at_end, check_siblings, check_stale, covers,
 };
 pub use quorum::{check_durable, check_quorum};
 pub use responses::{InFlightRequests, RequestStatus};

@@ -48,6 +48,7 @@ fn content(dot: Dot, bytes: usize) -> Content {
         metadata: vec![],
         written_at: HybridTime(1),
         expires_at: None,
+        plain: false,
     }
 }
 

@@ -84,6 +84,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
         Message::Layout(message) => [hash_of_numbers(message), 0, 0, 0],
         Message::Policy(message) => [hash_of_numbers(message), 0, 0, 0],
+        Message::Time(message) => [hash_of_numbers(message), 0, 0, 0],
     };
     let bytes: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
     xxh3_64(&bytes)

@@ -36,6 +36,7 @@ pub(super) fn check(world: &mut World) -> Vec<Violation> {
     }
     violations.extend(check_policies(&nodes.iter().filter_map(policies).collect::<Vec<_>>()));
     violations.extend(nodes.iter().filter_map(unreported_job_failure));
+    violations.extend(nodes.iter().filter_map(still_measuring_clocks));
     violations.extend(nodes.iter().filter(|node| !node.stays_down() && !node.is_running()).map(|node| {
         let detail = format!("node {} is not running after {} start attempts", node.index(), node.boot());
         Violation::new(Property::Convergence, detail)
@@ -77,6 +78,11 @@ fn policies(node: &SimNode) -> Option<NodePolicies<'_>> {
         acknowledged: node.metadata.acknowledged_policies(),
         synced: control.policies_synced(),
     })
+}
+
+fn still_measuring_clocks(node: &SimNode) -> Option<Violation> {
+    let detail = || format!("node {} has not finished comparing clocks after its start", node.index());
+    node.view()?.time.is_measuring.then(|| Violation::new(Property::Availability, detail()))
 }
 
 /// A failed sync in a log job counts as an ongoing fault until the log has seen it and the process has exited.

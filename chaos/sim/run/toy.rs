@@ -228,9 +228,10 @@ impl Toy {
         let primaries = self.primaries(&command.key);
         let mut job =
             Job { origin, command, stage: Stage::Gather, state: Filled::default(), from: BTreeSet::new(), until };
-        if !primaries.contains(&self.view.me) {
+        let to = primaries.iter().find(|node| self.view.is_up(**node)).or(primaries.first()).copied();
+        let needs_first_primary = job.command.operation.is_conditional() && matches!(job.origin, Origin::Client(_));
+        if !primaries.contains(&self.view.me) || (needs_first_primary && to != Some(self.view.me)) {
             job.stage = Stage::Forwarded;
-            let to = primaries.iter().find(|node| self.view.is_up(**node)).or(primaries.first()).copied();
             let message =
                 Message::Forward { request: number, command: job.command.clone(), eligibility: Eligibility::Any };
             effects.push(Effect::Send { to: to.into_iter().collect(), message });
@@ -329,12 +330,13 @@ impl Toy {
                 effects,
             );
         };
-        let live_hash = job.state.live_hash();
+        let pending = self.pending.get(&job.command.key).cloned().unwrap_or_default();
+        let live_hash = pending.merge(&job.state).live_hash();
         let holds = match condition {
             Condition::Always => true,
             Condition::Exists => live_hash != 0,
             Condition::Absent => live_hash == 0,
-            Condition::LiveHashIn(hashes) => hashes.contains(&live_hash),
+            Condition::LiveHashIn(hashes) => live_hash != 0 && hashes.contains(&live_hash),
             Condition::LiveHashNotIn(hashes) => !hashes.contains(&live_hash),
         };
         if !holds {
@@ -362,6 +364,7 @@ impl Toy {
             metadata: Vec::new(),
             written_at: HybridTime::default(),
             expires_at: None,
+            plain: false,
         });
         let live: DotSet = content.iter().map(|_| dot).collect();
         let content = content.map(Arc::new);

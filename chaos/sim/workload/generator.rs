@@ -4,7 +4,8 @@ use super::causal_history::{CausalHistory, Learned, Link, Replicated};
 use super::pages::{PageRequest, Pages};
 use crate::checkers::{
     ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available, check_dots,
-    check_integrity, check_listing, check_quorum, check_resurrected, check_siblings, check_stale, covers,
+    check_integrity, check_listing, check_one_winner, check_quorum, check_resurrected, check_siblings, check_stale,
+    covers,
 };
 use crate::config::{Fault, RunConfig};
 use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus, value_of, write_of};
@@ -26,6 +27,9 @@ const SHARED_TOKENS: usize = 6;
 
 /// Share of the writes that are conditional.
 const CONDITIONAL: f64 = 0.05;
+
+/// The same share in a run without faults, which checks that racing conditional writes have one winner.
+const CONDITIONAL_WITHOUT_FAULTS: f64 = 0.5;
 
 /// One request out of this many sets `explain`.
 const EXPLAINED: u64 = 16;
@@ -89,6 +93,8 @@ pub(crate) struct Workload {
     tokens: BTreeMap<(usize, usize), Token>,
     /// For each key, the most recent tokens of all clients.
     shared: BTreeMap<usize, VecDeque<Token>>,
+    /// The condition of each generated write.
+    conditions: BTreeMap<WriteId, Condition>,
     causal: CausalHistory,
     pages: Pages,
     oracle: Oracle,
@@ -110,6 +116,7 @@ impl Workload {
             open: BTreeMap::new(),
             tokens: BTreeMap::new(),
             shared: BTreeMap::new(),
+            conditions: BTreeMap::new(),
             pages,
             causal: CausalHistory::default(),
             // With the largest N, two quorums whose sum exceeds it overlap in every layout.
@@ -252,6 +259,7 @@ impl Workload {
         let ttl_ms = if kind == WriteKind::Put { self.draw_ttl() } else { None };
         let content = self.begin(pending, kind, token.as_ref(), ttl_ms);
         let condition = self.draw_condition(token.as_ref());
+        self.conditions.extend(pending.write.map(|id| (id, condition.clone())));
         Operation::Write { content, seen: token.map(|token| token.context), condition }
     }
 
@@ -296,7 +304,7 @@ impl Workload {
     }
 
     fn draw_condition(&mut self, token: Option<&Token>) -> Condition {
-        if !self.random.chance(CONDITIONAL) {
+        if !self.random.chance(if self.config.is_fault_free() { CONDITIONAL_WITHOUT_FAULTS } else { CONDITIONAL }) {
             return Condition::Always;
         }
         match (self.random.below(3), token) {
@@ -510,7 +518,8 @@ impl Workload {
         let known = self.oracle.causal_past(&[id].into_iter().collect());
         let live_hash = dunlin_core::causal::live_hash(result.live.dots());
         self.remember(pending, Token { context: result.context, live: result.live, live_hash, known });
-        violation.into_iter().collect()
+        let second_winner = self.config.is_fault_free().then(|| check_one_winner(&self.oracle, &self.conditions, id));
+        violation.into_iter().chain(second_winner.flatten()).collect()
     }
 
     fn record_claims(&mut self, key: usize, id: WriteId, context: &DotSet, on_disks: OnDisks<'_>) {

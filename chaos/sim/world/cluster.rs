@@ -207,6 +207,7 @@ impl World {
         let from = self.nodes[from].id();
         match message {
             Message::Layout(message) => self.control(to, ControlInput::Layout { from, message }),
+            Message::Time(message) => self.control(to, ControlInput::Time { from, message }),
             Message::Policy(message) => {
                 self.control(to, ControlInput::Policies(PolicyInput::Message { from, message }))
             }
@@ -435,6 +436,7 @@ impl World {
             }
             ControlEffect::SendLayout { to, message } => transport.send(cx, nodes, node, &to, Message::Layout(message)),
             ControlEffect::SendPolicy { to, message } => transport.send(cx, nodes, node, &to, Message::Policy(message)),
+            ControlEffect::SendTime { to, message } => transport.send(cx, nodes, node, &to, Message::Time(message)),
             ControlEffect::View(view) => {
                 cx.record(node, "view", bit_mask(nodes.iter().map(|peer| view.is_up(peer.id()))), 0);
                 self.feed(node, Input::View(view));

@@ -222,6 +222,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::LatencyResponse { .. } => "latency response",
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
+        Message::Time(_) => "time",
     }
 }
 

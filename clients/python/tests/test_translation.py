@@ -6,7 +6,7 @@ from typing import Any
 
 from dunlin import Condition, Delete, Entry, Get, Put, Sibling, Written, errors
 from dunlin._operations import BATCH_VALUE_BYTES, _split_batch
-from dunlin._translation import batch_item_of, result_of
+from dunlin._translation import batch_item_of, entry_of_item, result_of
 
 SEEN = Written("k", "token", True, 2, 3)
 
@@ -54,3 +54,10 @@ def test_batch_is_split_at_the_server_limits() -> None:
     assert [len(part) for part in _split_batch([large] * 5)] == [2, 2, 1]
     assert [len(part) for part in _split_batch([Get("k")] * 2001)] == [1000, 1000, 1]
     assert list(_split_batch([])) == []
+
+
+def test_listing_item_has_the_values_that_a_get_returns() -> None:
+    newest, older = ({"value": text, "content_type": "t", "modified": "2030-01-01T00:00:00.000Z"} for text in "ba")
+    conflict = {"key": "k", "context": "t", "siblings": 2, "versions": [newest, older]}
+    assert [sibling.text for sibling in entry_of_item(conflict).siblings] == ["b", "a"]
+    assert entry_of_item({**conflict, **newest}).text == "b"

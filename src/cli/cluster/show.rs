@@ -57,8 +57,13 @@ fn field(value: &Value, path: &str) -> String {
     value.pointer(path).map(text).unwrap_or_default()
 }
 
+fn clock_skew(member: &Value) -> String {
+    let skew_ms = member.get("clock_skew_ms").and_then(Value::as_f64);
+    skew_ms.map_or("-".into(), |skew_ms| format!("{:+.3}s", skew_ms / 1_000.0))
+}
+
 fn status_table(status: &Value) -> String {
-    let header = ["NAME", "STATE", "ID", "HTTP", "PEER", "ZONE", "INCARNATION", "VERSION"];
+    let header = ["NAME", "STATE", "ID", "HTTP", "PEER", "ZONE", "INCARNATION", "VERSION", "CLOCK SKEW"];
     let mut rows = vec![header.map(String::from).to_vec()];
     for member in array(status, "members") {
         let of = |path: &str| field(member, path);
@@ -72,6 +77,7 @@ fn status_table(status: &Value) -> String {
             of("/zone"),
             of("/incarnation"),
             of("/version"),
+            clock_skew(member),
         ]);
     }
     let mut out = columns(&rows);
@@ -168,6 +174,7 @@ mod tests {
             "transfer_idle_seconds": 75,
             "transfers": [{"owner": "b", "copies": 3, "objects": 5, "bytes": 70, "retries": 2, "last_error": "it is down"}],
             "members": [{"name": "a", "id": "01", "state": "alive", "incarnation": 7, "zone": "", "version": "0.1.0",
+                         "clock_skew_ms": -3_600_000,
                          "addresses": {"http": "h:1", "peer": "p:2"}}],
         });
         let table = status_table(&status);
@@ -176,6 +183,7 @@ mod tests {
         let parts = [
             "alive",
             "h:1",
+            "-3600.000s",
             "not ready: 1 of 3",
             "hints held for b: 4 (99 bytes), 2 fewer per second, about 2 s left",
             "hints held for c: 1 (9 bytes), not shrinking",

@@ -77,8 +77,8 @@ pub struct PutArgs {
 
 /// Print the value of a key
 ///
-/// Writes the raw bytes to standard output. If the key has siblings (concurrent values), prints their ids and context
-/// to standard error instead.
+/// Writes the raw bytes to standard output. Of racing writes without a context, the newest is printed. If the key has
+/// other siblings (concurrent values), prints their ids and context to standard error instead.
 ///
 /// Exit status: 0 success, 1 not found, 2 siblings, 3 any other failure.
 #[derive(Debug, Clone, Args)]
@@ -255,6 +255,8 @@ fn as_json(response: &Response) -> Value {
     for (name, header) in headers {
         fields.extend(response.header(header).map(|text| (name.to_owned(), text.into())));
     }
+    let siblings = response.header("dunlin-siblings").and_then(|count| count.parse::<u64>().ok());
+    fields.extend(siblings.map(|count| ("siblings".to_owned(), count.into())));
     if response.status.is_client_error() || response.status.is_server_error() {
         fields.remove("content_type");
         fields.insert("problem".into(), response.json().unwrap_or_default());

@@ -49,6 +49,7 @@ mutations! {
     CountFallbackTwice: "count-fallback-twice", "each node counts once", Seeds;
     NotFoundOnReadError: "not-found-on-read-error", "read errors are never 'not found'", Seeds;
     TimeoutAsNotWritten: "timeout-as-not-written", "accurate errors", Seeds;
+    ConditionOnAnyPrimary: "condition-on-any-primary", "first-primary rule", Seeds;
     WriteNewestLayoutOnly: "write-newest-layout-only", "safe membership changes", Seeds;
     ReadNewestLayout: "read-newest-layout", "safe membership changes", Seeds;
     DropPartitionEarly: "drop-partition-early", "complete-replica rule", Seeds;

@@ -23,6 +23,8 @@ pub struct Content {
     pub written_at: HybridTime,
     /// The absolute expiry time, fixed when the version is written (expiry rule).
     pub expires_at: Option<WallTime>,
+    /// Whether the write had neither a context nor a condition. Readers may resolve a race between plain writes.
+    pub plain: bool,
 }
 
 /// One live version of a key. The content is reference-counted because it is cloned often. With `C = ()`, only the dot

@@ -1,4 +1,4 @@
-//! The control plane of a node: membership, layouts and policies.
+//! The control plane of a node: membership, layouts, policies and the cluster time.
 //!
 //! ```text
 //!  gossip, links ------> +-------------------------+ ----> send (best effort)
@@ -6,6 +6,7 @@
 //!  shard progress -----> |    Detector             | ----> View, for the shards
 //!  persisted, tick ----> |    LayoutReplicator     | ----> responses, events
 //!                        |    PolicyReplicator     |
+//!                        |    TimeSync             |
 //!                        +-------------------------+
 //! ```
 //!
@@ -13,15 +14,18 @@
 //! driver passes each new [`View`] to the shards, and passes the shards' progress reports back.
 
 mod actor_gc;
+mod cluster_time;
 mod layouts;
 mod plane;
 mod policies;
+mod time_sync;
 mod view;
 
 #[cfg(test)]
 mod tests;
 
 pub use actor_gc::ActorGcMode;
+pub use cluster_time::{ClusterTime, MAX_SKEW_MS};
 pub use layouts::{
     ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator,
     LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,

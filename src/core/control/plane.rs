@@ -1,6 +1,7 @@
 //! Combines the failure detector, peer connections, layouts and policies into one state machine.
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
+use super::time_sync::TimeSync;
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
     PolicyInput, PolicyReplicator, TransferMode, View,
@@ -9,7 +10,7 @@ use crate::base::{NodeId, Now, Time};
 use crate::causal::Actor;
 use crate::membership::{Detector, DetectorEffect, DetectorInput, Identity, MemberEvent, MemberState, MemberTable};
 use crate::policy::{Policies, PolicyError};
-use crate::replication::{LayoutMessage, LayoutTracker, PolicyMessage};
+use crate::replication::{LayoutMessage, LayoutTracker, PolicyMessage, TimeMessage};
 use crate::ring::Layout;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ pub struct Control {
     detector: Detector,
     layouts: LayoutReplicator,
     policies: PolicyReplicator,
+    time_sync: TimeSync,
     progress: Vec<ShardProgress>,
     links: BTreeMap<NodeId, u64>,
     view: Arc<View>,
@@ -60,6 +62,13 @@ pub enum ControlInput {
         from: NodeId,
         /// The message.
         message: LayoutMessage,
+    },
+    /// A clock measurement message from a peer.
+    Time {
+        /// The sender, authenticated by the driver.
+        from: NodeId,
+        /// The message.
+        message: TimeMessage,
     },
     /// An operator's request to make a layout the next version. Gets exactly one [`ControlEffect::Applied`].
     Apply {
@@ -151,6 +160,13 @@ pub enum ControlEffect {
         /// The message.
         message: PolicyMessage,
     },
+    /// Send a [`crate::replication::Message::Time`], best effort.
+    SendTime {
+        /// The receivers.
+        to: Vec<NodeId>,
+        /// The message.
+        message: TimeMessage,
+    },
     /// Durably replace the stored policies, then pass [`PolicyInput::Persisted`]. If the write fails, the process must
     /// exit.
     PersistPolicies(Arc<Policies>),
@@ -202,6 +218,7 @@ impl Control {
             detector,
             layouts,
             policies,
+            time_sync: TimeSync::default(),
             progress,
             links: BTreeMap::new(),
             view,
@@ -220,13 +237,15 @@ impl Control {
     }
 
     /// Handles one input and all expired timers, and appends the resulting effects.
-    pub fn handle(&mut self, now: Now, input: ControlInput, effects: &mut Vec<ControlEffect>) {
+    pub fn handle(&mut self, uncorrected: Now, input: ControlInput, effects: &mut Vec<ControlEffect>) {
+        let now = self.view.time.correct(uncorrected);
         let (mut to_detector, mut to_layouts, mut to_policies) =
             (DetectorInput::Tick, LayoutInput::Tick, PolicyInput::Tick);
         match input {
             ControlInput::Detector(input) => to_detector = input,
             ControlInput::Links(links) => self.links = links,
             ControlInput::Layout { from, message } => to_layouts = LayoutInput::Message { from, message },
+            ControlInput::Time { from, message } => self.on_time_message(uncorrected, from, message, effects),
             ControlInput::Apply { request, expected, layout } => {
                 to_layouts = LayoutInput::Apply { request, expected, layout };
             }
@@ -255,11 +274,31 @@ impl Control {
             let up = |(node, state): (&NodeId, &PeerState)| matches!(state, PeerState::Up { .. }).then_some(*node);
             let up: BTreeSet<NodeId> = peers.iter().filter_map(up).collect();
             self.publish_view(View { peers, ..(*self.view).clone() }, effects);
+            self.time_sync.measure_now(now.time);
             self.run_policies(now, PolicyInput::Peers(up.clone()), effects);
             self.run_layouts(now, LayoutInput::Peers(up), effects);
         }
         self.run_layouts(now, to_layouts, effects);
         self.run_policies(now, to_policies, effects);
+        if let Some((to, message)) = self.time_sync.start_round(now.time, &self.view) {
+            effects.extend((!to.is_empty()).then_some(ControlEffect::SendTime { to, message }));
+            self.update_time(uncorrected, effects);
+        }
+    }
+
+    fn on_time_message(&mut self, now: Now, from: NodeId, message: TimeMessage, effects: &mut Vec<ControlEffect>) {
+        match self.time_sync.on_message(now, &self.view.time, from, message) {
+            Some(message) => effects.push(ControlEffect::SendTime { to: vec![from], message }),
+            None => self.update_time(now, effects),
+        }
+    }
+
+    /// Publishes a changed cluster time. Only the clocks of the layout's nodes count, so a joining node cannot move it.
+    fn update_time(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
+        let voters: Vec<NodeId> = self.view.layout().nodes.iter().map(|node| node.id).collect();
+        if let Some(time) = self.time_sync.estimate(now, &self.view.time, self.view.me, &voters) {
+            self.publish_view(View { time, ..(*self.view).clone() }, effects);
+        }
     }
 
     fn run_detector(&mut self, now: Now, input: DetectorInput, effects: &mut Vec<ControlEffect>) {
@@ -359,7 +398,11 @@ impl Control {
 
     /// Returns the latest time at which [`Self::handle`] must be called again.
     pub fn deadline(&self) -> Time {
-        self.detector.deadline().min(self.layouts.deadline()).min(self.policies.deadline())
+        self.detector
+            .deadline()
+            .min(self.layouts.deadline())
+            .min(self.policies.deadline())
+            .min(self.time_sync.deadline())
     }
 
     /// Returns all known members, including this node.

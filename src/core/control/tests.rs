@@ -121,7 +121,8 @@ fn peer_is_up_only_if_alive_and_connected() {
     let mut pair = Pair::new();
     pair.link(Some(9));
     assert!(pair.peer().is_none_or(|state| state == PeerState::Up { boot_id: 9 }));
-    pair.pass(2);
+    // Long enough for the wait for clock measurements to end, which also publishes a view.
+    pair.pass(4);
     assert_eq!(pair.events, [MemberEvent::Joined(NodeId(2))]);
     assert_eq!(pair.peer(), Some(PeerState::Up { boot_id: 9 }));
     pair.link(None);

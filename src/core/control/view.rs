@@ -1,5 +1,6 @@
 //! The routing snapshot that the control plane publishes to the shards.
 
+use super::cluster_time::ClusterTime;
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
 use crate::base::{Mutation, NodeId, broken};
 use crate::policy::{Namespaces, Policies, parse_namespaces};
@@ -21,6 +22,8 @@ pub struct View {
     pub confirmation: Confirmation,
     /// The settings of each key prefix.
     pub namespaces: Arc<Namespaces>,
+    /// The correction of the local wall clock.
+    pub time: ClusterTime,
 }
 
 /// The state of a peer for request routing.
@@ -49,6 +52,7 @@ impl View {
             peers: BTreeMap::new(),
             confirmation: layouts.confirmation(),
             namespaces: Arc::default(),
+            time: ClusterTime::initial(me, layouts.live().reading()),
         }
     }
 

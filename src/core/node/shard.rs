@@ -129,13 +129,13 @@ impl Shard {
                 RequestId::Recheck(write, recheck) => coordinator.on_recheck_response(cx, from, write, recheck, reply),
                 RequestId::Handoff(id) => self.handoff.on_response(cx, store, from, id, &reply),
                 RequestId::ActorGc(id) => self.actor_gc.on_residual_response(from, id, &reply),
-                RequestId::Read(_) => {}
+                RequestId::Read(_) | RequestId::Probe(_) => {}
             },
             Message::AntiEntropy(message) => self.on_anti_entropy_message(from, message),
             Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),
             Message::LatencyResponse { request, load } => self.rate_control.on_response(cx, from, request, load),
-            // `Node` handles listings, and `Control` handles layouts and policies.
-            Message::List(_) | Message::Layout(_) | Message::Policy(_) => {}
+            // `Node` handles listings, and `Control` handles the rest.
+            Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) => {}
         }
     }
 
@@ -154,9 +154,8 @@ impl Shard {
             AntiEntropyMessage::ClockQuery { session, clocks } => {
                 self.source.serve_clocks(cx, store, from, session, &clocks)
             }
-            AntiEntropyMessage::ClockResponse { session, source, clocks, wall } => {
-                self.expiry.record_peer_clock(from, wall, cx.now);
-                self.on_clocks(from, QueryId(session), source, clocks);
+            AntiEntropyMessage::ClockResponse { session, source, clocks } => {
+                self.on_clocks(from, QueryId(session), source, clocks)
             }
             AntiEntropyMessage::Pull(pull) => {
                 if let Some(actor) = pull.bootstrapping {

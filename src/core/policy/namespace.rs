@@ -39,8 +39,10 @@ pub struct Namespace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Conflicts {
-    /// All versions are kept and returned until a write supersedes them.
+    /// Like `Newest` while all versions come from plain writes, and otherwise like `Siblings`.
     #[default]
+    Auto,
+    /// All versions are kept and returned until a write supersedes them.
     Siblings,
     /// Only the newest version by hybrid logical time is returned. The others are lost.
     Newest,

@@ -1,6 +1,6 @@
 //! The messages of the anti-entropy protocol. See docs/internals/replication.md.
 
-use crate::base::{Key, WallTime};
+use crate::base::Key;
 use crate::causal::{Actor, DotSet, Filled};
 use crate::ring::PartitionId;
 use serde::{Deserialize, Serialize};
@@ -36,8 +36,6 @@ pub enum AntiEntropyMessage {
         source: (Actor, u64),
         /// The source's durable clocks for the partitions that differ or were explicitly requested.
         clocks: Vec<ClockReport>,
-        /// The source's wall clock, which is used to detect skew (expiry rule).
-        wall: WallTime,
     },
     /// Requests one page of a partition's objects.
     Pull(PullRequest),

@@ -58,6 +58,13 @@ pub struct NewContent {
     pub ttl_ms: Option<u64>,
 }
 
+impl Operation {
+    /// Returns whether this is a write with a precondition.
+    pub fn is_conditional(&self) -> bool {
+        matches!(self, Operation::Write { condition, .. } if *condition != Condition::Always)
+    }
+}
+
 impl NewContent {
     /// Returns the combined size of the value, content type and metadata, in bytes.
     pub fn bytes(&self) -> usize {
@@ -65,7 +72,8 @@ impl NewContent {
     }
 }
 
-/// A precondition on the live versions (RFC 9110). It is best effort: concurrent writes can each pass the check.
+/// A precondition on the live versions (RFC 9110). One primary checks all conditions of a key, so concurrent writes
+/// can each pass the check only while nodes disagree on that primary (first-primary rule).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     /// No precondition.

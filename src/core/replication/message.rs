@@ -1,6 +1,6 @@
 //! The messages that nodes exchange about data. See docs/internals/replication.md.
 
-use super::{AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage};
+use super::{AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, TimeMessage};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, DotSet, Filled, Outline};
 use crate::ring::PartitionId;
@@ -56,6 +56,8 @@ pub enum Message {
     Layout(LayoutMessage),
     /// A message about policies, handled by the control plane.
     Policy(PolicyMessage),
+    /// A message that measures clock skew, handled by the control plane.
+    Time(TimeMessage),
     /// Requests the latency of the receiver's clients, to which the sender adapts its background transfers.
     LatencyQuery {
         /// The sender's id for the request.
@@ -100,6 +102,8 @@ pub enum RequestId {
     Handoff(HandoffId),
     /// A key that is pushed to the other owners before actor GC.
     ActorGc(u64),
+    /// A read that tests whether a primary responds, before a conditional write is forwarded to it.
+    Probe(u64),
 }
 
 impl RequestId {
@@ -110,7 +114,8 @@ impl RequestId {
             | RequestId::Write(WriteId(number))
             | RequestId::Recheck(_, number)
             | RequestId::Handoff(HandoffId(number))
-            | RequestId::ActorGc(number) => number,
+            | RequestId::ActorGc(number)
+            | RequestId::Probe(number) => number,
         }
     }
 }

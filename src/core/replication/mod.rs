@@ -13,6 +13,7 @@ mod listing_tally;
 mod message;
 mod policy_message;
 mod read_tally;
+mod time_message;
 mod write_tally;
 
 pub use crate::policy::Quorum;
@@ -32,4 +33,5 @@ pub use message::{
 };
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;
+pub use time_message::TimeMessage;
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

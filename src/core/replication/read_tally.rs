@@ -105,6 +105,7 @@ fn without_values(outline: Outline) -> Filled {
         metadata: Vec::new(),
         written_at: HybridTime::default(),
         expires_at: None,
+        plain: false,
     });
     let versions = outline.versions.iter().map(|v| Version { dot: v.dot, content: Arc::clone(&nothing) }).collect();
     Filled { versions, context: outline.context }

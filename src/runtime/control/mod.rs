@@ -4,5 +4,6 @@
 
 mod addresses;
 mod member_log;
+mod skew_log;
 pub(crate) mod task;
 pub(crate) mod thread;

@@ -1,12 +1,14 @@
 //! The event loop of the control thread, which drives [`Control`].
 
 use super::member_log::{MemberLog, name_of};
-use crate::base::{NodeId, Now, Time, WallTime};
+use super::skew_log::SkewLog;
+use crate::base::NodeId;
 use crate::control::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
 use crate::membership::{DetectorInput, MemberEvent, MemberTable};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::Message;
 use crate::runtime::auth::Authenticator;
+use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::{ControlInbox, ControlRequest};
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};
@@ -18,7 +20,7 @@ use crate::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -34,7 +36,8 @@ type Saving = Option<JoinHandle<Result<(), String>>>;
 
 /// The control thread's handles to the rest of the node.
 pub(crate) struct ControlContext {
-    pub(crate) wall_clock: fn() -> WallTime,
+    /// Receives every new estimate of the cluster time.
+    pub(crate) clock: ClusterClock,
     /// The connected peers and their process epochs.
     pub(crate) links: watch::Receiver<BTreeMap<NodeId, u64>>,
     pub(crate) snapshots: watch::Sender<Arc<ClusterSnapshot>>,
@@ -67,6 +70,7 @@ pub(super) struct ControlTask {
     policy_requests: BTreeMap<u64, oneshot::Sender<Result<(), PolicyError>>>,
     last_request: u64,
     log: MemberLog,
+    skew_log: SkewLog,
 }
 
 impl ControlTask {
@@ -92,15 +96,16 @@ impl ControlTask {
             policy_requests: BTreeMap::new(),
             last_request: 0,
             log: MemberLog::default(),
+            skew_log: SkewLog::default(),
         }
     }
 
     /// Runs until the node shuts down.
     pub(super) async fn run(mut self) {
-        let started = Instant::now();
+        let started = self.context.clock.started();
         let (mut effects, mut persist_stall) = (Vec::new(), self.persist_stall.subscribe());
-        let saved_policies_due = (started + SAVED_POLICIES_DELAY).into();
-        self.begin(started, &mut effects);
+        let saved_policies_due = started + SAVED_POLICIES_DELAY;
+        self.begin(&mut effects);
         loop {
             let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
@@ -124,7 +129,7 @@ impl ControlTask {
                 () = tokio::time::sleep_until(saved_policies_due), if self.may_use_saved_policies => Next::UseSavedPolicies,
                 // Use a new timer each time. Most deadlines belong to pings that get a response, and a stale timer
                 // would wake the thread.
-                () = tokio::time::sleep_until(due.into()) => {
+                () = tokio::time::sleep_until(due) => {
                     self.context.metrics.observe_lag("membership", due.elapsed());
                     Next::Input(ControlInput::Detector(DetectorInput::Tick))
                 }
@@ -149,10 +154,10 @@ impl ControlTask {
                     break;
                 }
             };
-            self.handle(started, input, &mut effects);
+            self.handle(input, &mut effects);
         }
-        self.handle(started, ControlInput::Detector(DetectorInput::Leave), &mut effects);
-        self.announce_leave(started, &mut effects).await;
+        self.handle(ControlInput::Detector(DetectorInput::Leave), &mut effects);
+        self.announce_leave(&mut effects).await;
         // During a requested shutdown, keep the snapshot channel open until the drivers have exited. Otherwise exit
         // now: the closed channel signals the failure to the drivers.
         if *self.context.lifecycle.borrow() >= Lifecycle::Leaving {
@@ -160,13 +165,13 @@ impl ControlTask {
         }
     }
 
-    fn begin(&mut self, started: Instant, effects: &mut Vec<ControlEffect>) {
+    fn begin(&mut self, effects: &mut Vec<ControlEffect>) {
         // The only node of a layout has no peers to synchronize with.
         if self.control.policies_synced() {
             self.on_policies_synced();
         }
         let links = self.context.links.borrow_and_update().clone();
-        self.handle(started, ControlInput::Links(links), effects);
+        self.handle(ControlInput::Links(links), effects);
         // Publish once now, because a single-node cluster may never have another change.
         self.publish();
     }
@@ -189,10 +194,10 @@ impl ControlTask {
         });
     }
 
-    async fn announce_leave(&mut self, started: Instant, effects: &mut Vec<ControlEffect>) {
+    async fn announce_leave(&mut self, effects: &mut Vec<ControlEffect>) {
         let gossip = async {
             while let Some(packet) = self.endpoint.recv().await {
-                self.handle(started, packet.into(), effects);
+                self.handle(packet.into(), effects);
             }
         };
         // Peers that miss the announcement will detect the departure by probing.
@@ -244,8 +249,8 @@ impl ControlTask {
             Some(tokio::task::spawn_blocking(move || writer.save(&policies).map_err(|error| error.to_string())));
     }
 
-    fn handle(&mut self, started: Instant, input: ControlInput, effects: &mut Vec<ControlEffect>) {
-        let now = now(started, self.context.wall_clock);
+    fn handle(&mut self, input: ControlInput, effects: &mut Vec<ControlEffect>) {
+        let now = self.context.clock.uncorrected();
         self.control.handle(now, input, effects);
         self.log.end_period(now.time);
         let mut needs_publish = false;
@@ -256,7 +261,12 @@ impl ControlTask {
                 ControlEffect::IdentityRejected(error) => {
                     tracing::error!(%error, "cannot gossip this node's identity")
                 }
-                ControlEffect::View(_) => needs_publish = true,
+                ControlEffect::View(view) => {
+                    self.context.clock.set_estimate(view.time.clone());
+                    self.skew_log.log(now.time, &view, self.control.members());
+                    needs_publish = true;
+                }
+                ControlEffect::SendTime { to, message } => self.context.transport.send(&to, &Message::Time(message)),
                 ControlEffect::SendLayout { to, message } => {
                     self.context.transport.send(&to, &Message::Layout(message))
                 }
@@ -359,10 +369,6 @@ fn log_layout(layout_event: LayoutEvent, members: &MemberTable) {
             );
         }
     }
-}
-
-fn now(started: Instant, wall_clock: fn() -> WallTime) -> Now {
-    Now { time: Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX)), wall: wall_clock() }
 }
 
 fn removed(layout_event: LayoutEvent) -> Option<ServeError> {

@@ -139,7 +139,9 @@ impl JoinServer {
 
     fn respond(&self, request: &JoinRequest, from: &str) -> JoinResponse {
         let JoinRequest { node, name, invitation, .. } = request;
-        match self.admit(request, unix_seconds()) {
+        let view = Arc::clone(&self.members.borrow().view);
+        let skew_seconds = view.time.skews_ms.get(&view.me).map_or(0, |skew_ms| skew_ms / 1_000);
+        match self.admit(request, unix_seconds().saturating_add_signed(-skew_seconds)) {
             Ok(admission) => {
                 tracing::info!(%node, name = admission.name, from, "admitted a node with a ticket");
                 JoinResponse::Admitted(Box::new(admission))
@@ -300,7 +302,7 @@ fn seeds(members: &ClusterSnapshot) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::{Confirmation, LiveLayouts, View};
+    use crate::control::{ClusterTime, Confirmation, LiveLayouts, View};
     use crate::policy::Policies;
     use crate::ring::{LayoutNode, Partitioning};
     use crate::runtime::join::ticket::Invitation;
@@ -328,6 +330,7 @@ mod tests {
             me: ISSUER,
             namespaces: Arc::default(),
             confirmation: Confirmation::Confirmed,
+            time: ClusterTime::default(),
             layouts,
             peers: Default::default(),
         });

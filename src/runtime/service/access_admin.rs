@@ -7,6 +7,7 @@ use crate::runtime::auth::{
     AccessRules, Authenticator, BearerToken, Grant, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Role, Token,
     User, policy_of_token, policy_of_user,
 };
+use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -219,13 +220,14 @@ impl AccessAdmin {
 
     /// Periodically removes tokens that expired more than a day ago. Never returns. Every node runs this; a removal by
     /// one node replicates to the others.
-    pub(crate) async fn sweep_expired_tokens(&self, now: impl Fn() -> WallTime) {
+    pub(crate) async fn sweep_expired_tokens(&self, clock: &ClusterClock) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             due.tick().await;
+            let Some(now) = clock.confirmed_now() else { continue };
             let retention_ms = u64::try_from(EXPIRED_TOKEN_RETENTION.as_millis()).unwrap_or(u64::MAX);
-            let before = WallTime(now().0.saturating_sub(retention_ms));
+            let before = WallTime(now.0.saturating_sub(retention_ms));
             let expired = self.authenticator.rules().expired_tokens(before);
             for id in expired.into_iter().take(MAX_TOKENS_PER_SWEEP) {
                 if let Err(error) = self.remove(policy_of_token(&id), || format!("token {id:?}")).await {

@@ -14,7 +14,7 @@ use crate::causal::{DotSet, Token};
 use crate::policy::Namespace;
 use crate::replication::{self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult};
 use crate::runtime::auth::{Authenticator, Caller, Role};
-use crate::runtime::process::wall_clock::WallClock;
+use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::telemetry::metrics::Metrics;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -40,7 +40,7 @@ pub struct ServiceConfig {
     /// Counts quorum outcomes.
     pub metrics: Arc<Metrics>,
     /// Determines which versions have expired.
-    pub wall_clock: WallClock,
+    pub clock: ClusterClock,
     /// Maximum size of a value in bytes.
     pub max_value_bytes: usize,
     /// Maximum number of concurrent listings.
@@ -90,9 +90,14 @@ impl KeyValueService {
         &self.config.metrics
     }
 
-    /// Returns the current wall-clock time.
+    /// Returns the cluster time.
     pub fn now(&self) -> WallTime {
-        (self.config.wall_clock)()
+        self.config.clock.now()
+    }
+
+    /// Returns the node's clock.
+    pub fn clock(&self) -> &ClusterClock {
+        &self.config.clock
     }
 
     /// Reads a key from a quorum. A key without a value is a success with no siblings. Requires the `read` role.
@@ -114,7 +119,7 @@ impl KeyValueService {
                     key,
                     status: ReadStatus::Ok,
                     selection: selection.in_namespace(&namespace),
-                    view: KeyView::new(state, self.now()),
+                    view: KeyView::new(state, self.now(), &namespace),
                     acks: Acks { count: responses, replicas, hinted },
                     secret: self.config.secrets.signing(),
                 };
@@ -160,8 +165,9 @@ impl KeyValueService {
         caller.authorize(Role::Read, &request.prefix)?;
         let permit =
             Arc::clone(&self.listing_permits).try_acquire_owned().map_err(|_| ServiceError::TooManyListings)?;
-        let ServiceConfig { core, secrets, wall_clock, defaults, .. } = &self.config;
-        Ok(Listing::new(core.clone(), secrets.signing().clone(), *wall_clock, request, *defaults, permit))
+        let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
+        let views = (clock.clone(), Arc::clone(authenticator));
+        Ok(Listing::new(core.clone(), secrets.signing().clone(), views, request, *defaults, permit))
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys
@@ -258,7 +264,8 @@ impl KeyValueService {
         let (Outcome::Read(result), _) = self.execute(key, replication::Operation::Get, options).await else {
             return None;
         };
-        Some(KeyView::new(result.state, self.now()).token(self.config.secrets.signing(), key, std::iter::empty()))
+        let view = KeyView::new(result.state, self.now(), &self.namespace(key));
+        Some(view.token(self.config.secrets.signing(), key, std::iter::empty()))
     }
 
     async fn execute(

@@ -2,11 +2,13 @@
 
 use crate::base::{HybridTime, Key, WallTime};
 use crate::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
+use crate::policy::{Conflicts, Namespace};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// One value as a client sees it. Concurrent versions with equal value, content type and metadata are merged into one
-/// sibling; they typically result from a retried write.
+/// One value as a client sees it. Plain writes with equal value, content type and metadata are merged into one sibling;
+/// they typically result from a retry. Other equal versions stay apart, because they may be two increments of a counter
+/// or two holders of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sibling {
     /// The dot of the newest merged version. It is the id of the sibling.
@@ -17,7 +19,7 @@ pub struct Sibling {
     pub dots: SmallVec<[Dot; 1]>,
 }
 
-/// The state of a key with expired versions hidden and equal versions merged.
+/// The state of a key with expired versions hidden and equal plain writes merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyView {
     /// The siblings, newest first.
@@ -26,12 +28,14 @@ pub struct KeyView {
     pub live_hash: u64,
     /// Whether any version is hidden because it has expired (expiry rule).
     pub hides_expired: bool,
+    /// Whether the conflict policy lets the newest sibling stand for all of them.
+    pub newest_wins: bool,
     context: DotSet,
     live: DotSet,
 }
 
 impl KeyView {
-    pub(super) fn new(state: Filled, now: WallTime) -> KeyView {
+    pub(super) fn new(state: Filled, now: WallTime, namespace: &Namespace) -> KeyView {
         let (live, live_hash) = (state.live_dots(), state.live_hash());
         let all = state.versions.len();
         let unexpired =
@@ -41,14 +45,19 @@ impl KeyView {
         let visible = values.len();
         values.sort_by(|one, other| one.identity().cmp(&other.identity()));
         values.dedup_by(|next, kept| {
-            let same = next.identity() == kept.identity();
+            let same = next.content.plain && next.identity() == kept.identity();
             if same {
                 *kept = kept.clone().merge(next.clone());
             }
             same
         });
         values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
-        KeyView { values, live_hash, hides_expired: visible < all, context: state.context, live }
+        let newest_wins = match namespace.conflicts.unwrap_or_default() {
+            Conflicts::Auto => values.iter().all(|sibling| sibling.content.plain),
+            Conflicts::Siblings => false,
+            Conflicts::Newest => true,
+        };
+        KeyView { values, live_hash, hides_expired: visible < all, newest_wins, context: state.context, live }
     }
 
     /// Returns the hash that entity tags are compared with, or `None` if the key has no visible value.
@@ -78,8 +87,8 @@ impl Sibling {
     }
 
     /// Returns the fields that decide whether two versions are merged.
-    fn identity(&self) -> (&[u8], &str, &[(String, String)]) {
-        (&self.content.value, &self.content.content_type, &self.content.metadata)
+    fn identity(&self) -> (bool, &[u8], &str, &[(String, String)]) {
+        (self.content.plain, &self.content.value, &self.content.content_type, &self.content.metadata)
     }
 
     fn recency(&self) -> (HybridTime, Dot) {
@@ -111,13 +120,14 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime::from_wall(WallTime(counter)),
             expires_at: expires_ms.map(WallTime),
+            plain: true,
         };
         Version { dot: dot(counter), content: content.into() }
     }
 
     fn view(versions: Vec<Version>) -> KeyView {
         let context = (1..10).map(dot).collect();
-        KeyView::new(Filled { versions: versions.into(), context }, WallTime(100))
+        KeyView::new(Filled { versions: versions.into(), context }, WallTime(100), &Namespace::default())
     }
 
     fn covered(view: &KeyView, values: &[Sibling]) -> DotSet {
@@ -127,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_versions_are_merged_and_all_are_covered() {
+    fn equal_plain_writes_are_merged_and_all_are_covered() {
         let view = view(vec![version(1, "a", Some(500)), version(2, "b", None), version(3, "a", Some(400))]);
         let merged: Vec<_> = view.values.iter().map(|sibling| (sibling.dot, sibling.dots.len())).collect();
         assert_eq!(merged, [(dot(3), 2), (dot(2), 1)]);
@@ -149,7 +159,7 @@ mod tests {
             versions: vec![version(1, "a", None), version(2, "b", None)].into(),
             context: DotSet::from_gc_watermark(1),
         };
-        let view = KeyView::new(state, WallTime(100));
+        let view = KeyView::new(state, WallTime(100), &Namespace::default());
         assert_eq!(covered(&view, &view.values), DotSet::from_gc_watermark(1));
         assert_eq!(covered(&view, &view.values[..1]), DotSet::from(dot(2)));
     }

@@ -7,9 +7,11 @@ use super::request::{ListDetail, ListRequest};
 use crate::base::{Key, WallTime};
 use crate::causal::TokenSecret;
 use crate::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome};
-use crate::runtime::process::wall_clock::WallClock;
+use crate::runtime::auth::Authenticator;
+use crate::runtime::cluster::clock::ClusterClock;
 use crate::store::{KeyPage, KeyQuery, PageEnd};
 use bytes::Bytes;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
@@ -25,7 +27,9 @@ const MAX_PAGE_BYTES: usize = 8 << 20;
 pub struct Listing {
     core: CoreHandle,
     secret: TokenSecret,
-    wall_clock: WallClock,
+    clock: ClusterClock,
+    /// Provides the namespaces.
+    authenticator: Arc<Authenticator>,
     prefix: Bytes,
     /// Inclusive lower bound of the remaining keys.
     from: Bytes,
@@ -67,6 +71,8 @@ pub struct ListedValues {
     pub siblings: Vec<Sibling>,
     /// A context token that covers all of them.
     pub context: String,
+    /// Whether a read returns the newest sibling instead of a conflict.
+    pub newest_wins: bool,
 }
 
 /// Returns the smallest byte string that sorts after `key`.
@@ -78,7 +84,7 @@ impl Listing {
     pub(super) fn new(
         core: CoreHandle,
         secret: TokenSecret,
-        wall_clock: WallClock,
+        (clock, authenticator): (ClusterClock, Arc<Authenticator>),
         request: ListRequest,
         defaults: Options,
         permit: OwnedSemaphorePermit,
@@ -87,7 +93,8 @@ impl Listing {
         Listing {
             core,
             secret,
-            wall_clock,
+            clock,
+            authenticator,
             prefix,
             from: start,
             options: options.or(defaults),
@@ -162,7 +169,9 @@ impl Listing {
         while let Some(read) = reads.join_next().await {
             let (index, key, outcome) = read.map_err(|_| ServiceError::ShuttingDown)?;
             let Outcome::Read(result) = outcome else { return Err(self.error(outcome)) };
-            items.extend(self.item(key, KeyView::new(result.state, (self.wall_clock)())).map(|item| (index, item)));
+            let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied();
+            let view = KeyView::new(result.state, self.clock.now(), &namespace.unwrap_or_default());
+            items.extend(self.item(key, view).map(|item| (index, item)));
         }
         items.sort_by_key(|(index, _)| *index);
         Ok(items.into_iter().map(|(_, item)| item).collect())
@@ -177,6 +186,7 @@ impl Listing {
             sibling_count: view.values.len(),
             values: (self.detail == ListDetail::Values).then(|| ListedValues {
                 context: view.token(&self.secret, &key, view.values.iter()),
+                newest_wins: view.newest_wins,
                 siblings: view.values,
             }),
             key,

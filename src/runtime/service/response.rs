@@ -141,6 +141,13 @@ impl ReadResponse<'_> {
         one.map(std::slice::from_ref).unwrap_or_default()
     }
 
+    /// Returns the context token for a response that consists of the single value `sibling`. If the conflict policy
+    /// chose that value, the token also covers the siblings that lost to it.
+    pub fn context_of_value(&self, sibling: &Sibling) -> String {
+        let is_winner = self.view.newest_wins && !matches!(self.selection, Selection::Sibling(_));
+        if is_winner { self.context(&self.view.values) } else { self.context([sibling]) }
+    }
+
     /// Returns a context token that covers `returned`. Pass only the siblings whose values the client receives.
     pub fn context<'s>(&self, returned: impl IntoIterator<Item = &'s Sibling>) -> String {
         self.view.token(self.secret, &self.key, returned.into_iter())

@@ -8,13 +8,13 @@ use super::status_builder::StatusBuilder;
 use super::supervisor::NodeSupervisor;
 use crate::control::View;
 use crate::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding};
+use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::maintenance::compactor::{self, NodeLoad};
 use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
 use crate::runtime::maintenance::scrubber;
 use crate::runtime::process::error::ServeError;
-use crate::runtime::process::wall_clock::WallClock;
 use crate::runtime::service::{CoreHandle, REQUEST_QUEUE_CAPACITY};
 use crate::runtime::settings::Settings;
 use crate::runtime::storage::backend::NodeDisk;
@@ -28,12 +28,11 @@ use crate::runtime::transport::{Received, Transport};
 use crate::store::{Opened, Reader};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 
 /// The components that the drivers are built from.
 pub(crate) struct DriverParts<'a> {
     pub(crate) settings: &'a Settings,
-    pub(crate) clock: WallClock,
+    pub(crate) clock: ClusterClock,
     /// The process epoch.
     pub(crate) epoch: u64,
     pub(crate) sharding: Sharding,
@@ -75,7 +74,7 @@ impl Drivers {
         let config = NodeConfig { actor_gc, cached_versions: cache.versions, ..settings.repair.timings() };
         let options = NodeOptions { node: view.me, boot_id: epoch, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
-        let started = Instant::now();
+        let started = parts.clock.started();
 
         let (space_sender, space) = watch::channel(DiskSpace::Available);
         let load = NodeLoad { activity: node.client_activity(), started: started.into_std(), space: space.clone() };
@@ -88,7 +87,7 @@ impl Drivers {
 
         let context = ShardContext {
             started,
-            wall_clock: parts.clock,
+            clock: parts.clock,
             transport: Arc::clone(&transport),
             control: parts.control,
             cluster: parts.cluster,

@@ -1,8 +1,9 @@
 //! The node-wide services that every shard driver uses.
 
 use super::status_aggregator::StatusAggregator;
-use crate::base::{Now, Time, WallTime};
+use crate::base::Now;
 use crate::node::DiskSpace;
+use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::telemetry::metrics::Metrics;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 pub(super) struct ShardContext {
     /// The origin of the core's monotonic time.
     pub(super) started: Instant,
-    pub(super) wall_clock: fn() -> WallTime,
+    pub(super) clock: ClusterClock,
     pub(super) transport: Arc<Transport>,
     pub(super) control: ControlHandle,
     pub(super) cluster: watch::Receiver<Arc<ClusterSnapshot>>,
@@ -29,7 +30,6 @@ pub(super) struct ShardContext {
 impl ShardContext {
     /// Reads the monotonic clock and the wall clock.
     pub(super) fn now(&self) -> Now {
-        let micros = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
-        Now { time: Time(micros), wall: (self.wall_clock)() }
+        self.clock.uncorrected()
     }
 }

@@ -284,6 +284,7 @@ impl ShardDriver {
                     transport.send(&[from], &Message::ForwardResponse { request, outcome });
                 }
                 Message::Layout(message) => control.message(ControlInput::Layout { from, message }),
+                Message::Time(message) => control.message(ControlInput::Time { from, message }),
                 Message::Policy(message) => {
                     control.message(ControlInput::Policies(PolicyInput::Message { from, message }));
                 }
@@ -389,6 +390,7 @@ mod tests {
     use crate::control::{LayoutReplicator, LayoutState, LayoutTimings};
     use crate::node::Sharding;
     use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
+    use crate::runtime::cluster::clock::ClusterClock;
     use crate::runtime::cluster::control_handle::control_channel;
     use crate::runtime::cluster::snapshot::ClusterSnapshot;
     use crate::runtime::process::wall_clock::system_wall_clock;
@@ -526,7 +528,7 @@ mod tests {
         let view = Arc::clone(&cluster.borrow().view);
         let parts = DriverParts {
             settings: &Sources::default().read().unwrap(),
-            clock: system_wall_clock,
+            clock: ClusterClock::new(system_wall_clock),
             epoch: 1,
             sharding,
             view,

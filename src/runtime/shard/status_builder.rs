@@ -53,7 +53,8 @@ impl StatusBuilder {
         if self.rows_version != view.layout().version {
             (self.rows, self.rows_version) = (rows_of(view), view.layout().version);
         }
-        let members: Vec<MemberStatus> = self.members.members.values().map(member_status).collect();
+        let members: Vec<MemberStatus> =
+            self.members.members.values().map(|member| member_status(member, view)).collect();
         let actors =
             self.members.members.values().map(|m| (Actor(m.identity.actor), m.identity.name.clone())).collect();
         let transfers: Vec<TransferStatus> = node.transfers.iter().map(|of| self.transfer(of)).collect();
@@ -96,6 +97,7 @@ impl StatusBuilder {
             capacity: u64::from(node.capacity),
             incarnation: 0,
             version: String::new(),
+            clock_skew_ms: None,
         })
     }
 
@@ -115,6 +117,9 @@ impl StatusBuilder {
         }
         if view.layouts.freshness == LayoutFreshness::Unknown {
             reasons.push("the disk is new or restored, and no peer has confirmed the current layout yet".into());
+        }
+        if view.time.is_measuring {
+            reasons.push("the clock has not been compared with the peers' clocks yet".into());
         }
         if !self.members.credentials_synced {
             reasons.push("users and tokens are not synchronized yet".into());
@@ -177,7 +182,7 @@ pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport)
     }
 }
 
-fn member_status(member: &Member) -> MemberStatus {
+fn member_status(member: &Member, view: &View) -> MemberStatus {
     let identity = &member.identity;
     MemberStatus {
         name: identity.name.clone(),
@@ -197,6 +202,7 @@ fn member_status(member: &Member) -> MemberStatus {
         zone: identity.zone.clone(),
         capacity: u64::from(identity.capacity),
         version: identity.version.clone(),
+        clock_skew_ms: view.time.skews_ms.get(&identity.node).copied(),
     }
 }
 

@@ -66,6 +66,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime(1),
             expires_at: None,
+            plain: false,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), allocated: Some(id) };

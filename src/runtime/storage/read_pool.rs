@@ -180,6 +180,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime::from_wall(WallTime(1)),
             expires_at: None,
+            plain: false,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body =

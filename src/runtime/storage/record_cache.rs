@@ -233,8 +233,14 @@ mod tests {
     fn weight_reflects_the_decoded_size() {
         for (length, weights) in [(100, 100..250), (100_000, 100_000..120_000)] {
             let (value, content_type) = (vec![0; length].into(), String::new());
-            let content =
-                Content { value, content_type, metadata: vec![], written_at: HybridTime(1), expires_at: None };
+            let content = Content {
+                value,
+                content_type,
+                metadata: vec![],
+                written_at: HybridTime(1),
+                expires_at: None,
+                plain: false,
+            };
             let dot = Dot { actor: Actor(1), counter: 1 };
             let object = Object { versions: [Version { dot, content: content.into() }].into(), ..Object::default() };
             let body = Body::Object { key: Key::new("k").unwrap(), object, dots: dot.into(), allocated: None };

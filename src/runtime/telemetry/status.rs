@@ -82,6 +82,10 @@ pub struct MemberStatus {
     pub capacity: u64,
     /// The Dunlin version that the member runs.
     pub version: String,
+    /// How far the member's wall clock is ahead of the cluster time, in milliseconds. Negative if it is behind, and
+    /// null if it has not been measured.
+    #[schema(required)]
+    pub clock_skew_ms: Option<i64>,
 }
 
 /// A member's state according to the failure detector.
@@ -313,6 +317,7 @@ mod tests {
             zone: String::new(),
             capacity: 1,
             version: String::new(),
+            clock_skew_ms: None,
         });
         let status = ClusterStatus { members: members.collect(), ..status(1) };
         let up: Vec<bool> = status.preferred(&[1, 2, 3, 4, 5, 0].map(NodeId)).iter().map(|node| node.up).collect();

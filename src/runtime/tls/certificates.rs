@@ -18,8 +18,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Certificates are backdated by this much to tolerate clocks that are behind.
-const SKEW: Duration = Duration::from_secs(24 * 3600);
+/// A time in the past (January 2025), since the Unix epoch. A clock that shows an earlier time is wrong.
+const EARLIEST_ISSUE: Duration = Duration::from_secs(1_735_689_600);
 
 /// Validity of all certificates: 20 years, because nodes do not renew them automatically.
 const VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
@@ -117,7 +117,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, cluster_name(cluster));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let params = valid_from_now(params);
+        let params = with_validity(params);
         let key = KeyPair::generate()?;
         let certificate_pem = params.self_signed(&key)?.pem();
         Ok(Self { cluster, certificate_pem, issuer: Issuer::new(params, key) })
@@ -173,7 +173,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![purpose];
         let key = KeyPair::generate()?;
-        let certificate_pem = valid_from_now(params).signed_by(&key, &self.issuer)?.pem();
+        let certificate_pem = with_validity(params).signed_by(&key, &self.issuer)?.pem();
         Ok(IssuedCertificate { certificate_pem, key_pem: key.serialize_pem() })
     }
 
@@ -193,7 +193,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        Ok(valid_from_now(params))
+        Ok(with_validity(params))
     }
 
     /// Derives a secret for the purpose `context` from the CA's private key.
@@ -377,11 +377,12 @@ pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     *blake3::hash(certificate).as_bytes()
 }
 
-fn valid_from_now(mut params: CertificateParams) -> CertificateParams {
+/// Sets the validity period. It starts in 1970, because nodes must connect before they can measure their clock skew.
+fn with_validity(mut params: CertificateParams) -> CertificateParams {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + now.saturating_sub(SKEW);
-    params.not_after = epoch + now + VALIDITY;
+    params.not_before = epoch;
+    params.not_after = epoch + now.max(EARLIEST_ISSUE) + VALIDITY;
     params
 }
 
@@ -424,6 +425,17 @@ mod tests {
         assert!(matches!(tls.check(NodeId(7), ClusterId(1)), Err(CertificateError::WrongName { .. })));
         let end = (SystemTime::now() + VALIDITY).duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
         assert!(tls.expiries().iter().all(|expires_at| (end - 60..=end).contains(&expires_at.unwrap())));
+    }
+
+    #[test]
+    fn certificate_is_valid_for_a_verifier_whose_clock_is_decades_behind() {
+        let authority = Authority::generate(CLUSTER).unwrap();
+        let issued = authority.issue(NodeId(7)).unwrap();
+        let roots = tls(&authority, &issued).unwrap().roots;
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build().unwrap();
+        let name = ServerName::try_from(node_name(NodeId(7), CLUSTER)).unwrap();
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(1));
+        verifier.verify_server_cert(&der(&issued), &[], &name, &[], now).unwrap();
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use dunlin::base::{HybridTime, Key, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
-use dunlin::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
+use dunlin::replication::{Command, Condition, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
 use dunlin::runtime::auth::Authenticator;
+use dunlin::runtime::cluster::clock::ClusterClock;
 use dunlin::runtime::http::{HttpLimits, HttpState};
 use dunlin::runtime::process::wall_clock::WallClock;
 use dunlin::runtime::service::{ClientRequest, CoreHandle, CoreRequest, KeyValueService, ServiceConfig, TokenSecrets};
@@ -43,7 +44,7 @@ pub(crate) fn http_state(
         authenticator,
         defaults: Options::default(),
         metrics: Arc::new(Metrics::new()),
-        wall_clock,
+        clock: ClusterClock::new(wall_clock),
         max_value_bytes: limits.max_value_bytes,
         max_listings: limits.max_listings,
     });
@@ -76,14 +77,14 @@ impl FakeCore {
 
     fn execute(&mut self, Command { key, operation, .. }: Command, now: WallTime) -> Outcome {
         let state = self.objects.entry(key).or_default();
-        let (content, seen) = match operation {
+        let (content, seen, condition) = match operation {
             Operation::Get => {
                 return Outcome::Read(ReadResult { state: state.clone(), responses: 2, replicas: 3, hinted: 0 });
             }
             Operation::Write { condition, .. } if !condition.holds(state, now) => {
                 return Outcome::PreconditionFailed { live_hash: state.live_hash() };
             }
-            Operation::Write { content, seen, .. } => (content, seen),
+            Operation::Write { content, seen, condition } => (content, seen, condition),
         };
         self.writes += 1;
         let dot = Dot { actor: Actor(1), counter: self.writes };
@@ -91,8 +92,9 @@ impl FakeCore {
         let created = state.versions.is_empty();
         let expires_at = content.as_ref().and_then(|content| content.ttl_ms).map(|ttl_ms| WallTime(now.0 + ttl_ms));
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
+        let plain = seen.is_none() && condition == Condition::Always;
         let content = content.map(|NewContent { value, content_type, metadata, .. }| {
-            Arc::new(Content { value, content_type, metadata, written_at, expires_at })
+            Arc::new(Content { value, content_type, metadata, written_at, expires_at, plain })
         });
         let mut context = seen.unwrap_or_else(|| state.context.clone());
         *state = std::mem::take(state).update(&context, dot, content);

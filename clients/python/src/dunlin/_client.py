@@ -47,7 +47,7 @@ class Client(Connection):
         context: an earlier `Entry` or its token. The write supersedes only the values that it covers, and concurrent
         writes remain as siblings. By default, the write supersedes all current values.
         only_if: an `Entry` that must be unchanged, `Condition.ABSENT` or `Condition.PRESENT`. Raises
-        `PreconditionFailed` if the condition is false. The check is best-effort: concurrent writers can all succeed.
+        `PreconditionFailed` if the condition is false. Racing writers have one winner unless there is a fault.
         ttl: seconds, or a timedelta, until the value expires.
         """
         return self._run(self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if)))

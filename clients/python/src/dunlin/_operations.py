@@ -76,7 +76,7 @@ class Operations:
         if newest.status == 404:
             return Head(key_text(key), context_of(newest), 0)
         siblings = int(newest.headers.get("dunlin-siblings", "1"))
-        # With resolve=newest, the context covers only the newest value.
+        # With resolve=newest, the context may cover only the newest value.
         covering = newest if siblings == 1 else (yield from self._send("HEAD", path_of(key), results=READ_STATUSES))
         attributes = sibling_of_response(newest)
         return Head(

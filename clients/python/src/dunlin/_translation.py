@@ -145,7 +145,8 @@ def listed(item: Mapping[str, Any]) -> Listed:
 
 def entry_of_item(item: Mapping[str, Any]) -> Entry:
     """Parses a listing item that includes values."""
-    return entry_of({**item, "siblings": item.get("versions", [item])})
+    has_one_value = "value" in item or "value_b64" in item
+    return entry_of({**item, "siblings": [item] if has_one_value else item["versions"]})
 
 
 def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:

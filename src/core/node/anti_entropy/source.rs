@@ -89,7 +89,7 @@ impl SyncSource {
             });
         }
         let source = (cx.me.actor, cx.me.boot_id);
-        cx.send(&[from], AntiEntropyMessage::ClockResponse { session, source, clocks, wall: cx.now.wall });
+        cx.send(&[from], AntiEntropyMessage::ClockResponse { session, source, clocks });
     }
 
     /// Assembles one page, and sends it once all of its objects have been read.

@@ -52,6 +52,7 @@ pub(crate) struct Identity {
 /// A shard's environment: the current time and cluster view, timers, randomness and the effect buffer.
 #[derive(Debug)]
 pub(crate) struct Context {
+    /// The monotonic time and the cluster time.
     pub(crate) now: Now,
     pub(crate) me: Identity,
     pub(crate) config: NodeConfig,
@@ -93,7 +94,7 @@ impl Context {
 
     /// Starts handling an input: sets the time and takes over the driver's effect buffer.
     pub(crate) fn enter(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        (self.now, self.first_effect) = (now, effects.len());
+        (self.now, self.first_effect) = (self.view.time.correct(now), effects.len());
         std::mem::swap(&mut self.effects, effects);
     }
 

@@ -34,6 +34,7 @@ pub(crate) enum CoordinatorTimer {
     ReadDeadline(ReadId),
     /// Send the read to one more replica.
     ReadHedge(ReadId),
+    /// A forwarded write, or the probe before it, has no response.
     ForwardDeadline(ForwardId),
 }
 

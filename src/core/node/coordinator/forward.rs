@@ -2,13 +2,21 @@
 //!
 //! A write goes to a second primary only after the first has responded that it wrote nothing. Without a response the
 //! outcome is unknown (forward-once rule).
+//!
+//! A conditional write tries the primaries strictly in preference order, so that all nodes choose the same one
+//! (first-primary rule). It cannot avoid a primary that is merely late, as other writes do. Instead it first probes the
+//! primary with a read, so that a dead primary delays the write but does not leave its outcome unknown.
 
 use crate::base::{NodeId, Time};
 use crate::control::View;
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
-use crate::replication::{Command, Eligibility, Failure, Message, Outcome};
+use crate::replication::{Command, Eligibility, Failure, Message, Outcome, ReadRequest, RequestId, Want};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// How long a conditional write waits for a probe before it tries the next primary. A busy node responds much sooner,
+/// because a probe waits for no `fsync`, and half of the default timeout remains for the write.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Forwards(BTreeMap<ForwardId, Forward>);
@@ -19,6 +27,7 @@ struct Forward {
     command: Command,
     deadline: Time,
     to: NodeId,
+    stage: Stage,
     /// The primaries not tried yet, in reverse order of preference.
     untried: Vec<NodeId>,
     /// The primaries that responded `NotReady`. They are tried again if no complete primary is found.
@@ -27,10 +36,21 @@ struct Forward {
     local: LocalAttempt,
 }
 
-/// Whether this node may coordinate a forwarded write itself as a last resort.
+/// The request that a forward is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Only a probe was sent, so nothing can have been written.
+    Probing,
+    Forwarded,
+}
+
+/// Whether this node may coordinate the write itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LocalAttempt {
-    Allowed,
+    /// It is a complete primary, and takes its place in the preference order.
+    InOrder,
+    /// Only if no complete primary is available.
+    LastResort,
     /// It has already tried and failed.
     Failed,
 }
@@ -40,7 +60,7 @@ impl Forwards {
         self.0.len()
     }
 
-    /// Forwards a write to the best other primary. Returns the command if none is up.
+    /// Forwards a write to the best primary. Returns the command if that is this node, or if no other primary is up.
     pub(super) fn start(
         &mut self,
         cx: &mut Context,
@@ -48,25 +68,52 @@ impl Forwards {
         command: Command,
         local: LocalAttempt,
     ) -> Option<Command> {
-        let mut untried = cx.rank_peers(cx.primaries(cx.partition_of(&command.key)), Work::Forward).into_vec();
+        let primaries = cx.primaries(cx.partition_of(&command.key));
+        let mut untried = if command.operation.is_conditional() {
+            let is_usable =
+                |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
+            primaries.iter().copied().filter(is_usable).collect()
+        } else {
+            cx.rank_peers(primaries, Work::Forward).into_vec()
+        };
         untried.reverse();
-        let Some(to) = untried.pop() else { return Some(command) };
+        let Some(to) = untried.pop().filter(|to| *to != cx.me.node) else { return Some(command) };
         let deadline = cx.now.time + Duration::from_millis(command.options.timeout_ms);
         cx.emit(NodeEvent::CommandForwarded);
-        self.send(
-            cx,
-            Forward {
-                origin,
-                command,
-                deadline,
-                to,
-                untried,
-                not_ready: Vec::new(),
-                eligibility: Eligibility::Complete,
-                local,
-            },
-        );
+        let (stage, not_ready, eligibility) = (Stage::Probing, Vec::new(), Eligibility::Complete);
+        let forward = Forward { origin, command, deadline, to, stage, untried, not_ready, eligibility, local };
+        self.attempt(cx, forward).map(|(_, command)| command)
+    }
+
+    /// Tries the primary `forward.to`. Returns the command if that is this node.
+    fn attempt(&mut self, cx: &mut Context, forward: Forward) -> Option<(Origin, Command)> {
+        if forward.to == cx.me.node {
+            return Some((forward.origin, forward.remaining_command(cx.now.time)));
+        }
+        if forward.command.operation.is_conditional() && !forward.untried.is_empty() {
+            self.probe(cx, forward);
+        } else {
+            self.send(cx, forward);
+        }
         None
+    }
+
+    fn probe(&mut self, cx: &mut Context, forward: Forward) {
+        let id = ForwardId(cx.next_id());
+        cx.timers.set(forward.deadline.min(cx.now.time + PROBE_TIMEOUT), CoordinatorTimer::ForwardDeadline(id));
+        cx.peers.on_request(forward.to, cx.now.time);
+        let (request, key, layout) = (RequestId::Probe(id.0), forward.command.key.clone(), cx.view.layout().version);
+        cx.send(&[forward.to], Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
+        self.0.insert(id, Forward { stage: Stage::Probing, ..forward });
+    }
+
+    /// Forwards the write to the primary that has responded to its probe.
+    pub(super) fn on_probe_response(&mut self, cx: &mut Context, from: NodeId, id: ForwardId) {
+        if self.0.get(&id).is_some_and(|forward| (forward.to, forward.stage) == (from, Stage::Probing))
+            && let Some(forward) = self.remove(cx, id)
+        {
+            self.send(cx, forward);
+        }
     }
 
     /// Each attempt has its own id, so that a duplicated refusal is not mistaken for the next attempt's response.
@@ -82,7 +129,7 @@ impl Forwards {
                 eligibility: forward.eligibility,
             },
         );
-        self.0.insert(id, forward);
+        self.0.insert(id, Forward { stage: Stage::Forwarded, ..forward });
     }
 
     /// Relays the outcome or tries the next primary. Returns the command if this node should now coordinate it.
@@ -103,7 +150,9 @@ impl Forwards {
                 forward.not_ready.push(from);
                 true
             }
-            Outcome::Failed(Failure::Overloaded | Failure::DiskFull) => true,
+            // An overloaded primary still accepts some conditional writes, which would race with this one.
+            Outcome::Failed(Failure::Overloaded) => !forward.command.operation.is_conditional(),
+            Outcome::Failed(Failure::DiskFull) => true,
             // An early failure suggests that the primary has just started and has no connections yet. A late one means
             // that it waited for unresponsive replicas, which are the ones a retry would go to.
             Outcome::Failed(Failure::TooFewReplicas { .. }) => forward.is_early(cx.now.time),
@@ -112,30 +161,44 @@ impl Forwards {
         let mut next = if retry { forward.next_target(&cx.view) } else { None };
         if retry && next.is_none() && forward.eligibility == Eligibility::Complete && !forward.not_ready.is_empty() {
             // No complete primary is available, so a bootstrapping one may coordinate (complete-replica rule).
-            if forward.local == LocalAttempt::Allowed && cx.is_replica(cx.partition_of(&forward.command.key)) {
+            if forward.local == LocalAttempt::LastResort && cx.is_replica(cx.partition_of(&forward.command.key)) {
                 return Some((forward.origin, forward.remaining_command(cx.now.time)));
             }
             forward.eligibility = Eligibility::Any;
             forward.untried = std::mem::take(&mut forward.not_ready);
             next = forward.next_target(&cx.view);
         }
-        match next {
-            Some(to) => self.send(cx, Forward { to, ..forward }),
-            None => cx.respond(forward.origin, outcome),
+        let Some(to) = next else {
+            cx.respond(forward.origin, outcome);
+            return None;
+        };
+        self.attempt(cx, Forward { to, ..forward })
+    }
+
+    /// Makes the requests to a peer that has gone down time out now.
+    pub(super) fn on_peer_down(&self, cx: &mut Context, peer: NodeId) {
+        for (id, _) in self.0.iter().filter(|(_, forward)| forward.to == peer) {
+            cx.timers.set(cx.now.time, CoordinatorTimer::ForwardDeadline(*id));
         }
+    }
+
+    /// Handles a request without a response. A forwarded write fails as unknown, naming the primary that had it. After
+    /// a probe the next primary is tried, and the command is returned if that is this node.
+    pub(super) fn on_timeout(&mut self, cx: &mut Context, id: ForwardId) -> Option<(Origin, Command)> {
+        let mut forward = self.remove(cx, id)?;
+        let failure = match forward.stage {
+            Stage::Probing => match forward.next_target(&cx.view).filter(|_| cx.now.time < forward.deadline) {
+                Some(to) => return self.attempt(cx, Forward { to, ..forward }),
+                None => Failure::NotReady,
+            },
+            Stage::Forwarded => {
+                let replicas = cx.primaries(cx.partition_of(&forward.command.key)).len();
+                let required = forward.command.options.w.of(replicas).unwrap_or(0);
+                Failure::OutcomeUnknown { required, acks: 0, coordinator: Some(forward.to) }
+            }
+        };
+        cx.fail(forward.origin, failure);
         None
-    }
-
-    pub(super) fn on_peer_down(&mut self, cx: &mut Context, peer: NodeId) {
-        let lost: Vec<ForwardId> = self.0.iter().filter(|(_, forward)| forward.to == peer).map(|(id, _)| *id).collect();
-        lost.into_iter().for_each(|id| self.fail_as_unknown(cx, id));
-    }
-
-    /// Ends a forward that will get no response in time. The failure names the primary that had the write.
-    pub(super) fn fail_as_unknown(&mut self, cx: &mut Context, id: ForwardId) {
-        let Some(Forward { origin, command, to, .. }) = self.remove(cx, id) else { return };
-        let required = command.options.w.of(cx.primaries(cx.partition_of(&command.key)).len()).unwrap_or(0);
-        cx.fail(origin, Failure::OutcomeUnknown { required, acks: 0, coordinator: Some(to) });
     }
 
     fn remove(&mut self, cx: &mut Context, id: ForwardId) -> Option<Forward> {

@@ -1,10 +1,11 @@
 //! The hybrid logical clock that timestamps new versions (Kulkarni et al., "Logical Physical Clocks", 2014).
 
 use crate::base::{HybridTime, WallTime};
+use crate::control::MAX_SKEW_MS;
 
-/// Timestamps further ahead of the local wall clock than this are ignored. They come from a broken clock, and following
+/// Timestamps further ahead of the cluster time than this are ignored. They come from a broken clock, and following
 /// them would spread the error (clock independence).
-const MAX_FOLLOWED_SKEW_MS: u64 = 60_000;
+const MAX_FOLLOWED_SKEW_MS: u64 = 4 * MAX_SKEW_MS;
 
 #[derive(Debug, Default)]
 pub(super) struct HybridClock {

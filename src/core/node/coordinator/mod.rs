@@ -13,7 +13,7 @@ mod write;
 pub(crate) use listing::{ListingContext, Listings};
 
 use crate::base::limits::MAX_OPEN_COMMANDS;
-use crate::base::{Key, NodeId};
+use crate::base::{Key, Mutation, NodeId, broken};
 use crate::control::ActorGcMode;
 use crate::node::context::{Context, CoordinatorTimer, DiskSpace, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
@@ -54,6 +54,10 @@ impl Coordinator {
             cx.emit(NodeEvent::Overloaded);
             return cx.fail(origin, Failure::Overloaded);
         }
+        // A skewed clock would set wrong expiry times and hide live values (expiry rule).
+        if cx.view.time.is_measuring {
+            return cx.fail(origin, Failure::NotReady);
+        }
         match command.operation {
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
@@ -65,6 +69,7 @@ impl Coordinator {
     }
 
     /// Coordinates a write on this node if it is eligible. Otherwise forwards a client's write and refuses any other.
+    /// A client's conditional write is also forwarded if an earlier primary is up (first-primary rule).
     pub(crate) fn start_write(
         &mut self,
         cx: &mut Context,
@@ -89,28 +94,28 @@ impl Coordinator {
         // Deletes may use the disk reserve; puts may not.
         let has_room = store.space() == DiskSpace::Available
             || !matches!(command.operation, Operation::Write { content: Some(_), .. });
-        if eligible && has_room && store.may_allocate(cx, partition) {
+        let is_able = eligible && has_room && store.may_allocate(cx, partition);
+        let needs_first_primary = command.operation.is_conditional()
+            && matches!(origin, Origin::Client { .. })
+            && !broken(Mutation::ConditionOnAnyPrimary);
+        if is_able && !needs_first_primary {
             return self.coordinate(cx, store, origin, command, quorums);
         }
         match origin {
             Origin::Peer { .. } if !has_room => cx.fail(origin, Failure::DiskFull),
             Origin::Peer { .. } | Origin::Internal => cx.fail(origin, Failure::NotReady),
             Origin::Client { .. } => {
-                if let Some(command) = self.forwards.start(cx, origin, command, LocalAttempt::Allowed) {
-                    self.coordinate_as_last_resort(cx, store, origin, command);
+                let local = if is_able { LocalAttempt::InOrder } else { LocalAttempt::LastResort };
+                if let Some(command) = self.forwards.start(cx, origin, command, local) {
+                    self.coordinate_unforwarded(cx, store, origin, command);
                 }
             }
         }
     }
 
-    /// Coordinates a write for which no complete primary is available, as a bootstrapping replica or as a fallback.
-    fn coordinate_as_last_resort(
-        &mut self,
-        cx: &mut Context,
-        store: &mut LocalStore,
-        origin: Origin,
-        command: Command,
-    ) {
+    /// Coordinates a write that no preferred node can take: as the first available primary, as a bootstrapping replica
+    /// or as a fallback.
+    fn coordinate_unforwarded(&mut self, cx: &mut Context, store: &mut LocalStore, origin: Origin, command: Command) {
         let partition = cx.partition_of(&command.key);
         let quorums = match write_quorums(cx, partition, &command.options) {
             Ok(quorums) => quorums,
@@ -200,7 +205,11 @@ impl Coordinator {
             }
             CoordinatorTimer::ReadDeadline(id) => self.step_read(id, |read| read.on_deadline(cx)),
             CoordinatorTimer::ReadHedge(id) => self.step_read(id, |read| read.hedge(cx, store)),
-            CoordinatorTimer::ForwardDeadline(id) => self.forwards.fail_as_unknown(cx, id),
+            CoordinatorTimer::ForwardDeadline(id) => {
+                if let Some((origin, command)) = self.forwards.on_timeout(cx, id) {
+                    self.coordinate_unforwarded(cx, store, origin, command);
+                }
+            }
         }
     }
 
@@ -227,7 +236,7 @@ impl Coordinator {
         outcome: Outcome,
     ) {
         if let Some((origin, command)) = self.forwards.on_response(cx, from, id, outcome) {
-            self.coordinate_as_last_resort(cx, store, origin, command);
+            self.coordinate_unforwarded(cx, store, origin, command);
         }
     }
 
@@ -245,6 +254,7 @@ impl Coordinator {
             RequestId::Write(id) => {
                 self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
             }
+            RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id)),
             RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) => {}
         }
     }

@@ -227,7 +227,7 @@ impl Write {
             .map(|version| version.content.written_at)
             .chain(superseded.map(|version| version.written_at));
         let written_at = clock.next(cx.now.wall, earlier);
-        let content = self.content.take().map(|content| Arc::new(stamp(content, written_at, cx.now.wall)));
+        let content = self.take_content(written_at, cx.now.wall);
         let expires_at = content.as_ref().and_then(|content| content.expires_at);
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
         // A bootstrapping replica may hold versions without their full contexts, so it replicates only the new one.
@@ -247,6 +247,17 @@ impl Write {
         self.append_record(cx, store, state, dot, previous);
         self.phase = Phase::Appending(version, result);
         Ok(())
+    }
+
+    /// Adds the write timestamp to the new value, and turns its TTL into an absolute expiry time (expiry rule).
+    fn take_content(&mut self, written_at: HybridTime, wall: WallTime) -> Option<Arc<Content>> {
+        let NewContent { value, content_type, metadata, ttl_ms } = self.content.take()?;
+        let expires_at = ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)));
+        Some(Arc::new(Content { value, content_type, metadata, written_at, expires_at, plain: self.is_plain() }))
+    }
+
+    fn is_plain(&self) -> bool {
+        self.seen.is_none() && self.condition == Condition::Always
     }
 
     /// Checks that the local store can take the write now.
@@ -396,7 +407,8 @@ fn check_contexts(cx: &mut Context, replica: Option<&Replica>, seen: &DotSet, vi
     Ok(())
 }
 
-/// Rejects a put that would leave too many or too large siblings (sibling-limit rule). A delete always passes.
+/// Rejects a put that would leave too many or too large siblings (sibling-limit rule). A delete always passes, and so
+/// does a plain put, which supersedes all of `own`.
 fn check_siblings(content: Option<&NewContent>, own: &Filled, seen: &DotSet) -> Result<(), Failure> {
     let Some(content) = content else { return Ok(()) };
     let surviving = || own.versions.iter().filter(|version| !seen.contains(version.dot));
@@ -407,16 +419,4 @@ fn check_siblings(content: Option<&NewContent>, own: &Filled, seen: &DotSet) -> 
         return Err(Failure::SiblingsTooLarge { limit: MAX_OBJECT_BYTES });
     }
     Ok(())
-}
-
-/// Adds the write timestamp to a new value, and turns its TTL into an absolute expiry time (expiry rule).
-fn stamp(content: NewContent, written_at: HybridTime, wall: WallTime) -> Content {
-    let NewContent { value, content_type, metadata, ttl_ms } = content;
-    Content {
-        value,
-        content_type,
-        metadata,
-        written_at,
-        expires_at: ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl))),
-    }
 }

@@ -214,6 +214,7 @@ mod tests {
                 metadata: Vec::new(),
                 written_at: HybridTime(0),
                 expires_at: None,
+                plain: false,
             };
             let mut context = DotSet::from_gc_watermark(2);
             context.insert(new);

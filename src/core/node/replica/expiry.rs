@@ -4,19 +4,15 @@
 //! in two ways: a schedule of the TTLs committed by this process, and a slow sweep over all keys. The sweep covers
 //! restarts and overflows of the schedule.
 
-use crate::base::{Key, NodeId, Now, Time, WallTime};
+use crate::base::{Key, Time, WallTime};
 use crate::causal::DotSet;
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag};
 use crate::replication::{Command, Condition, Operation, Options};
 use crate::ring::PartitionId;
 use crate::store::RecordLocation;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
-
-/// A node removes nothing if its wall clock differs from the median of its peers' clocks by more than this.
-/// Synchronized clocks differ far less, and the bound limits how early a value can be removed.
-const MAX_SKEW_MS: u64 = 5_000;
 
 /// Maximum number of scheduled expiries per shard, at about 25 bytes each. The latest ones are left to the sweep.
 const MAX_SCHEDULED: usize = 1 << 20;
@@ -64,13 +60,7 @@ pub(crate) struct Expiry {
     sweep_paused_until: Time,
     /// Remaining passes at full speed.
     active_passes: u32,
-    clocks: PeerClocks,
 }
-
-/// Peers' wall clocks, as offsets in milliseconds from the local monotonic clock. A jump of the local wall clock
-/// therefore shows immediately, and a jump of a peer's clock shows with its next report.
-#[derive(Debug, Default)]
-struct PeerClocks(BTreeMap<NodeId, i64>);
 
 impl Expiry {
     /// Schedules the committed versions that have a TTL.
@@ -80,17 +70,12 @@ impl Expiry {
         }
     }
 
-    pub(crate) fn record_peer_clock(&mut self, node: NodeId, wall: WallTime, now: Now) {
-        self.clocks.0.insert(node, clock_offset(wall, now.time));
-    }
-
     /// Reads the keys that are due and advances the sweep. `deletes_in_flight` counts the deletes from earlier passes.
     pub(crate) fn on_timer(&mut self, cx: &mut Context, store: &mut LocalStore, deletes_in_flight: usize) {
         let (next, passes) = self.next_wake_up(cx);
         cx.timers.set(next, Timer::Expiry);
-        self.clocks.0.retain(|node, _| cx.view.layout().node(*node).is_some());
         let room = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads());
-        if room == 0 || !self.trusts_own_clock(cx) {
+        if room == 0 || !cx.view.time.is_confirmed(cx.now.time) {
             return;
         }
         for hash in self.take_due(cx.now.wall, room) {
@@ -111,8 +96,8 @@ impl Expiry {
         if state.versions.iter().any(|version| version.content.expires_at.is_some()) {
             self.active_passes = ACTIVE_PASSES;
         }
-        // The wall clock may have jumped during the read.
-        if !self.trusts_own_clock(cx) {
+        // The confirmation may have ended during the read.
+        if !cx.view.time.is_confirmed(cx.now.time) {
             return None;
         }
         let mut expired = DotSet::EMPTY;
@@ -157,18 +142,11 @@ impl Expiry {
         (if (earliest..=now + MAX_IDLE_DELAY).contains(&round) { round } else { earliest }, IDLE_BATCH)
     }
 
-    /// Returns whether the local wall clock agrees with the peers' clocks. With a single copy there is no anti-entropy,
-    /// so no peer reports its clock.
-    fn trusts_own_clock(&self, cx: &Context) -> bool {
-        cx.view.layout().copies() <= 1 || self.clocks.trusts_own(clock_offset(cx.now.wall, cx.now.time))
-    }
-
-    /// Returns whether this node is the first primary that is up and has a plausible clock, and its replica is
-    /// readable. If two nodes both conclude so, both delete, which is harmless.
+    /// Returns whether this node is the first primary that is up, and its replica is readable. If two nodes both
+    /// conclude so, both delete, which is harmless.
     fn is_responsible(&self, cx: &Context, store: &mut LocalStore, partition: PartitionId) -> bool {
-        let (me, own) = (cx.me.node, clock_offset(cx.now.wall, cx.now.time));
-        let is_fit = |node: &&NodeId| **node == me || (cx.view.is_up(**node) && self.clocks.trusts(**node, own));
-        cx.primaries(partition).iter().find(is_fit) == Some(&me) && store.replica(partition).is_readable()
+        let first = cx.primaries(partition).iter().find(|node| cx.view.is_up(**node));
+        first == Some(&cx.me.node) && store.replica(partition).is_readable()
     }
 
     /// Reads the next few keys of the sweep.
@@ -217,61 +195,9 @@ impl Expiry {
     }
 }
 
-impl PeerClocks {
-    /// Returns whether the local clock, with offset `own`, is close to the median of the peers' clocks.
-    fn trusts_own(&self, own: i64) -> bool {
-        is_near_median(own, self.0.values().copied())
-    }
-
-    /// Returns whether `node` is expected to trust its own clock. True if it has not reported one.
-    fn trusts(&self, node: NodeId, own: i64) -> bool {
-        let others = self.0.iter().filter(|(other, _)| **other != node).map(|(_, clock)| *clock);
-        self.0.get(&node).is_none_or(|clock| is_near_median(*clock, others.chain([own])))
-    }
-}
-
-fn clock_offset(wall: WallTime, now: Time) -> i64 {
-    i64::try_from(wall.0).unwrap_or(i64::MAX).saturating_sub_unsigned(now.0 / 1_000)
-}
-
-/// For an even number of `others`, either middle value counts as the median. False if `others` is empty.
-fn is_near_median(clock: i64, others: impl Iterator<Item = i64>) -> bool {
-    let mut others: Vec<i64> = others.collect();
-    others.sort_unstable();
-    let middle = [others.len().wrapping_sub(1) / 2, others.len() / 2];
-    middle.iter().filter_map(|at| others.get(*at)).any(|other| clock.abs_diff(*other) <= MAX_SKEW_MS)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn clocks(others: &[i64]) -> PeerClocks {
-        PeerClocks((1..).map(NodeId).zip(others.iter().copied()).collect())
-    }
-
-    #[test]
-    fn clock_far_from_the_peers_median_is_not_trusted() {
-        let bound = MAX_SKEW_MS as i64;
-        for (others, trusted) in [
-            (&[][..], false),
-            (&[bound], true),
-            (&[bound + 1], false),
-            (&[-bound - 1, -bound - 1], false),
-            (&[0, i64::MAX], true),
-            (&[-9 * bound, 1, 9 * bound], true),
-            (&[0, 9 * bound, 9 * bound], false),
-        ] {
-            assert_eq!(clocks(others).trusts_own(0), trusted, "{others:?}");
-        }
-    }
-
-    #[test]
-    fn two_agreeing_nodes_distrust_the_third() {
-        let far = 9 * MAX_SKEW_MS as i64;
-        assert!(!clocks(&[far, 0]).trusts(NodeId(1), 0) && clocks(&[far, 0]).trusts(NodeId(2), 0));
-        assert!(clocks(&[far]).trusts(NodeId(7), 0), "a node that has not reported a clock is trusted");
-    }
 
     #[test]
     fn schedule_yields_due_keys_in_order_and_drops_the_latest_when_full() {

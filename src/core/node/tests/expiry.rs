@@ -1,10 +1,10 @@
 //! Expired versions are removed from all replicas by a delete that affects no other version.
 
-use super::scene::{CommandExt, Packet, Scene, get, put, put_sibling, values};
-use crate::base::{NodeId, WallTime};
-use crate::causal::Actor;
-use crate::node::NodeEvent;
-use crate::replication::{AntiEntropyMessage, Command, Condition, Message, Operation, Outcome};
+use super::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
+use crate::base::{NodeId, Time, WallTime};
+use crate::control::{ClusterTime, View};
+use crate::node::{Input, NodeEvent};
+use crate::replication::{Command, Condition, Failure, Operation, Outcome};
 use std::time::Duration;
 
 fn expiring(mut command: Command, ttl_ms: u64) -> Command {
@@ -14,15 +14,13 @@ fn expiring(mut command: Command, ttl_ms: u64) -> Command {
     command
 }
 
-/// Reports `wall` to `to` as the wall clock of `from`.
-fn report_clock(scene: &mut Scene, from: NodeId, to: NodeId, wall: WallTime) {
-    let message = Message::AntiEntropy(AntiEntropyMessage::ClockResponse {
-        session: 0,
-        source: (Actor(0), 0),
-        clocks: Vec::new(),
-        wall,
-    });
-    scene.deliver_packet(Packet { from, to, message });
+fn set_time(scene: &mut Scene, node: NodeId, time: ClusterTime) {
+    let view = View { time, ..View::clone(&scene.view(node, &[])) };
+    scene.feed(node, Input::View(view.into()));
+}
+
+fn unconfirmed() -> ClusterTime {
+    ClusterTime { confirmed_until: Time(0), ..ClusterTime::default() }
 }
 
 /// Returns the number of keys on each primary.
@@ -53,15 +51,14 @@ fn expiry_deletes_only_the_expired_version_on_all_replicas() {
 #[test]
 fn conditions_treat_an_expired_version_as_absent() {
     let mut scene = Scene::of(3);
-    let [leader, others @ ..] = scene.primaries();
-    // The leader's clock now looks skewed, so it removes nothing.
-    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1)));
+    let [leader, ..] = scene.primaries();
+    // The leader now removes nothing.
+    set_time(&mut scene, leader, unconfirmed());
     scene.run(leader, expiring(put("lock", "held"), 1_000));
     let taken = |outcome: &Outcome| matches!(outcome, Outcome::Written(_));
     assert!(!taken(&scene.run(leader, put("lock", "mine").only_if(Condition::Absent))));
     assert!(taken(&scene.run(leader, put("lock", "renewed").only_if(Condition::Exists))));
     scene.run(leader, expiring(put("lock", "held"), 1_000));
-    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1)));
     scene.wait(1_000);
     assert!(!taken(&scene.run(leader, put("lock", "renewed").only_if(Condition::Exists))));
     assert!(taken(&scene.run(leader, put("lock", "mine").only_if(Condition::Absent))));
@@ -79,15 +76,15 @@ fn sweep_finds_versions_written_before_a_restart() {
 }
 
 #[test]
-fn node_with_a_skewed_clock_removes_nothing() {
+fn node_without_a_confirmed_time_removes_nothing() {
     let mut scene = Scene::of(3);
-    let [leader, others @ ..] = scene.primaries();
+    let [leader, ..] = scene.primaries();
     scene.run(leader, expiring(put("k", "goes"), 1_000));
-    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1)));
+    set_time(&mut scene, leader, unconfirmed());
     scene.wait(5_000);
     scene.settle();
     assert_eq!(keys(&mut scene), [1, 1, 1]);
-    others.iter().for_each(|node| report_clock(&mut scene, *node, leader, WallTime(1_005_000)));
+    set_time(&mut scene, leader, ClusterTime::default());
     scene.wait(1_000);
     scene.settle();
     assert_eq!(keys(&mut scene), [0, 0, 0]);
@@ -115,4 +112,28 @@ fn version_is_removed_promptly_after_an_idle_period() {
     scene.wait(10_350);
     scene.settle();
     assert_eq!(keys(&mut scene), [0, 0, 0]);
+}
+
+#[test]
+fn skewed_node_sets_and_removes_ttls_by_the_cluster_time() {
+    let mut scene = Scene::of(3);
+    let [leader, ..] = scene.primaries();
+    set_time(&mut scene, leader, ClusterTime { offset_ms: Some(5_000), ..ClusterTime::default() });
+    let result = written(scene.run(leader, expiring(put("k", "goes"), 3_000)));
+    assert_eq!((result.written_at.wall(), result.expires_at), (WallTime(5_000), Some(WallTime(8_000))));
+    for (wait_ms, left) in [(2_500, 1), (1_000, 0)] {
+        scene.wait(wait_ms);
+        scene.settle();
+        assert_eq!(keys(&mut scene), [left; 3]);
+    }
+}
+
+#[test]
+fn node_that_is_measuring_clocks_serves_no_keys() {
+    let mut scene = Scene::of(3);
+    let [leader, ..] = scene.primaries();
+    set_time(&mut scene, leader, ClusterTime { is_measuring: true, ..unconfirmed() });
+    for command in [get("k"), put("k", "1")] {
+        assert_eq!(failure(Some(scene.run(leader, command))), Failure::NotReady);
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
 use crate::causal::Actor;
-use crate::control::{Confirmation, LiveLayouts, View};
+use crate::control::{ClusterTime, Confirmation, LiveLayouts, View};
 use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions};
 use crate::replication::{ListMessage, Message};
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
@@ -26,6 +26,7 @@ fn parts() -> Vec<Node> {
         me: NodeId(1),
         namespaces: Arc::default(),
         confirmation: Confirmation::Confirmed,
+        time: ClusterTime::default(),
         layouts: Arc::new(LiveLayouts::single(Arc::new(layout))),
         peers: BTreeMap::new(),
     });

@@ -2,7 +2,7 @@
 
 use crate::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use crate::causal::{Actor, DotSet, entry_hash};
-use crate::control::{ActorGcMode, Confirmation, LiveLayouts, PeerState, View};
+use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, PeerState, View};
 use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
 };
@@ -236,6 +236,7 @@ impl Scene {
             layouts: layouts.unwrap_or_else(|| Arc::new(LiveLayouts::single(Arc::clone(&self.layout)))),
             peers: peers.map(|id| (id, state(&id))).collect(),
             confirmation: Confirmation::Confirmed,
+            time: ClusterTime::default(),
         })
     }
 

@@ -17,6 +17,8 @@ const ALLOCATED: u8 = 1;
 const TYPED: u8 = 2;
 /// Flag: an expiry time is present.
 const EXPIRES: u8 = 4;
+/// Flag: the version comes from a plain write.
+const PLAIN: u8 = 8;
 
 /// Part of the on-disk format. It must not change, even if the HTTP default does.
 const DEFAULT_TYPE: &str = "application/octet-stream";
@@ -52,14 +54,16 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
         return None;
     };
     let [Version { dot, content }] = versions.as_slice() else { return None };
-    let Content { value, content_type, metadata, written_at, expires_at } = &**content;
+    let Content { value, content_type, metadata, written_at, expires_at, plain } = &**content;
     let is_one_write = *dots == DotSet::from(*dot) && allocated.is_none_or(|allocated| allocated == dot.counter);
     if !is_one_write || !residual.is_empty() || !metadata.is_empty() {
         return None;
     }
     let content_type = Some(content_type).filter(|content_type| *content_type != DEFAULT_TYPE);
-    let flags =
-        allocated.map_or(0, |_| ALLOCATED) | content_type.map_or(0, |_| TYPED) | expires_at.map_or(0, |_| EXPIRES);
+    let flags = allocated.map_or(0, |_| ALLOCATED)
+        | content_type.map_or(0, |_| TYPED)
+        | expires_at.map_or(0, |_| EXPIRES)
+        | if *plain { PLAIN } else { 0 };
     let mut out = Vec::with_capacity(MAX_OTHER_BYTES + key.as_bytes().len() + content.bytes());
     out.extend_from_slice(&[MARK, flags]);
     put_varint(&mut out, record.partition.0.into());
@@ -86,7 +90,7 @@ pub(super) fn is_packed(bytes: &[u8]) -> bool {
 pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let rest = &mut bytes;
     let &[MARK, flags] = take_bytes(rest, 2)? else { return None };
-    if flags & !(ALLOCATED | TYPED | EXPIRES) != 0 {
+    if flags & !(ALLOCATED | TYPED | EXPIRES | PLAIN) != 0 {
         return None;
     }
     let partition = PartitionId(take_varint(rest)?.try_into().ok()?);
@@ -96,7 +100,8 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let content_type = if flags & TYPED == 0 { DEFAULT_TYPE } else { str::from_utf8(take_counted(rest)?).ok()? };
     let expires_at = if flags & EXPIRES == 0 { None } else { Some(WallTime(take_varint(rest)?)) };
     let (value, content_type) = (Bytes::copy_from_slice(rest), content_type.to_owned());
-    let content = Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at });
+    let plain = flags & PLAIN != 0;
+    let content = Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at, plain });
     let object = Object { versions: [Version { dot, content }].into(), residual: DotSet::EMPTY };
     let allocated = (flags & ALLOCATED != 0).then_some(dot.counter);
     Some(Record { partition, body: Body::Object { key, object, dots: dot.into(), allocated } })
@@ -125,7 +130,14 @@ mod tests {
 
     fn record(change: impl FnOnce(&mut Object, &mut DotSet, &mut Option<u64>)) -> Record {
         let (value, content_type) = (Bytes::from("v"), DEFAULT_TYPE.into());
-        let content = Content { value, content_type, metadata: vec![], written_at: HybridTime(9), expires_at: None };
+        let content = Content {
+            value,
+            content_type,
+            metadata: vec![],
+            written_at: HybridTime(9),
+            expires_at: None,
+            plain: false,
+        };
         let mut object =
             Object { versions: [Version { dot: DOT, content: content.into() }].into(), ..Object::default() };
         let (mut dots, mut allocated) = (DOT.into(), Some(DOT.counter));
@@ -165,7 +177,7 @@ mod tests {
     #[test]
     fn truncated_input_and_unknown_flags_are_rejected() {
         assert!((0..USUAL.len() - 1).all(|length| unpack(&USUAL[..length]).is_none()));
-        assert_eq!(unpack(&[&[MARK, 8], &USUAL[2..]].concat()), None);
+        assert_eq!(unpack(&[&[MARK, 0x80], &USUAL[2..]].concat()), None);
     }
 
     proptest! {
@@ -174,11 +186,12 @@ mod tests {
             value in vec(any::<u8>(), 0..300),
             content_type in ".{0,200}|application/octet-stream",
             expires_at: Option<u64>,
+            plain: bool,
             own in proptest::option::of(Just(DOT.counter)),
         ) {
             let record = record(|object, _, allocated| {
                 let content = content(object);
-                (content.value, content.content_type) = (value.into(), content_type);
+                (content.value, content.content_type, content.plain) = (value.into(), content_type, plain);
                 (content.expires_at, *allocated) = (expires_at.map(WallTime), own);
             });
             prop_assert_eq!(PackedRecord::of(&record).unwrap().record(), record);

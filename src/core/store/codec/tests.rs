@@ -24,6 +24,7 @@ fn put(key: &str, value: Vec<u8>) -> Record {
         metadata: vec![],
         written_at: HybridTime(1),
         expires_at: None,
+        plain: false,
     };
     let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
     let key = Key::new(key).unwrap();

@@ -35,6 +35,7 @@ fn version(counter: u64) -> Version {
         metadata: vec![],
         written_at: HybridTime(0),
         expires_at: None,
+        plain: false,
     };
     Version { dot: dot(counter), content: content.into() }
 }

@@ -274,6 +274,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime::default(),
             expires_at: None,
+            plain: false,
         });
         let versions: Versions = live.into_iter().map(|dot| Version { dot, content: content.clone() }).collect();
         let dots = versions.iter().map(|version| version.dot).collect();

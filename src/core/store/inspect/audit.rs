@@ -441,6 +441,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(1),
             expires_at: None,
+            plain: false,
         };
         let versions = if counter.is_multiple_of(7) {
             Versions::new()

@@ -32,6 +32,7 @@ fn version(counter: u64, bytes: usize) -> Version {
         metadata: vec![],
         written_at: HybridTime(0),
         expires_at: None,
+        plain: false,
     };
     Version { dot: Dot { actor: Actor(7), counter }, content: content.into() }
 }

@@ -169,6 +169,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(0),
             expires_at: None,
+            plain: false,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let dots = (superseded..=counter).map(|counter| Dot { actor: Actor(7), counter }).collect();

@@ -291,6 +291,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(0),
             expires_at: None,
+            plain: false,
         };
         let versions = value.map(|value| Version { dot, content: content(value).into() }).into_iter().collect();
         let object = Object { versions, residual: DotSet::EMPTY };

@@ -200,7 +200,13 @@ fn namespace_schema() -> ObjectBuilder {
     let one_of = |values: &[&str], description| field(Type::String, description).enum_values(Some(values.to_vec()));
     ObjectBuilder::new()
         .description(Some("Settings for the keys with a prefix. An omitted setting takes the node's default."))
-        .property("conflicts", one_of(&["siblings", "newest"], "Keep all concurrent values, or let the last write win"))
+        .property(
+            "conflicts",
+            one_of(
+                &["auto", "siblings", "newest"],
+                "When the newest of several concurrent values wins: among plain writes, never or always",
+            ),
+        )
         .property(
             "blind_writes",
             one_of(&["overwrite", "sibling", "reject"], "Handling of a write without a context or condition"),

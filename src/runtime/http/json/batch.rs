@@ -92,6 +92,9 @@ pub(crate) struct BatchResult {
     pub(crate) modified: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expires_at: Option<Timestamp>,
+    /// Number of concurrent values, if the conflict policy chose the newest of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) siblings: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) condition: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]

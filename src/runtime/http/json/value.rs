@@ -88,7 +88,7 @@ pub(crate) struct Item {
     /// With `values=true`: a context token that covers all values.
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
-    /// With `values=true`: the value, if the key has exactly one.
+    /// With `values=true`: the value that a GET returns. Absent if a GET reports a conflict.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -160,17 +160,13 @@ impl Siblings {
 
 impl Item {
     pub(crate) fn new(item: service::ListItem, nodes: &NodeNames) -> Item {
-        let (context, siblings) = match item.values {
-            Some(ListedValues { context, siblings }) => (Some(context), siblings),
-            None => (None, Vec::new()),
+        let (context, siblings, newest_wins) = match item.values {
+            Some(ListedValues { context, siblings, newest_wins }) => (Some(context), siblings, newest_wins),
+            None => (None, Vec::new(), false),
         };
-        let (only, versions) = match siblings.as_slice() {
-            [] => (None, None),
-            [only] => (Some(&*only.content), None),
-            many => {
-                (None, Some(many.iter().map(|one| Sibling::new(one, ValueEncoding::TextOrBase64, nodes)).collect()))
-            }
-        };
+        let only = siblings.first().filter(|_| newest_wins || siblings.len() == 1).map(|newest| &*newest.content);
+        let versions = (siblings.len() > 1)
+            .then(|| siblings.iter().map(|one| Sibling::new(one, ValueEncoding::TextOrBase64, nodes)).collect());
         let (key, key_b64) = text_or_base64(item.key.as_bytes());
         let (value, value_b64) = only.map(|content| text_or_base64(&content.value)).unwrap_or_default();
         Item {

@@ -82,6 +82,7 @@ impl KeyResponse {
             hinted: self.acks.filter(|acks| acks.hinted > 0).map(|acks| acks.hinted.to_string()),
             modified: self.modified,
             expires_at: self.expires_at,
+            siblings: self.sibling_count,
             condition: self.condition.map(ConditionMode::name),
             ..BatchResult::default()
         };

@@ -63,6 +63,7 @@ pub(super) mod tests {
             metadata: vec![("color".into(), "red".into())],
             written_at: HybridTime::from_wall(WallTime(0)),
             expires_at: Some(WallTime(1000)),
+            plain: false,
         };
         Sibling { dot, content: content.into(), dots: [dot].into() }
     }

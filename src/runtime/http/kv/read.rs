@@ -42,6 +42,9 @@ fn representation(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValueSe
         (_, Format::Envelope, _) => envelope(read, service),
         (_, Format::Multipart, _) => multipart(read),
         ([only], Format::Raw, _) => single_value(read, only, accept),
+        ([newest, ..], Format::Raw, _) if read.view.newest_wins => {
+            KeyResponse { sibling_count: Some(read.view.values.len()), ..single_value(read, newest, accept) }
+        }
         (_, Format::Raw, _) => conflict(read, service),
     };
     if read.selection == Selection::Newest {
@@ -62,7 +65,7 @@ fn single_value(read: &ReadResponse<'_>, sibling: &Sibling, accept: &Accept) -> 
     }
     KeyResponse {
         expires_at: sibling.content.expires_at.map(Timestamp),
-        ..with_values(read, read.context([sibling]), Payload::Value(sibling.content.clone()))
+        ..with_values(read, read.context_of_value(sibling), Payload::Value(sibling.content.clone()))
     }
 }
 

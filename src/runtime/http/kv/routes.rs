@@ -62,13 +62,16 @@ const HINTED_COPIES: ResponseHeader =
 const WRITTEN_AT: ResponseHeader = header("Last-Modified", WRITTEN, "Time of the write");
 const EXPIRES_AT: ResponseHeader =
     header("Dunlin-Expires-At", &[200, 201, 204], "Expiry time of the value, if it has one");
-const SIBLINGS: ResponseHeader =
-    header("Dunlin-Siblings", &[200], "Number of concurrent values, with `resolve=newest` or a multipart response");
+const SIBLINGS: ResponseHeader = header(
+    "Dunlin-Siblings",
+    &[200],
+    "Number of concurrent values, if the newest was chosen or the response is multipart",
+);
 const METADATA: ResponseHeader = header("Dunlin-Meta-*", &[200], "Metadata stored with the value. `*` is any name.");
 const CONDITION: ResponseHeader = header(
     "Dunlin-Condition",
     &[201, 204, 400, 409, 412, 503, 504, 507],
-    "How the condition was checked. With `best-effort`, two concurrent writes can both succeed and become siblings.",
+    "How the condition was checked. With `best-effort`, racing writes have one winner while the cluster is healthy. During a fault several can succeed, and become siblings.",
 );
 const EXPLAIN: ResponseHeader = header(
     "Dunlin-Explain",

@@ -57,8 +57,9 @@ pub(crate) async fn handle_key(
 
 /// Read a key
 ///
-/// If the key has several concurrent values (siblings), the response is 409 and lists them. To get a 200 instead, use
-/// `resolve=newest` or one of the other content types.
+/// If the key has several concurrent values (siblings) that all come from plain writes, the newest is returned by
+/// default. Other siblings are a 409 that lists them. To get a 200 instead, use `resolve=newest` or one of the other
+/// content types.
 #[utoipa::path(get, path = "/kv/{key}", impl_for = GetValue, responses(
     (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names",
         content(("*/*"), (Siblings = "application/vnd.dunlin.siblings+json"), ("multipart/mixed"))),

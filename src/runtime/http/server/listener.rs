@@ -211,7 +211,7 @@ async fn run_maintenance(state: Arc<HttpState>) {
     };
     let sweep_tokens = async {
         if let Some(access) = &state.access {
-            access.sweep_expired_tokens(|| state.service.now()).await;
+            access.sweep_expired_tokens(state.service.clock()).await;
         }
     };
     tokio::join!(reload_certificates, sweep_tokens);

@@ -1,5 +1,6 @@
 //! A node's metrics, exported in the OpenMetrics text format. Metric names are a stable interface.
 
+mod clocks;
 mod partitions;
 mod peers;
 mod process;
@@ -11,6 +12,7 @@ use super::status::{ClusterStatus, MemberState};
 use crate::node::NodeEvent;
 use crate::replication::Outcome;
 use crate::runtime::transport::TransportCounters;
+use clocks::ClockMetrics;
 use partitions::PartitionMetrics;
 use peers::PeerMetrics;
 use process::ProcessMetrics;
@@ -51,6 +53,7 @@ pub struct Metrics {
     transfers: TransferMetrics,
     holdings: PartitionMetrics,
     peers: PeerMetrics,
+    clocks: ClockMetrics,
     quorums: QuorumMetrics,
     lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
     requests_in_flight: Family<InFlightLabels, Gauge>,
@@ -138,6 +141,7 @@ impl Metrics {
             transfers: TransferMetrics::default(),
             holdings: PartitionMetrics::default(),
             peers: PeerMetrics::default(),
+            clocks: ClockMetrics::default(),
             quorums: QuorumMetrics::default(),
             lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
             requests_in_flight: Family::default(),
@@ -188,6 +192,7 @@ impl Metrics {
         self.transfers.register(registry);
         self.holdings.register(registry);
         self.peers.register(registry);
+        self.clocks.register(registry);
         self.quorums.register(registry);
         let lag = "Delay between the deadline of a timer and its thread waking up";
         registry.register("scheduler_lag_seconds", lag, self.lag.clone());
@@ -355,6 +360,7 @@ impl Metrics {
         self.partitions_bootstrapping.set(gauge(status.partitions_filling.len() as u64));
         self.transfers.observe(status);
         self.holdings.observe(status);
+        self.clocks.observe(status);
         self.layout_version.set(gauge(status.layout_version));
         self.live_layouts.set(gauge(status.live_layouts as u64));
         self.ready.set(i64::from(status.ready));

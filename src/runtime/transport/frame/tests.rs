@@ -10,6 +10,7 @@ fn replicate(value: &[u8]) -> Message {
         metadata: Vec::new(),
         written_at: HybridTime::default(),
         expires_at: None,
+        plain: false,
     };
     Message::Replicate(ReplicateRequest {
         request: Some(RequestId::Write(WriteId(7))),

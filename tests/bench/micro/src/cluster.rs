@@ -2,7 +2,7 @@
 
 use super::placement::layout;
 use dunlin::base::{NodeId, Now, Time, WallTime};
-use dunlin::control::{Confirmation, LiveLayouts, PeerState, View};
+use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, View};
 use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin::replication::{Command, Outcome};
 use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
@@ -49,6 +49,7 @@ impl Cluster {
                     me: id,
                     namespaces: Arc::default(),
                     confirmation: Confirmation::Confirmed,
+                    time: ClusterTime::default(),
                     layouts: Arc::new(LiveLayouts::single(Arc::clone(&layout))),
                     peers,
                 })),

@@ -57,7 +57,8 @@ pub(crate) fn clock_with_gaps(written: u64) -> DotSet {
 /// Returns a live version with the sample value.
 pub(crate) fn version(dot: Dot) -> Version {
     let NewContent { value, content_type, metadata, .. } = new_content();
-    let content = Content { value, content_type, metadata, written_at: HybridTime(1 << 40), expires_at: None };
+    let content =
+        Content { value, content_type, metadata, written_at: HybridTime(1 << 40), expires_at: None, plain: false };
     Version { dot, content: content.into() }
 }
 

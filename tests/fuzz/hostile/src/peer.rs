@@ -7,7 +7,7 @@ use crate::support::messages::{key, layouts, messages};
 use crate::support::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Time, WallTime};
 use dunlin::causal::Actor;
-use dunlin::control::{Confirmation, LiveLayouts, PeerState, View};
+use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, View};
 use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin::replication::{Command, Condition, Message, NewContent, Operation, Options, Quorum};
 use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
@@ -77,6 +77,7 @@ impl TestNode {
                 me: ME,
                 namespaces: Arc::default(),
                 confirmation: Confirmation::Confirmed,
+                time: ClusterTime::default(),
                 layouts,
                 peers,
             }),

@@ -87,6 +87,7 @@ pub(crate) fn status() -> ClusterStatus {
         zone: "z".into(),
         capacity: 1,
         version: "0.1.0".into(),
+        clock_skew_ms: Some(0),
     };
     let rows = (0..4u64).map(|first| {
         let order: Vec<NodeId> = (0..4).map(|i| NodeId((first + i) % 4 + 1)).collect();

@@ -20,6 +20,7 @@ fn store(core: &mut FakeCore, key: &[u8], values: &[&[u8]]) {
             metadata: vec![("colour".into(), "red".into())],
             written_at: HybridTime::from_wall(WallTime(counter * 1000)),
             expires_at: None,
+            plain: false,
         }),
     };
     let versions: Vec<Version> = (1..).zip(values).map(version).collect();

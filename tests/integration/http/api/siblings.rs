@@ -4,6 +4,7 @@ use super::fixture::*;
 use dunlin::client::{Method, Request};
 use dunlin::runtime::http::MAX_CONFLICT_BYTES;
 use serde_json::json;
+use std::sync::Arc;
 
 #[test]
 fn siblings_are_a_409_with_the_values_and_a_resolving_context() {
@@ -91,12 +92,64 @@ fn truncated_sibling_is_marked_and_not_covered() {
 }
 
 #[test]
-fn equal_siblings_are_merged() {
+fn equal_values_written_with_a_context_are_a_conflict() {
     with_api(async |api| {
         api.make_siblings("/kv/k", &["same", "same"]).await;
-        let one = api.get("/kv/k").await;
-        assert_eq!((one.status.as_u16(), &one.body[..]), (200, &b"same"[..]));
-        api.send(Request::put(b"k", "new").context(one.context().unwrap())).await;
-        assert_eq!(&api.get("/kv/k").await.body[..], b"new");
+        let conflict = api.get("/kv/k").await;
+        assert_eq!(status_and_code(&conflict), problem(409, "siblings"));
+        assert_eq!(conflict.json().unwrap()["siblings"].as_array().unwrap().len(), 2);
+    });
+}
+
+/// Gives the key `k` these values, as if plain writes had raced.
+async fn race_plain_writes(api: &Api, values: &[&str]) {
+    api.make_siblings("/kv/k", values).await;
+    for object in api.core.lock().unwrap().objects.values_mut() {
+        object.versions.iter_mut().for_each(|version| Arc::make_mut(&mut version.content).plain = true);
+    }
+}
+
+#[test]
+fn newest_plain_write_wins_and_its_context_covers_the_others() {
+    for path in ["/kv/k", "/kv/k?resolve=newest"] {
+        with_api(async |api| {
+            race_plain_writes(&api, &["one", "two", "two"]).await;
+            let newest = api.get(path).await;
+            assert_eq!((&newest.body[..], newest.header("dunlin-siblings")), (&b"two"[..], Some("2")));
+            let head = api.send(Request::raw(Method::HEAD, path)).await;
+            assert_eq!((head.status.as_u16(), head.header("dunlin-siblings")), (200, Some("2")));
+            let replace = Request::put(b"k", "three").header(header("if-match"), newest.header("etag").unwrap());
+            assert_eq!(api.send(replace).await.status, 204);
+            assert_eq!(&api.get("/kv/k").await.body[..], b"three");
+        });
+    }
+}
+
+#[test]
+fn batch_and_listing_return_the_newest_plain_write_and_the_envelope_returns_all() {
+    with_api(async |api| {
+        race_plain_writes(&api, &["one", "two"]).await;
+        let batch = Request::raw(Method::POST, "/batch").body(r#"{"ops":[{"op":"get","key":"k"}]}"#);
+        let (batch, page) = (api.send(batch).await.json().unwrap(), api.get("/kv?values=true").await.json().unwrap());
+        for result in [&batch["results"][0], &page["items"][0]] {
+            assert_eq!((&result["value"], &result["siblings"]), (&json!("two"), &json!(2)));
+        }
+        let envelope = api.send(Request::get(b"k").header(header("accept"), ENVELOPE)).await.json().unwrap();
+        assert_eq!(envelope["siblings"][1]["value"], json!("one"));
+    });
+}
+
+#[test]
+fn one_write_with_a_context_among_plain_writes_is_a_conflict() {
+    with_api(async |api| {
+        let absent = api.get("/kv/k").await;
+        race_plain_writes(&api, &["one", "two"]).await;
+        api.send(Request::put(b"k", "two").context(absent.context().unwrap())).await;
+        let conflict = api.get("/kv/k").await;
+        assert_eq!(
+            (conflict.status.as_u16(), conflict.json().unwrap()["siblings"].as_array().unwrap().len()),
+            (409, 3)
+        );
+        assert_eq!(api.get("/kv?values=true").await.json().unwrap()["items"][0].get("value"), None);
     });
 }

@@ -157,6 +157,7 @@ fn expired_value_is_hidden_and_live_value_reports_its_expiry() {
             metadata: Vec::new(),
             written_at: HybridTime::from_wall(WallTime(1)),
             expires_at: Some(WallTime(2)),
+            plain: false,
         };
         let dot = Dot { actor: Actor(9), counter: 1 };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));

@@ -338,11 +338,16 @@ impl Registers {
     async fn get(&self, register: usize, node: usize, quorum: Quorum) -> (u64, Sent) {
         let began = self.inner().tick();
         let name = format!("Get {began} of register {register}, {quorum:?}");
-        let mut request = with_quorum(Request::get(&self.key(register)), "r", quorum);
+        let request = with_quorum(Request::get(&self.key(register)), "r", quorum);
         // Test both response formats: the envelope includes dots, but most clients use the plain format.
-        if self.secret.is_some() && self.inner().random.chance(0.5) {
-            request = request.header("accept".parse().expect("the header name is valid"), ENVELOPE);
+        if !(self.secret.is_some() && self.inner().random.chance(0.5)) {
+            let sent = self.send(&name, request.clone(), node).await;
+            // The plain format shows only the newest of racing plain writes, but the checkers need all values.
+            if !sent.result.as_ref().is_ok_and(|response| response.header("dunlin-siblings").is_some()) {
+                return (began, sent);
+            }
         }
+        let request = request.header("accept".parse().expect("the header name is valid"), ENVELOPE);
         (began, self.send(&name, request, node).await)
     }
 

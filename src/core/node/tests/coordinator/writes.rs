@@ -481,6 +481,7 @@ fn oversized_merge_is_refused_without_affecting_other_keys() {
             metadata: Vec::new(),
             written_at: HybridTime::default(),
             expires_at: None,
+            plain: false,
         };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));
         let message = Message::Replicate(ReplicateRequest {

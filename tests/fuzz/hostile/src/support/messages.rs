@@ -36,6 +36,7 @@ fn state() -> Filled {
         metadata: vec![("a".into(), "b".into())],
         written_at: HybridTime(1 << 40),
         expires_at: Some(WallTime(1 << 41)),
+        plain: false,
     };
     Filled { versions: [Version { dot: dot(1, 5), content: content.into() }].into(), context: dots() }
 }
@@ -205,12 +206,7 @@ fn anti_entropy_messages() -> Vec<Message> {
     let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")) };
     vec![
         Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks: vec![entry] }),
-        Message::AntiEntropy(AntiEntropyMessage::ClockResponse {
-            session,
-            source,
-            clocks: vec![report],
-            wall: WallTime(1 << 40),
-        }),
+        Message::AntiEntropy(AntiEntropyMessage::ClockResponse { session, source, clocks: vec![report] }),
         Message::AntiEntropy(AntiEntropyMessage::Pull(PullRequest {
             session,
             partition,

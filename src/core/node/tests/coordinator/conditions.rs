@@ -1,0 +1,132 @@
+//! Racing conditional writes have one winner, and plain writes are marked as such.
+
+use crate::base::NodeId;
+use crate::base::limits::MAX_SIBLINGS;
+use crate::causal::{DotSet, live_hash};
+use crate::node::Input;
+use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
+use crate::replication::{Command, Condition, Failure, Message, Outcome, Quorum};
+
+/// Starts `command` twice on each of the nodes at the same instant, and returns how many attempts succeeded.
+fn winners(scene: &mut Scene, nodes: u64, command: &Command) -> usize {
+    let requests: Vec<u64> =
+        (1..=nodes).chain(1..=nodes).map(|id| scene.command(NodeId(id), command.clone())).collect();
+    scene.settle();
+    let won = |request: &&u64| match scene.outcome(**request) {
+        Some(Outcome::Written(_)) => true,
+        Some(Outcome::PreconditionFailed { .. }) => false,
+        other => panic!("{other:?}"),
+    };
+    requests.iter().filter(won).count()
+}
+
+#[test]
+fn racing_conditional_writes_have_one_winner_with_any_quorums() {
+    for nodes in [1, 3, 5] {
+        for quorum in [Quorum::Count(1), Quorum::Majority, Quorum::All] {
+            let mut scene = Scene::of(nodes);
+            let race = |scene: &mut Scene, command: Command| {
+                winners(scene, nodes, &command.with(|o| (o.r, o.w) = (quorum, quorum)))
+            };
+            assert_eq!(race(&mut scene, put("k", "1").only_if(Condition::Absent)), 1);
+            let current = written(scene.run(NodeId(1), put("k", "2")));
+            let unchanged = Condition::LiveHashIn(vec![live_hash(current.live.dots())]);
+            assert_eq!(race(&mut scene, put("k", "3").with_context(&current.context).only_if(unchanged)), 1);
+            assert_eq!(values(&scene.run(NodeId(1), get("k"))), ["3"]);
+            assert_eq!(race(&mut scene, delete("k").only_if(Condition::Exists)), 1);
+        }
+    }
+}
+
+#[test]
+fn second_primary_decides_while_the_first_is_bootstrapping() {
+    let mut scene = Scene::of(5);
+    let [a, ..] = scene.primaries();
+    scene.wipe(a);
+    scene.isolate(a);
+    assert_eq!(winners(&mut scene, 5, &put("k", "1").only_if(Condition::Absent)), 1);
+}
+
+#[test]
+fn late_first_primary_is_not_bypassed() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    scene.command(b, put("k", "1").only_if(Condition::Absent));
+    scene.wait(900);
+    scene.command(b, put("k", "2").only_if(Condition::Absent));
+    assert_eq!(scene.recipients(b), [a, a]);
+}
+
+#[test]
+fn dead_first_primary_delays_a_conditional_write_by_one_second() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let requests = [b, c].map(|node| scene.command(node, put("k", "1").only_if(Condition::Absent)));
+    for wait_ms in [1_000, 200, 0] {
+        scene.settle_without(&[a]);
+        scene.wait(wait_ms);
+    }
+    written(scene.outcome(requests[0]).unwrap());
+    assert!(matches!(scene.outcome(requests[1]), Some(Outcome::PreconditionFailed { .. })));
+}
+
+#[test]
+fn conditional_write_moves_on_as_soon_as_the_first_primary_is_down() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    let request = scene.command(b, put("k", "1").only_if(Condition::Absent));
+    scene.down(b, a);
+    scene.settle_without(&[a]);
+    written(scene.outcome(request).unwrap());
+}
+
+#[test]
+fn timeout_during_a_probe_is_reported_as_not_written() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    let request = scene.command(b, put("k", "1").only_if(Condition::Absent).with(|o| o.timeout_ms = 100));
+    scene.isolate(a);
+    scene.wait(100);
+    assert_eq!(failure(scene.outcome(request)), Failure::NotReady);
+    scene.assert_idle();
+}
+
+#[test]
+fn overloaded_first_primary_is_not_bypassed() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    let request = scene.command(b, put("k", "1").only_if(Condition::Absent));
+    scene.deliver(b, a);
+    scene.deliver(a, b);
+    let Message::Forward { request: number, .. } = scene.lose(b, a).remove(0).message else { panic!() };
+    let outcome = Outcome::Failed(Failure::Overloaded);
+    scene.feed(b, Input::Message { from: a, message: Message::ForwardResponse { request: number, outcome } });
+    assert_eq!(failure(scene.outcome(request)), Failure::Overloaded);
+}
+
+#[test]
+fn only_a_write_without_context_and_condition_is_plain() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    scene.run(a, put("plain", "1"));
+    scene.run(a, put("context", "1").with_context(&DotSet::EMPTY));
+    scene.run(a, put("condition", "1").only_if(Condition::Absent));
+    scene.restart(a);
+    let is_plain = ["plain", "context", "condition"].map(|key| {
+        let Outcome::Read(read) = scene.run(a, get(key).with(|o| o.r = Quorum::Count(1))) else { panic!() };
+        read.state.versions[0].content.plain
+    });
+    assert_eq!(is_plain, [true, false, false]);
+}
+
+#[test]
+fn plain_writes_pass_the_sibling_limit_and_leave_one_version_per_coordinator() {
+    let mut scene = Scene::of(3);
+    let nodes = scene.primaries();
+    (0..MAX_SIBLINGS).for_each(|_| _ = written(scene.run(nodes[0], put_sibling("k", "old".into()))));
+    let racing = nodes.iter().cycle().take(3 * MAX_SIBLINGS);
+    let requests: Vec<u64> = racing.map(|node| scene.command(*node, put("k", "new"))).collect();
+    scene.settle();
+    requests.into_iter().for_each(|request| _ = written(scene.outcome(request).unwrap()));
+    assert_eq!(values(&scene.run(nodes[0], get("k"))), ["new"; 3]);
+}

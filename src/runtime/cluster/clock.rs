@@ -1,0 +1,49 @@
+//! The clock that all threads of a node share.
+
+use crate::base::{Now, Time, WallTime};
+use crate::control::ClusterTime;
+use crate::runtime::process::wall_clock::WallClock;
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Reads the local clocks and the cluster time. Clones share the same estimate.
+#[derive(Debug, Clone)]
+pub struct ClusterClock {
+    started: Instant,
+    local: WallClock,
+    estimate: Arc<ArcSwap<ClusterTime>>,
+}
+
+impl ClusterClock {
+    /// Creates a clock that follows `local` until the control thread provides an estimate.
+    pub fn new(local: WallClock) -> ClusterClock {
+        let unconfirmed = ClusterTime { confirmed_until: Time::default(), ..ClusterTime::default() };
+        ClusterClock { started: Instant::now(), local, estimate: Arc::new(ArcSwap::from_pointee(unconfirmed)) }
+    }
+
+    /// Returns the cluster time.
+    pub fn now(&self) -> WallTime {
+        self.estimate.load().correct(self.uncorrected()).wall
+    }
+
+    /// Returns the cluster time if it is reliable enough to delete expired data.
+    pub(crate) fn confirmed_now(&self) -> Option<WallTime> {
+        let (estimate, now) = (self.estimate.load(), self.uncorrected());
+        estimate.is_confirmed(now.time).then(|| estimate.correct(now).wall)
+    }
+
+    /// Returns the readings of the local clocks. The core applies the correction itself.
+    pub(crate) fn uncorrected(&self) -> Now {
+        Now { time: Time(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)), wall: (self.local)() }
+    }
+
+    /// Returns the origin of the core's monotonic time.
+    pub(crate) fn started(&self) -> Instant {
+        self.started
+    }
+
+    pub(crate) fn set_estimate(&self, estimate: ClusterTime) {
+        self.estimate.store(Arc::new(estimate));
+    }
+}
