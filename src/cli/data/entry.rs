@@ -57,10 +57,13 @@ impl EncodedSibling {
     }
 }
 
-/// Converts a listing item or the result of a batch read into a line. Values become base64, and cluster-specific fields
+/// Converts a listing item into a line. Values become base64, and cluster-specific fields
 /// are dropped. Returns `None` if the item lacks a value.
 pub(super) fn line_of(item: &Value) -> Option<Value> {
-    let versions = item.get("versions").and_then(Value::as_array).map_or(std::slice::from_ref(item), Vec::as_slice);
+    // An item has a value of its own if a GET returns one. Importing its other versions would create a conflict.
+    let is_conflict = item.get("value").or(item.get("value_b64")).is_none();
+    let versions = item.get("versions").and_then(Value::as_array).filter(|_| is_conflict);
+    let versions = versions.map_or(std::slice::from_ref(item), Vec::as_slice);
     let mut line = key_fields(item);
     line.insert("siblings".into(), versions.iter().map(encode_version).collect::<Option<_>>()?);
     Some(Value::Object(line))

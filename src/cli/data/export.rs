@@ -4,9 +4,8 @@ use super::entry::{key_bytes, key_fields, line_of};
 use super::kv::{Exit, Output};
 use super::pages::{Pages, RangeArgs};
 use super::session::{ClusterArgs, Session};
-use crate::client::{Method, Request};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::io;
 
 /// List keys in byte order, one per line
@@ -49,47 +48,26 @@ pub(crate) struct ReadQuorum {
 
 /// Produces the lines of an export.
 pub(crate) struct Exporter<'a> {
-    session: &'a Session,
     pages: Pages<'a>,
-    quorum: &'a ReadQuorum,
-}
-
-impl ReadQuorum {
-    /// Returns the query parameters. A restarted node without peers serves only sloppy reads.
-    fn parameters(&self) -> [(&str, &str); 2] {
-        [("r", &self.r), ("sloppy", if matches!(self.r.as_str(), "1" | "one") { "true" } else { "false" })]
-    }
 }
 
 impl<'a> Exporter<'a> {
-    pub(crate) fn new(session: &'a Session, range: &RangeArgs, quorum: &'a ReadQuorum) -> Exporter<'a> {
-        let [r, sloppy] = quorum.parameters();
-        Exporter { session, pages: Pages::new(session, range, &[("values", "true"), r, sloppy]), quorum }
+    pub(crate) fn new(session: &'a Session, range: &RangeArgs, quorum: &ReadQuorum) -> Exporter<'a> {
+        // A restarted node without peers serves only sloppy reads.
+        let sloppy = if matches!(quorum.r.as_str(), "1" | "one") { "true" } else { "false" };
+        let parameters = [("values", "true"), ("r", quorum.r.as_str()), ("sloppy", sloppy)];
+        Exporter { pages: Pages::new(session, range, &parameters) }
     }
 
     /// Returns the next lines in key order, possibly none, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<Value>>, String> {
         let Some(items) = self.pages.next(usize::MAX).await? else { return Ok(None) };
         let mut lines = Vec::with_capacity(items.len());
-        for item in items {
-            let item = if item.get("versions").is_some() { self.resolve(item).await? } else { item };
-            let without_value = || format!("the node sent no value for {}", Value::Object(key_fields(&item)));
-            lines.push(line_of(&item).ok_or_else(without_value)?);
+        for item in &items {
+            let without_value = || format!("the node sent no value for {}", Value::Object(key_fields(item)));
+            lines.push(line_of(item).ok_or_else(without_value)?);
         }
         Ok(Some(lines))
-    }
-
-    /// Reads a key that has several values. If its namespace resolves them, returns only the value that clients get,
-    /// because an import of all would turn them into a conflict.
-    async fn resolve(&self, item: Value) -> Result<Value, String> {
-        let mut operation = key_fields(&item);
-        operation.insert("op".into(), "get".into());
-        let request = Request::raw(Method::POST, "/batch").body(json!({"ops": [operation]}).to_string());
-        let request =
-            self.quorum.parameters().iter().fold(request, |request, (name, value)| request.query(name, value));
-        let response = self.session.fetch(self.session.with_timeout(request)).await?;
-        let result = response.json().and_then(|mut body| body.pointer_mut("/results/0").map(Value::take));
-        Ok(result.filter(|result| result.get("status") == Some(&200.into())).unwrap_or(item))
     }
 }
 

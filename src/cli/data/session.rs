@@ -69,13 +69,10 @@ impl Session {
     pub(super) async fn send(&self, mut request: impl FnMut() -> Request) -> Result<Response, String> {
         let mut attempts = 0;
         loop {
-            let request = request();
-            let is_batch = request.path.starts_with("/batch");
             let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
-            let failure = match self.client.send(request).await {
+            let failure = match self.client.send(request()).await {
                 Ok(response) if response.status == StatusCode::UNAUTHORIZED => return Err(describe_problem(&response)),
-                Ok(response) if is_transient(response.status.as_u16().into()) => describe_problem(&response),
-                Ok(response) if is_batch && has_transient_result(&response) => "too few replicas responded".into(),
+                Ok(response) if is_transient(response.status) => describe_problem(&response),
                 Ok(response) => {
                     self.has_succeeded.store(true, Ordering::Relaxed);
                     return Ok(response);
@@ -95,12 +92,8 @@ impl Session {
 }
 
 /// A 502 comes from a proxy whose node is down.
-fn is_transient(status: u64) -> bool {
-    matches!(status, 429 | 502..=504)
-}
-
-fn has_transient_result(batch: &Response) -> bool {
-    batch.json().and_then(|body| body.pointer("/results/0/status")?.as_u64()).is_some_and(is_transient)
+fn is_transient(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 429 | 502..=504)
 }
 
 /// Formats an error response as `status: title: detail`.
