@@ -20,6 +20,14 @@ fmt:
 lint:
     cargo clippy --workspace --all-targets --all-features -- -D warnings
 
+# Type-check for macOS on Linux (needs `rustup target add aarch64-apple-darwin` and `pip install cargo-zigbuild ziglang`)
+check-macos:
+    cargo-zigbuild check --workspace --all-targets --target aarch64-apple-darwin
+
+# Run the tests of real nodes with the portable fallbacks that macOS uses (the benchmark cannot find the nodes then)
+test-portable:
+    DUNLIN_PORTABLE=1 cargo test --test integration -- --skip server_cpu
+
 # Simulate one cluster per seed, with faults
 sim seeds="1..50":
     cargo run --release -p chaos -- sim --seeds {{seeds}}

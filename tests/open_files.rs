@@ -27,8 +27,8 @@ fn set_soft(current: Option<u64>) {
 fn soft_limit_is_raised_to_the_hard_limit() {
     let _alone = alone();
     let before = OpenFiles::current();
-    set_soft(before.hard.map_or(Some(1 << 20), |hard| Some(hard - 1)));
-    assert_eq!(OpenFiles::raise(), OpenFiles { soft: before.hard, hard: before.hard });
+    set_soft(Some(64));
+    assert_eq!(OpenFiles::raise(), OpenFiles { soft: before.hard.or(Some(10_240)), hard: before.hard });
     set_soft(before.soft);
 }
 

@@ -9,7 +9,6 @@
 //! ```
 
 mod connection;
-mod fine_timer;
 mod history;
 mod lane;
 pub mod plot;

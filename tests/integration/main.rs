@@ -11,6 +11,7 @@ mod deployment;
 mod http;
 mod placement;
 mod procedures;
+mod platform;
 mod support;
 mod tidy;
 mod transport;

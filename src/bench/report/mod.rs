@@ -6,7 +6,7 @@ pub(super) mod stats;
 pub(super) mod usage;
 
 use super::workload::{Pace, Stage};
-use procfs::{CpuInfo, Current};
+use crate::runtime::platform::platform;
 use serde::{Deserialize, Serialize};
 use stats::{Latencies, Second, StageStats};
 use std::collections::BTreeMap;
@@ -215,11 +215,9 @@ impl Report {
 impl Machine {
     /// Describes the local machine.
     pub(crate) fn current() -> Machine {
-        let cpus = CpuInfo::current().ok();
-        let processor = cpus.as_ref().and_then(|cpus| cpus.model_name(0));
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Machine {
-            processor: processor.unwrap_or("unknown").to_owned(),
+            processor: platform().processor(),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             ended_at: now.as_secs(),

@@ -1,13 +1,12 @@
-//! CPU and memory usage of the load generator and of local node processes, read from `/proc`.
+//! CPU and memory usage of the load generator and of local node processes.
 
-use procfs::net::TcpState;
-use procfs::process::{FDTarget, Process, all_processes};
+use crate::runtime::platform::platform;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// The PIDs of the node processes that are measured.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Processes(BTreeSet<i32>);
+pub(crate) struct Processes(BTreeSet<u32>);
 
 /// Resource usage at one instant.
 #[derive(Debug, Clone, Copy)]
@@ -35,22 +34,12 @@ pub(crate) struct StageUsage {
 }
 
 impl Processes {
-    /// Finds the processes that listen on the loopback addresses among `addresses`. Skips processes that this user
-    /// may not inspect.
+    /// Finds the processes that listen on the loopback addresses among `addresses`. Skips processes that cannot be
+    /// inspected.
     pub(crate) fn listening_at(addresses: &[SocketAddr]) -> Processes {
         let ports: BTreeSet<u16> =
             addresses.iter().filter(|address| address.ip().is_loopback()).map(SocketAddr::port).collect();
-        let sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
-        let inodes: BTreeSet<u64> = sockets
-            .filter(|socket| socket.state == TcpState::Listen && ports.contains(&socket.local_address.port()))
-            .map(|socket| socket.inode)
-            .collect();
-        let listens = |process: &Process| {
-            let mut descriptors = process.fd().into_iter().flatten().flatten();
-            descriptors.any(|fd| matches!(fd.target, FDTarget::Socket(inode) if inodes.contains(&inode)))
-        };
-        let processes = all_processes().into_iter().flatten().flatten();
-        Processes(processes.filter(listens).map(|process| process.pid).collect())
+        Processes(platform().listening_processes(&ports))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -64,7 +53,7 @@ impl Processes {
             cpu_seconds: sum.cpu_seconds + usage.cpu_seconds,
             anonymous_bytes: sum.anonymous_bytes + usage.anonymous_bytes,
         });
-        Snapshot { servers, own: usage(std::process::id().cast_signed()).unwrap_or_default() }
+        Snapshot { servers, own: usage(std::process::id()).unwrap_or_default() }
     }
 }
 
@@ -79,13 +68,9 @@ impl StageUsage {
     }
 }
 
-fn usage(pid: i32) -> Option<Usage> {
-    let process = Process::new(pid).ok()?;
-    let (stat, status) = (process.stat().ok()?, process.status().ok()?);
-    Some(Usage {
-        cpu_seconds: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
-        anonymous_bytes: status.rssanon.unwrap_or_default() * 1024,
-    })
+fn usage(pid: u32) -> Option<Usage> {
+    let process = platform().process(pid)?;
+    Some(Usage { cpu_seconds: process.cpu_seconds, anonymous_bytes: process.anonymous_bytes })
 }
 
 #[cfg(test)]
@@ -94,11 +79,12 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux finds the process of a socket")]
     fn only_a_local_listening_socket_identifies_a_process() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let found = Processes::listening_at(&[address]);
-        assert_eq!(found.0, BTreeSet::from([std::process::id().cast_signed()]));
+        assert_eq!(found.0, BTreeSet::from([std::process::id()]));
         assert!(found.snapshot().servers.unwrap().anonymous_bytes > 0);
 
         let connected = TcpStream::connect(address).unwrap();

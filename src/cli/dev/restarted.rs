@@ -2,10 +2,9 @@
 
 use super::directory::DevNode;
 use super::process::STOP_TIMEOUT;
-use procfs::process::Process;
+use crate::runtime::platform::platform;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -35,9 +34,8 @@ pub(super) async fn stop(nodes: &[DevNode]) {
 
 /// Returns the PID from the node's PID file if that process is still this node. The PID may have been reused.
 fn running_pid(node: &DevNode) -> Option<Pid> {
-    let number: i32 = fs::read_to_string(node.directory.join("pid")).ok()?.trim().parse().ok()?;
-    let command = Process::new(number).and_then(|process| process.cmdline()).ok()?;
-    let (mut words, file) = (command.iter(), node.file());
-    let is_node = words.any(|word| word == "serve") && words.any(|word| Path::new(word) == file);
-    is_node.then(|| Pid::from_raw(number)).flatten()
+    let number: u32 = fs::read_to_string(node.directory.join("pid")).ok()?.trim().parse().ok()?;
+    let command = platform().process(number)?.command;
+    let is_node = command.contains(" serve ") && command.contains(&*node.file().to_string_lossy());
+    is_node.then(|| Pid::from_raw(number.cast_signed())).flatten()
 }

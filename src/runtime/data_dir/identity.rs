@@ -12,7 +12,6 @@ use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::Settings;
 use crate::store::{FileName, is_store_file};
 use rand::Rng;
-use rustix::fs::{Mode, OFlags};
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -332,8 +331,7 @@ pub(crate) fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Resul
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&scratch, &path)?;
-        let directory = rustix::fs::open(directory, OFlags::RDONLY, Mode::empty())?;
-        Ok(rustix::fs::fsync(directory)?)
+        fs::File::open(directory)?.sync_all()
     };
     written().map_err(|error| ServeError::from_io(&path, &error))
 }

@@ -4,7 +4,6 @@ pub(crate) mod aligned_timer;
 pub(crate) mod error;
 pub mod open_files;
 pub mod reserved_port;
-pub(crate) mod system;
 pub mod wall_clock;
 
 use std::time::Duration;

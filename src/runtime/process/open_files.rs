@@ -14,6 +14,9 @@ const OWN_FILES: u64 = (DEFAULT_OPEN_SEGMENTS + MAX_OPEN_KEY_FILES + MAX_COMPACT
 /// go to the disk, which takes far longer than opening a file.
 const MAX_OPEN_SEGMENTS: u64 = 16_384;
 
+/// The soft limit to ask for if there is no hard limit, as on macOS. There, higher values may be rejected.
+const OPEN_MAX: u64 = 10_240;
+
 /// The `RLIMIT_NOFILE` limits. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenFiles {
@@ -34,7 +37,8 @@ impl OpenFiles {
     /// logged.
     pub fn raise() -> OpenFiles {
         let before = OpenFiles::current();
-        let wanted = Rlimit { current: before.hard, maximum: before.hard };
+        let wanted =
+            Rlimit { current: before.hard.or(before.soft.map(|soft| soft.max(OPEN_MAX))), maximum: before.hard };
         if let Err(error) = setrlimit(Resource::Nofile, wanted) {
             tracing::warn!(%error, "cannot raise the open file limit");
         }

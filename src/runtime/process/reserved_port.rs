@@ -64,6 +64,7 @@ mod tests {
     /// The kernel chooses among about 7,000 ports. Without the reservation it would pick about 20 held and 20 released
     /// ones.
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "depends on how Linux picks ports")]
     fn kernel_skips_reserved_and_recently_released_ports() {
         let mut reserved: Vec<ReservedPort> = (0..100).map(|_| ReservedPort::for_udp().unwrap()).collect();
         let addresses: Vec<SocketAddr> = reserved.iter().map(ReservedPort::address).collect();

@@ -5,9 +5,9 @@
 use super::disk::RealDisk;
 use super::encryption::{encryption, key_variable};
 use crate::causal::Actor;
+use crate::runtime::platform::platform;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::process::open_files::OpenFiles;
-use crate::runtime::process::system::boot_id;
 use crate::runtime::settings::Settings;
 use crate::store::{
     self, CodecOptions, CompressionChoice, Disk, InitialState, OpenError, OpenOptions, OpenOutcome, Opened, Recovered,
@@ -41,7 +41,7 @@ pub(crate) fn open_store(
         fresh_actor: Actor::from_random(actor_epoch, rand::random()),
         segment_bytes: u32::try_from(settings.storage.segment_bytes.0).unwrap_or(u32::MAX),
         durability: settings.storage.durability,
-        boot: boot_id(),
+        boot: platform().boot_id(),
         initial_state: InitialState::Bootstrapping,
         codec: CodecOptions { compression, encryption },
     };

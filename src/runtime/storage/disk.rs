@@ -1,11 +1,12 @@
 //! The store's [`Disk`] trait implemented on a real file system.
 
+use crate::runtime::platform::platform;
 use crate::runtime::process::error::kind_of;
 use crate::store::{Disk, DiskError, DiskErrorKind, FileName};
-use rustix::fs::{FallocateFlags, FlockOperation};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, IoSliceMut};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,9 +14,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// Longer reads check the file length first, so that an oversized request does not allocate an oversized buffer.
 const PLAIN_READ_BYTES: usize = 1 << 20;
-
-/// Chunk size for writing zeros on file systems without `fallocate`.
-const ZERO_BYTES: usize = 1 << 20;
 
 /// Pause after each MiB of background writing, equal to the time to write it at 200 MiB/s. Zeroing a 64 MiB segment
 /// then takes about 0.7 s. A log that fills half a segment faster than that sometimes uses segments that are not
@@ -28,7 +26,7 @@ pub struct RealDisk {
     path: PathBuf,
     directory: File,
     access: Access,
-    /// Whether the file system supports `RWF_NOWAIT` reads.
+    /// Whether the file system supports reads that do not wait for the disk.
     supports_nowait: AtomicBool,
 }
 
@@ -105,10 +103,7 @@ impl Disk for RealDisk {
     }
 
     fn allocate(&self, file: &RealFile, length: u64) -> Result<(), DiskError> {
-        let reserved = match rustix::fs::fallocate(&file.file, FallocateFlags::empty(), 0, length) {
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(&file.file, length),
-            result => result.map_err(io::Error::from),
-        };
+        let reserved = platform().allocate(&file.file, length);
         if reserved.is_err() {
             // Release any partial allocation. The original error is the one to report.
             let _ = file.file.set_len(0);
@@ -140,23 +135,23 @@ impl Disk for RealDisk {
         Ok(bytes)
     }
 
-    /// Reads with `RWF_NOWAIT`. Falls back to a blocking read if the file system does not support the flag.
+    /// Falls back to a blocking read if the system cannot read from the page cache alone.
     fn read_cached(&self, file: &RealFile, offset: u64, length: usize) -> Result<Option<Vec<u8>>, DiskError> {
         if !self.supports_nowait.load(Ordering::Relaxed) {
             return self.read_at(file, offset, length).map(Some);
         }
         let mut bytes = vec![0; length];
-        let read = preadv2(&file.file, &mut [IoSliceMut::new(&mut bytes)], offset, ReadWriteFlags::NOWAIT);
-        match read {
+        match platform().read_cached(&file.file, &mut bytes, offset) {
             Ok(read) if read == length => Ok(Some(bytes)),
             // The range is only partly cached or extends past the end of the file. The caller falls back to a blocking
             // read.
-            Ok(_) | Err(Errno::AGAIN | Errno::INTR) => Ok(None),
-            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
+            Ok(_) => Ok(None),
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(None),
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
                 self.supports_nowait.store(false, Ordering::Relaxed);
                 self.read_at(file, offset, length).map(Some)
             }
-            Err(error) => Err(failure("read", &file.name, &error.into())),
+            Err(error) => Err(failure("read", &file.name, &error)),
         }
     }
 
@@ -221,17 +216,6 @@ impl Disk for RealDisk {
         hasher.update(&created_at.to_le_bytes());
         Ok(hasher.digest())
     }
-}
-
-fn write_zeros(file: &File, length: u64) -> io::Result<()> {
-    let zeros = vec![0; ZERO_BYTES];
-    let mut at = file.metadata()?.len();
-    while at < length {
-        let piece = usize::try_from(length - at).unwrap_or(ZERO_BYTES).min(ZERO_BYTES);
-        file.write_all_at(zeros.get(..piece).unwrap_or_default(), at)?;
-        at += piece as u64;
-    }
-    Ok(())
 }
 
 fn failure(operation: &'static str, file: &str, error: &io::Error) -> DiskError {
@@ -380,6 +364,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "other systems allocate space by writing zeros")]
     fn zeroing_is_skipped_when_the_log_grows_too_fast() {
         let directory = tempfile::tempdir().unwrap();
         let options = OpenOptions { segment_bytes: 2 << 20, ..options(7) };

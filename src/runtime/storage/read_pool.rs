@@ -245,6 +245,7 @@ mod tests {
         let mut harness = harness();
         let written = harness.append(1..2_000, 1_000);
         // Evict the files from the page cache, if the file system allows it.
+        #[cfg(target_os = "linux")]
         for entry in std::fs::read_dir(harness.directory.path()).unwrap() {
             let file = std::fs::File::open(entry.unwrap().path()).unwrap();
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();

@@ -42,6 +42,7 @@ fn mixed_workload_is_measured_verified_and_reported() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux finds the process of a socket")]
 fn server_cpu_includes_replicas_that_receive_no_client_requests() {
     let (cluster, directory) = (Cluster::start(3, |_| {}), tempfile::tempdir().unwrap());
     let json = directory.path().join("result.json");

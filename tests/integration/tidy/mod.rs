@@ -4,6 +4,7 @@
 //! it must report. CONTRIBUTING.md lists the rules.
 
 mod code;
+mod platform;
 mod references;
 mod source;
 mod structure;

@@ -1,6 +1,6 @@
 //! Tracks the resident memory of node processes and computes its documented upper bound.
 
-use procfs::process::Process;
+use dunlin::runtime::platform::platform;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -80,17 +80,17 @@ impl MemoryMonitor {
         });
     }
 
-    /// Returns the usage observed so far, or zeros if `/proc` is unavailable.
+    /// Returns the usage observed so far, or zeros if the process cannot be inspected.
     pub(crate) fn usage(&self) -> Usage {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Usage {
-    /// Reads the usage of a process from `/proc`. Returns `None` if the process has exited.
+    /// Reads the usage of a process. Returns `None` if the process has exited.
     fn of(process: u32) -> Option<Usage> {
-        let status = Process::new(process.cast_signed()).and_then(|process| process.status()).ok()?;
-        Some(Usage { most_bytes: status.vmhwm? << 10, last_bytes: status.vmrss? << 10 })
+        let process = platform().process(process)?;
+        Some(Usage { most_bytes: process.peak_resident_bytes, last_bytes: process.resident_bytes })
     }
 }
 

@@ -180,7 +180,12 @@ fn bind(nodes: &[SocketAddr], proxy_addresses: &[SocketAddr]) -> io::Result<Vec<
     let mut bound = Vec::new();
     for (node, (listens, proxy)) in nodes.iter().zip(proxy_addresses).enumerate() {
         for (listens, proxy) in [(*listens, *proxy), (next_port(*listens), next_port(*proxy))] {
-            let socket = std::net::UdpSocket::bind(proxy)?;
+            let socket = std::net::UdpSocket::bind(proxy).map_err(|error| match error.kind() {
+                io::ErrorKind::AddrNotAvailable => {
+                    io::Error::other(format!("{error}; on macOS, run: sudo ifconfig lo0 alias {}", proxy.ip()))
+                }
+                _ => error,
+            })?;
             socket.set_nonblocking(true)?;
             bound.push(Proxy { node, socket: Arc::new(UdpSocket::from_std(socket)?), node_address: listens });
         }
@@ -209,6 +214,7 @@ mod tests {
 
     /// All cases share one test, because two concurrent networks could compete for a port.
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.1.1 and 127.0.1.2 on the loopback interface")]
     fn proxy_relays_both_ways_and_applies_link_faults() {
         let [one, two] = [0, 1].map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
         [&one, &two].iter().for_each(|socket| socket.set_read_timeout(Some(TIMEOUT)).unwrap());

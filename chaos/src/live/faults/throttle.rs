@@ -54,22 +54,22 @@ mod tests {
     use super::*;
     use std::process::{Child, Command};
 
-    fn state(child: &Child) -> char {
-        procfs::process::Process::new(child.id().cast_signed()).unwrap().stat().unwrap().state
+    fn is_stopped(child: &Child) -> bool {
+        dunlin::runtime::platform::platform().process(child.id()).unwrap().is_stopped
     }
 
     #[test]
     fn throttle_stops_process_repeatedly_and_resumes_it_on_drop() {
         let mut child = Command::new("sleep").arg("600").spawn().unwrap();
         let throttle = Throttle::start(Pid::from_child(&child)).unwrap();
-        for wanted in ['T', 'S', 'T'] {
-            while state(&child) != wanted {
+        for wanted in [true, false, true] {
+            while is_stopped(&child) != wanted {
                 std::thread::yield_now();
             }
         }
         drop(throttle);
         // Signal delivery is asynchronous.
-        while state(&child) != 'S' {
+        while is_stopped(&child) {
             std::thread::yield_now();
         }
         child.kill().unwrap();

@@ -13,9 +13,11 @@ use crate::runtime::http::limits::MAX_HEADERS;
 use crate::runtime::http::peer::Peer;
 use crate::runtime::http::state::HttpState;
 use crate::runtime::http::tls::{HttpTls, common_name};
+use crate::runtime::platform::platform;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use socket2::SockRef;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -48,8 +50,8 @@ const BACKLOG: u32 = 4096;
 /// Size of a connection's read buffer, unless `max_header_bytes` is larger.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Limit on the unsent bytes that the kernel buffers per connection (`TCP_NOTSENT_LOWAT`). Without it, a client that
-/// does not read makes the node generate and buffer megabytes of responses.
+/// Limit on the unsent bytes that the kernel buffers per connection. Without it, a client that does not read
+/// makes the node generate and buffer megabytes of responses.
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 /// The response to a connection over the limit. Sending it needs no task and no parsing.
@@ -116,8 +118,8 @@ pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, state: &
 
 /// Accepted connections inherit the option from the listener.
 fn limit_unsent(listener: &TcpListener) {
-    if let Err(error) = socket2::SockRef::from(listener).set_tcp_notsent_lowat(MAX_UNSENT_BYTES) {
-        tracing::warn!(%error, "failed to set TCP_NOTSENT_LOWAT; clients that read slowly may use more memory");
+    if let Err(error) = platform().limit_unsent(&SockRef::from(listener), MAX_UNSENT_BYTES) {
+        tracing::warn!(%error, "cannot limit unsent data; clients that read slowly may use more memory");
     }
 }
 
@@ -378,6 +380,7 @@ mod tests {
         assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["code"], "overloaded");
     }
 
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn backlog_holds_a_burst_of_connections() {
         let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();

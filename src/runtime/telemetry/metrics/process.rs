@@ -1,7 +1,7 @@
 //! Process resource metrics, under the standard Prometheus names.
 
 use super::gauge;
-use crate::runtime::process::system::{open_descriptors, resident_bytes};
+use crate::runtime::platform::platform;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -43,7 +43,8 @@ impl ProcessMetrics {
         let clock = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         let seconds = clock.tv_sec as f64 + clock.tv_nsec as f64 / 1e9;
         self.cpu_seconds.inner().store(seconds.to_bits(), std::sync::atomic::Ordering::Relaxed);
-        self.resident_bytes.set(gauge(resident_bytes().unwrap_or_default()));
-        self.open_files.set(gauge(open_descriptors().unwrap_or_default()));
+        let process = platform().process(std::process::id());
+        self.resident_bytes.set(gauge(process.map_or(0, |process| process.resident_bytes)));
+        self.open_files.set(gauge(platform().open_descriptors().unwrap_or_default()));
     }
 }

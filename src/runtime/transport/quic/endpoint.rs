@@ -23,6 +23,9 @@ use tokio::time::timeout;
 /// The ALPN protocol for join requests, which an issuer's data endpoint accepts without a client certificate.
 pub(crate) const JOIN_PROTOCOL: &[u8] = b"dunlin-join/1";
 
+/// Number of socket buffer sizes to try, each half of the previous one.
+const BUFFER_SIZE_ATTEMPTS: u32 = 5;
+
 /// Random keys that persist across restarts. They let a restarted node reset its old connections, so that peers do not
 /// have to wait for the idle timeout.
 #[derive(Clone)]
@@ -190,8 +193,11 @@ fn socket(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     if address.is_ipv6() && address.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }
-    socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
-    socket.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
+    // Linux lowers a size that is above the system's limit, but macOS rejects it.
+    let mut sizes = (0..BUFFER_SIZE_ATTEMPTS).map(|halvings| SOCKET_BUFFER_BYTES >> halvings);
+    if !sizes.any(|size| socket.set_recv_buffer_size(size).and_then(|()| socket.set_send_buffer_size(size)).is_ok()) {
+        tracing::warn!(%address, "cannot enlarge the socket buffers; bursts of packets may be dropped");
+    }
     socket.bind(&address.into())?;
     Ok(socket.into())
 }

@@ -1,0 +1,117 @@
+//! The operating system calls that are not available on every supported system.
+//!
+//! Each method of [`Platform`] has a portable default that works on Linux and macOS. Linux overrides the defaults with
+//! faster or more precise calls. No other module makes a call that is specific to one system.
+//!
+//! Syncing needs no method: `File::sync_data` and `File::sync_all` use `F_FULLFSYNC` on macOS, where a plain `fsync`
+//! leaves the data in the drive's cache.
+
+#[cfg(target_os = "linux")]
+mod linux;
+mod portable;
+
+use futures_util::future::BoxFuture;
+use socket2::Socket;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+/// If this environment variable is set, a process on Linux uses the portable defaults. It exists for testing them.
+pub const PORTABLE_VARIABLE: &str = "DUNLIN_PORTABLE";
+
+/// The calls that depend on the operating system.
+pub trait Platform: Sync {
+    /// Extends `file` to `length` bytes and reserves disk space for them. The new bytes read as zeros.
+    fn allocate(&self, file: &File, length: u64) -> io::Result<()> {
+        portable::write_zeros(file, length)
+    }
+
+    /// Reads from the page cache without waiting for the disk, and returns the number of bytes read.
+    ///
+    /// Fails with `WouldBlock` if the data is not cached, and with `Unsupported` if the system or the file system has
+    /// no such read.
+    fn read_cached(&self, _file: &File, _buffer: &mut [u8], _offset: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Limits the unsent data that the kernel buffers for each connection that `listener` accepts to about `bytes`.
+    fn limit_unsent(&self, listener: &Socket, bytes: u32) -> io::Result<()> {
+        // The send buffer also holds data that is in flight, so it needs more room.
+        listener.set_send_buffer_size(2 * bytes as usize)
+    }
+
+    /// Returns a number that changes when the machine reboots. The default changes with every process, so that a
+    /// reboot is never missed.
+    fn boot_id(&self) -> u64 {
+        portable::process_nonce()
+    }
+
+    /// Describes the process `pid`. Returns `None` if it has exited or cannot be inspected.
+    fn process(&self, pid: u32) -> Option<ProcessInfo> {
+        portable::process(pid)
+    }
+
+    /// Returns the number of file descriptors that this process has open.
+    fn open_descriptors(&self) -> Option<u64> {
+        Some(std::fs::read_dir("/dev/fd").ok()?.count() as u64)
+    }
+
+    /// Returns the ids of the processes that listen on one of the TCP `ports`. The default finds none.
+    fn listening_processes(&self, _ports: &BTreeSet<u16>) -> BTreeSet<u32> {
+        BTreeSet::new()
+    }
+
+    /// Returns the model of the processor. The default is its architecture.
+    fn processor(&self) -> String {
+        std::env::consts::ARCH.to_owned()
+    }
+
+    /// Creates a timer. Requires a Tokio runtime.
+    fn fine_timer(&self) -> io::Result<Box<dyn FineTimer>> {
+        Ok(Box::new(portable::ThreadTimer))
+    }
+}
+
+/// A timer with microsecond resolution. Tokio's timers only have millisecond resolution.
+pub trait FineTimer: Send {
+    /// Sleeps for at least `duration`.
+    fn sleep(&mut self, duration: Duration) -> BoxFuture<'_, io::Result<()>>;
+}
+
+/// The state and resource usage of a process.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ProcessInfo {
+    /// The program and its arguments, separated by spaces.
+    pub command: String,
+    /// Whether a signal has stopped the process.
+    pub is_stopped: bool,
+    /// User and system time since the process started.
+    pub cpu_seconds: f64,
+    /// Resident memory.
+    pub resident_bytes: u64,
+    /// The highest resident memory so far, or `resident_bytes` if the system does not report it.
+    pub peak_resident_bytes: u64,
+    /// Resident memory that is not backed by a file, or `resident_bytes` if the system does not report it.
+    pub anonymous_bytes: u64,
+}
+
+/// The platform that has only the defaults.
+#[derive(Debug)]
+pub struct Portable;
+
+impl Platform for Portable {}
+
+/// The best platform for the target system.
+#[cfg(target_os = "linux")]
+pub const NATIVE: &dyn Platform = &linux::Linux;
+/// The best platform for the target system.
+#[cfg(not(target_os = "linux"))]
+pub const NATIVE: &dyn Platform = &Portable;
+
+/// Returns the platform of this process.
+pub fn platform() -> &'static dyn Platform {
+    static IS_PORTABLE: LazyLock<bool> = LazyLock::new(|| std::env::var_os(PORTABLE_VARIABLE).is_some());
+    if *IS_PORTABLE { &Portable } else { NATIVE }
+}
