@@ -47,7 +47,7 @@ use tokio::sync::{mpsc, watch};
 /// `clock` is the local wall clock, from which the cluster time derives. Certificates are always validated against the
 /// system time.
 pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
-    OpenFiles::raise().report(settings.limits.max_connections as usize);
+    OpenFiles::raise().report(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
     let epoch: u64 = rand::random();
     let certificates = CertificateWatcher::new(&settings.tls);
@@ -370,7 +370,8 @@ fn http_state(
     let mut secrets = settings.cluster.secret_file.iter().map(|path| token_secret(path));
     let current = secrets.next().ok_or_else(|| ServeError::Refused("cluster.secret_file is empty".into()))??;
     let previous = secrets.next().transpose()?;
-    let limits = HttpLimits::from(&settings.limits);
+    let max_connections = OpenFiles::current().budget(settings).connections;
+    let limits = HttpLimits { max_connections, ..HttpLimits::from(&settings.limits) };
     let service = KeyValueService::new(ServiceConfig {
         core,
         secrets: TokenSecrets::new(current, previous),

@@ -1,13 +1,14 @@
 //! Verifies the credentials of clients.
 
 use super::caller::{AccessDenied, Caller, RulesFreshness};
-use super::password::{PasswordCheck, PasswordVerifierCache};
+use super::password::{PasswordCheck, PasswordVerifierCache, Requester};
 use super::role::{Grant, Role};
 use super::rules::AccessRules;
 use super::token::BearerToken;
 use crate::base::WallTime;
 use crate::policy::{KeyPrefix, Policies};
 use arc_swap::{ArcSwap, Guard};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -35,7 +36,7 @@ pub enum AnonymousAccess {
     Denied,
 }
 
-/// The credentials of a request. The first field that is set is used.
+/// The credentials of a request. The first kind that is present is used.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Credentials<'a> {
     /// A bearer token.
@@ -44,6 +45,8 @@ pub struct Credentials<'a> {
     pub basic: Option<(&'a str, &'a [u8])>,
     /// The common name of a verified client certificate.
     pub certificate: Option<&'a str>,
+    /// The client's IP address. It proves nothing, but each address gets its own share of the password checks.
+    pub address: Option<IpAddr>,
 }
 
 /// The reason that authentication failed.
@@ -147,7 +150,8 @@ impl Authenticator {
             return caller;
         }
         if let Some((name, password)) = credentials.basic {
-            return self.authenticate_user(name, password, freshness).await.map_err(|error| match error {
+            let from = Requester { address: credentials.address, user: name.to_owned() };
+            return self.authenticate_user(name, password, from, freshness).await.map_err(|error| match error {
                 AuthError::InvalidCredentials => rejection,
                 other => other,
             });
@@ -184,11 +188,12 @@ impl Authenticator {
         &self,
         name: &str,
         password: &[u8],
+        from: Requester,
         freshness: RulesFreshness,
     ) -> Result<Caller, AuthError> {
         let user_entry = self.rules.load().users.get(name).cloned();
         let stored = user_entry.as_ref().and_then(|user| user.password.clone());
-        let check = self.passwords.check(stored.as_ref(), password).await;
+        let check = self.passwords.check(stored.as_ref(), password, from).await;
         match (check, user_entry.filter(|_| stored.is_some())) {
             (PasswordCheck::Valid, Some(user)) => {
                 Ok(Caller::authenticated(format!("user {name}"), user.grants, freshness))

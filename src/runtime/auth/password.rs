@@ -6,7 +6,8 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::Semaphore;
 
 /// Maximum length of a password in bytes.
@@ -17,7 +18,13 @@ const MAX_CACHED_PASSWORDS: usize = 4096;
 
 /// Maximum number of password checks that are running or queued. They run one at a time and take about 20 ms each, so a
 /// brute-force attack occupies at most one CPU.
-const MAX_WAITING: usize = 16;
+const MAX_WAITING: usize = 256;
+
+/// The part of the queue that one client address may use.
+const MAX_WAITING_PER_ADDRESS: usize = 64;
+
+/// The part of the queue that one client address may use for one user name.
+const MAX_WAITING_PER_USER: usize = 16;
 
 /// An Argon2id hash with its salt and cost parameters, in PHC string format.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,8 +36,16 @@ pub(super) struct PasswordVerifierCache {
     /// A random per-process key for hashing the cache entries, so that the entries alone do not allow offline guessing.
     key: [u8; 32],
     verified: Cache<[u8; 32], ()>,
-    waiting: Arc<Semaphore>,
+    /// The checks in the queue. A check leaves it by dropping its `Arc`.
+    waiting: Mutex<Vec<Weak<Requester>>>,
     checking: Arc<Semaphore>,
+}
+
+/// The origin of a password check. Each gets a share of the queue, so that guessing does not lock out other clients.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Requester {
+    pub(super) address: Option<IpAddr>,
+    pub(super) user: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,13 +78,13 @@ impl fmt::Debug for PasswordHash {
 
 impl PasswordVerifierCache {
     pub(super) fn new() -> PasswordVerifierCache {
-        let (waiting, checking) = (Semaphore::new(MAX_WAITING).into(), Semaphore::new(1).into());
+        let (waiting, checking) = (Mutex::default(), Semaphore::new(1).into());
         PasswordVerifierCache { key: rand::random(), verified: Cache::new(MAX_CACHED_PASSWORDS), waiting, checking }
     }
 
     /// Checks `password` against `stored`. If `stored` is `None`, the check fails after the same amount of work, so
     /// that timing does not reveal which users exist.
-    pub(super) async fn check(&self, stored: Option<&PasswordHash>, password: &[u8]) -> PasswordCheck {
+    pub(super) async fn check(&self, stored: Option<&PasswordHash>, password: &[u8], from: Requester) -> PasswordCheck {
         if !(1..=MAX_PASSWORD_BYTES).contains(&password.len()) {
             return PasswordCheck::Invalid;
         }
@@ -77,7 +92,7 @@ impl PasswordVerifierCache {
         if self.verified.get(&digest).is_some() {
             return PasswordCheck::Valid;
         }
-        let Ok(queue_permit) = Arc::clone(&self.waiting).try_acquire_owned() else { return PasswordCheck::Busy };
+        let Some(queue_permit) = self.enqueue(from) else { return PasswordCheck::Busy };
         let Ok(run_permit) = Arc::clone(&self.checking).acquire_owned().await else { return PasswordCheck::Busy };
         // Another connection may have verified the same password while this one was queued.
         if self.verified.get(&digest).is_some() {
@@ -104,6 +119,19 @@ impl PasswordVerifierCache {
         }
     }
 
+    /// Takes a place in the queue until the result is dropped. Returns `None` if the requester's share is used up.
+    fn enqueue(&self, from: Requester) -> Option<Arc<Requester>> {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.retain(|other| other.strong_count() > 0);
+        let of_address = || waiting.iter().filter_map(Weak::upgrade).filter(|other| other.address == from.address);
+        let has_room = waiting.len() < MAX_WAITING
+            && of_address().count() < MAX_WAITING_PER_ADDRESS
+            && of_address().filter(|other| other.user == from.user).count() < MAX_WAITING_PER_USER;
+        let place = has_room.then(|| Arc::new(from))?;
+        waiting.push(Arc::downgrade(&place));
+        Some(place)
+    }
+
     fn digest(&self, stored: Option<&PasswordHash>, password: &[u8]) -> [u8; 32] {
         // The zero byte is an unambiguous separator, because a PHC string does not contain one.
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
@@ -123,27 +151,33 @@ mod tests {
         runtime.block_on(async {
             let (passwords, stored) = (PasswordVerifierCache::new(), PasswordHash::of(b"hunter2").unwrap());
             assert!(!format!("{stored:?}").contains("argon2") && stored.0.starts_with("$argon2id$"));
-            assert_eq!(passwords.check(Some(&stored), b"hunter3").await, PasswordCheck::Invalid);
+            assert_eq!(passwords.check(Some(&stored), b"hunter3", Requester::default()).await, PasswordCheck::Invalid);
             assert_eq!(passwords.verified.len(), 0, "a wrong password must not be cached");
             let started = Instant::now();
-            assert_eq!(passwords.check(Some(&stored), b"hunter2").await, PasswordCheck::Valid);
+            assert_eq!(passwords.check(Some(&stored), b"hunter2", Requester::default()).await, PasswordCheck::Valid);
             let (first, started) = (started.elapsed(), Instant::now());
             for _ in 0..100 {
-                assert_eq!(passwords.check(Some(&stored), b"hunter2").await, PasswordCheck::Valid);
+                assert_eq!(
+                    passwords.check(Some(&stored), b"hunter2", Requester::default()).await,
+                    PasswordCheck::Valid
+                );
             }
             assert!(started.elapsed() < first, "100 cached checks should be faster than one Argon2 check");
             let changed = PasswordHash::of(b"other").unwrap();
-            assert_eq!(passwords.check(Some(&changed), b"hunter2").await, PasswordCheck::Invalid);
+            assert_eq!(passwords.check(Some(&changed), b"hunter2", Requester::default()).await, PasswordCheck::Invalid);
         });
     }
 
     #[test]
-    fn check_returns_busy_when_the_queue_is_full() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let full = PasswordVerifierCache { waiting: Semaphore::new(0).into(), ..PasswordVerifierCache::new() };
-            assert_eq!(full.check(None, b"x").await, PasswordCheck::Busy);
-        });
+    fn queue_is_shared_between_users_and_addresses() {
+        let passwords = PasswordVerifierCache::new();
+        let from = |host: u8, user: usize| Requester { address: Some([10, 0, 0, host].into()), user: user.to_string() };
+        let one_user: Vec<_> = std::iter::from_fn(|| passwords.enqueue(from(0, 0))).collect();
+        let one_address: Vec<_> = (1..).map_while(|user| passwords.enqueue(from(0, user))).collect();
+        let others: Vec<_> = (1..=u8::MAX).map_while(|host| passwords.enqueue(from(host, 0))).collect();
+        assert_eq!([one_user.len(), one_address.len(), others.len()], [16, 64 - 16, 256 - 64]);
+        drop(one_user);
+        assert!(passwords.enqueue(from(0, 0)).is_some());
     }
 
     #[test]

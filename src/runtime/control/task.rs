@@ -242,11 +242,9 @@ impl ControlTask {
     }
 
     /// Saves the policies. A full disk is fatal here, because a node that waited would keep accepting revoked
-    /// credentials.
+    /// credentials. A lack of file descriptors is brief, because the listener then sheds connections.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
-        let writer = self.policy_writer.clone();
-        self.saving_policies =
-            Some(tokio::task::spawn_blocking(move || writer.save(&policies).map_err(|error| error.to_string())));
+        self.saving_policies = Some(tokio::spawn(self.policy_writer.clone().save_with_retry(policies)));
     }
 
     fn handle(&mut self, input: ControlInput, effects: &mut Vec<ControlEffect>) {

@@ -325,15 +325,18 @@ fn next_incarnation(directory: &Path, wall: WallTime) -> Result<u64, ServeError>
 
 /// Replaces a file atomically and durably. A crash leaves either the old or the new contents.
 pub(crate) fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), ServeError> {
+    replace_file(directory, name, bytes).map_err(|error| ServeError::from_io(&directory.join(name), &error))
+}
+
+/// Like [`write_durably`], but returns the operating system's error.
+pub(super) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let (path, scratch) = (directory.join(name), directory.join(format!("{name}.new")));
-    let written = || -> std::io::Result<()> {
-        let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&scratch)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&scratch, &path)?;
-        fs::File::open(directory)?.sync_all()
-    };
-    written().map_err(|error| ServeError::from_io(&path, &error))
+    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&scratch)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    drop(file);
+    fs::rename(&scratch, &path)?;
+    fs::File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]

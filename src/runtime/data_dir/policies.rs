@@ -1,13 +1,16 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
-use super::identity::write_durably;
+use super::identity::replace_file;
 use crate::policy::Policies;
-use crate::runtime::process::error::ServeError;
+use crate::runtime::process::error::{ServeError, kind_of};
+use crate::runtime::process::log_throttle::LogThrottle;
+use crate::store::DiskErrorKind;
 use serde::{Deserialize, Serialize};
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 /// Created when the node first synchronizes its policies. Only the owner can read it, because it contains password
 /// hashes.
@@ -15,6 +18,9 @@ pub(crate) const POLICIES_FILE: &str = "policies.json";
 
 /// The file's format version.
 const FORMAT: u32 = 1;
+
+/// Interval between attempts to save while the process has no free file descriptor.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Whether a node has ever had all policies of its cluster. Only then does the absence of users on its disk mean that
 /// the cluster had none.
@@ -34,7 +40,7 @@ pub(crate) struct SavedPolicies {
     pub(crate) history: PolicyHistory,
 }
 
-/// Writes the file for a running node. All methods block.
+/// Writes the file for a running node. Its synchronous methods block.
 #[derive(Debug, Clone)]
 pub(crate) struct PolicyWriter {
     directory: PathBuf,
@@ -65,8 +71,26 @@ impl PolicyWriter {
         PolicyWriter { directory, saved: Arc::new(Mutex::new(saved)) }
     }
 
+    /// Saves the policies on a blocking thread, retrying for as long as the process has no free file descriptor.
+    pub(crate) async fn save_with_retry(self, policies: Arc<Policies>) -> Result<(), String> {
+        let mut throttle = LogThrottle::default();
+        loop {
+            let (writer, policies) = (self.clone(), Arc::clone(&policies));
+            let saved = tokio::task::spawn_blocking(move || writer.save(&policies)).await;
+            let Err(error) = saved.map_err(|error| error.to_string())? else { return Ok(()) };
+            let why = ServeError::from_io(&self.directory.join(POLICIES_FILE), &error).to_string();
+            if kind_of(&error) != DiskErrorKind::TooManyOpenFiles {
+                return Err(why);
+            }
+            if throttle.allows(Instant::now()) {
+                tracing::error!(why, "cannot save a change to users, tokens or namespaces; retrying");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
     /// Atomically replaces the saved policies.
-    pub(crate) fn save(&self, policies: &Policies) -> Result<(), ServeError> {
+    fn save(&self, policies: &Policies) -> io::Result<()> {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
         write(&self.directory, policies, saved.history)?;
         saved.policies = policies.clone();
@@ -98,12 +122,12 @@ pub(crate) fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeErro
 
 /// Atomically replaces the saved policies with a complete copy of the cluster's.
 pub(crate) fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
-    write(directory, policies, PolicyHistory::Synchronized)
+    let written = write(directory, policies, PolicyHistory::Synchronized);
+    written.map_err(|error| ServeError::from_io(&directory.join(POLICIES_FILE), &error))
 }
 
-fn write(directory: &Path, policies: &Policies, history: PolicyHistory) -> Result<(), ServeError> {
-    let text = serialize(policies, history).map_err(|error| ServeError::Failed(error.to_string()))?;
-    write_durably(directory, POLICIES_FILE, text.as_bytes())
+fn write(directory: &Path, policies: &Policies, history: PolicyHistory) -> io::Result<()> {
+    replace_file(directory, POLICIES_FILE, serialize(policies, history)?.as_bytes())
 }
 
 fn serialize(policies: &Policies, history: PolicyHistory) -> serde_json::Result<String> {

@@ -13,7 +13,8 @@ pub const MAX_HEADERS: usize = 100;
 pub struct HttpLimits {
     /// Maximum size of a value in bytes.
     pub max_value_bytes: usize,
-    /// Maximum number of open connections. Each costs about 20 KiB and a file descriptor. Further connections get a 503.
+    /// Maximum number of open connections. Each costs about 20 KiB and a file descriptor. A further connection
+    /// displaces an idle or slow one.
     pub max_connections: usize,
     /// Maximum number of requests that each shard processes concurrently. A few hundred saturate a shard; more only add
     /// latency.
@@ -22,13 +23,16 @@ pub struct HttpLimits {
     pub max_header_bytes: usize,
     /// Maximum total size of the buffered request bodies in bytes. Raised if necessary to fit one value or batch.
     pub max_held_body_bytes: usize,
+    /// Limit on the total size of the responses that wait for their clients to read, in bytes. The values of the batches
+    /// in progress have a separate budget of the same size.
+    pub max_held_response_bytes: usize,
     /// Maximum number of operations in a batch.
     pub max_batch_operations: usize,
     /// Maximum size of a batch request body in bytes.
     pub max_batch_bytes: usize,
     /// Maximum value of the `limit` parameter of a listing.
     pub max_page_keys: usize,
-    /// Maximum number of concurrent listings. Each can hold about 40 MB of values.
+    /// Maximum number of listing pages that are built concurrently. Each can hold about 40 MB of values.
     pub max_listings: usize,
     /// Timeout for receiving the headers of a request. Also the idle timeout of a connection.
     pub header_timeout: Duration,
@@ -47,6 +51,7 @@ impl From<&Limits> for HttpLimits {
             max_requests_in_flight: limits.max_requests_in_flight as usize,
             max_header_bytes: bytes(limits.max_header_bytes),
             max_held_body_bytes: bytes(limits.max_held_body_bytes),
+            max_held_response_bytes: bytes(limits.max_held_response_bytes),
             max_batch_operations: limits.max_batch_operations as usize,
             max_batch_bytes: bytes(limits.max_batch_bytes),
             max_page_keys: limits.max_page_keys as usize,
@@ -66,6 +71,7 @@ impl Default for HttpLimits {
             max_requests_in_flight: 256,
             max_header_bytes: 32 << 10,
             max_held_body_bytes: 256 << 20,
+            max_held_response_bytes: 256 << 20,
             max_batch_operations: DEFAULT_MAX_BATCH_OPERATIONS,
             max_batch_bytes: 16 << 20,
             max_page_keys: MAX_PAGE_KEYS,

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! - `server`: accepts connections and dispatches requests.
+//! - `connections`: tracks the open connections and chooses the ones to shed.
 //! - `routing`: builds the axum router and the OpenAPI document from one list of routes.
 //! - `middleware`: authentication, authorization and cross-site checks.
 //! - `kv`, `admin`, `docs`: the handlers.
@@ -16,6 +17,7 @@
 
 mod admin;
 mod audit;
+mod connections;
 mod docs;
 mod json;
 mod kv;

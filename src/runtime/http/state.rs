@@ -13,6 +13,7 @@ use hyper::HeaderMap;
 use hyper::body::Incoming;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Semaphore;
 
 /// The services and limits behind the HTTP API of one node.
 #[derive(Debug)]
@@ -33,6 +34,8 @@ pub struct HttpState {
     pub(crate) issuer: Option<Arc<JoinServer>>,
     /// The server certificate, or `None` for plain HTTP.
     pub tls: Option<Arc<HttpTls>>,
+    /// Bounds the memory for the values of the batches in progress. One permit is one byte.
+    pub(super) batch_values: Semaphore,
     pub(super) audit: AuditLog,
     draining: AtomicBool,
 }
@@ -50,6 +53,7 @@ impl HttpState {
             access: None,
             issuer: None,
             tls: None,
+            batch_values: Semaphore::new(limits.max_held_response_bytes.min(Semaphore::MAX_PERMITS)),
             audit: AuditLog::default(),
             draining: AtomicBool::new(false),
         }

@@ -11,18 +11,17 @@ use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::{Settings, is_name};
 use crate::runtime::tls::certificates::{Authority, CertificateError};
-use crate::runtime::transport::{Close, JoinHandler};
+use crate::runtime::transport::{Close, JoinHandler, Slots};
 use quinn::{Connection, VarInt};
 use serde_bytes::ByteBuf;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, fs};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Maximum concurrent join requests. Further clients are refused and retry. The limit is low because these clients are
-/// unauthenticated.
-const MAX_CONCURRENT_JOINS: usize = 4;
+/// Maximum concurrent join connections, which are unauthenticated. A further one closes the oldest, whose client retries.
+const MAX_CONCURRENT_JOINS: usize = 256;
 
 /// Maximum number of seeds sent to a new node.
 const MAX_SEEDS: usize = 16;
@@ -38,7 +37,7 @@ pub(crate) struct JoinServer {
     banned: Vec<NodeId>,
     members: watch::Receiver<Arc<ClusterSnapshot>>,
     used_tickets: Mutex<UsedTickets>,
-    permits: Semaphore,
+    slots: Slots,
 }
 
 /// The reason that a join request was denied, permanently or temporarily.
@@ -85,7 +84,7 @@ impl JoinServer {
             banned: settings.cluster.banned.clone(),
             members,
             used_tickets: Mutex::new(UsedTickets::open(&settings.node.data_dir)?),
-            permits: Semaphore::new(MAX_CONCURRENT_JOINS),
+            slots: Slots::new(MAX_CONCURRENT_JOINS),
         })))
     }
 
@@ -107,10 +106,11 @@ impl JoinServer {
     /// Serves one request, with limits on duration, concurrency and size.
     async fn serve(self: Arc<Self>, connection: Connection) {
         let from = connection.remote_address();
-        let Ok(_permit) = self.permits.try_acquire() else { return Close::Refused.close(&connection) };
         // Limit how much an unauthenticated client can make this node buffer.
         connection.set_receive_window(VarInt::from_u32(2 * MAX_REQUEST_BYTES as u32));
-        match timeout(JOIN_TIMEOUT, Arc::clone(&self).serve_request(&connection)).await {
+        let request = timeout(JOIN_TIMEOUT, Arc::clone(&self).serve_request(&connection));
+        let Some(served) = self.slots.run(request).await else { return Close::Refused.close(&connection) };
+        match served {
             Ok(Ok(())) => Close::Idle.close(&connection),
             Ok(Err(reason)) => {
                 tracing::debug!(%from, reason, "join request aborted");
@@ -349,7 +349,7 @@ mod tests {
             banned: vec![NodeId(13)],
             members: watch::channel(Arc::new(ClusterSnapshot::initial(view))).1,
             used_tickets: Mutex::new(UsedTickets::open(directory).unwrap()),
-            permits: Semaphore::new(MAX_CONCURRENT_JOINS),
+            slots: Slots::new(MAX_CONCURRENT_JOINS),
         }
     }
 

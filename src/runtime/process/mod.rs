@@ -2,6 +2,7 @@
 
 pub(crate) mod aligned_timer;
 pub(crate) mod error;
+pub(crate) mod log_throttle;
 pub mod open_files;
 pub mod reserved_port;
 pub mod wall_clock;

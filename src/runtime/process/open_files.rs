@@ -1,14 +1,22 @@
-//! The process's limit on open file descriptors.
+//! The process's limit on open file descriptors, and its division between clients and storage.
 
+use crate::runtime::settings::Settings;
 use crate::store::{DEFAULT_OPEN_SEGMENTS, MAX_COMPACTION_KEY_FILES, MAX_OPEN_KEY_FILES};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Allowance for miscellaneous descriptors: the log writer, compaction, the scrubber, the data directory and the QUIC
-/// sockets.
-const OTHER_FILES: u64 = 256;
+/// Descriptors that every node needs: standard streams, sockets, event loops, the data directory and the log writer.
+const BASE_FILES: u64 = 32;
 
-/// Descriptors that a node needs in addition to client connections.
-const OWN_FILES: u64 = (DEFAULT_OPEN_SEGMENTS + MAX_OPEN_KEY_FILES + MAX_COMPACTION_KEY_FILES) as u64 + OTHER_FILES;
+/// Descriptors of each shard's event loop.
+const SHARD_FILES: u64 = 4;
+
+/// Allowance for short-lived descriptors: name lookups, compaction output, the scrubber and small files being saved.
+const TRANSIENT_FILES: u64 = 256;
+
+/// The descriptors that storage gets if the limit allows it. Under a lower limit, all four parts shrink in proportion,
+/// because listings and compaction derive their limits from the number of open segments.
+const STORAGE_FILES: u64 =
+    (DEFAULT_OPEN_SEGMENTS + MAX_OPEN_KEY_FILES + MAX_COMPACTION_KEY_FILES) as u64 + TRANSIENT_FILES;
 
 /// Maximum number of segments kept open for reading, which covers 1 TiB of 64 MiB segments. In a larger log most reads
 /// go to the disk, which takes far longer than opening a file.
@@ -45,36 +53,74 @@ impl OpenFiles {
         OpenFiles::current()
     }
 
-    /// Returns how many segments may be kept open for reading: the store's default plus half of the spare descriptors.
-    pub(crate) fn for_segments(self, max_connections: usize) -> usize {
-        let left = self.soft.unwrap_or(u64::MAX).saturating_sub(max_connections as u64 + OWN_FILES);
-        let more = (left / 2).min(MAX_OPEN_SEGMENTS - DEFAULT_OPEN_SEGMENTS as u64);
-        DEFAULT_OPEN_SEGMENTS + more as usize
+    /// Divides the descriptors for a node with these settings.
+    pub(crate) fn budget(self, settings: &Settings) -> DescriptorBudget {
+        self.divide(settings.limits.max_connections.into(), settings.node.shards.into())
     }
 
-    /// Logs the limits, and warns if `max_connections` clients could leave too few descriptors for the log.
-    pub(crate) fn report(self, max_connections: usize) {
+    /// Reserves a third of the descriptors for storage, up to [`STORAGE_FILES`], before connections get theirs. Half of
+    /// any spare descriptors keep more segments open.
+    fn divide(self, max_connections: u64, shards: u64) -> DescriptorBudget {
+        let usable = self.soft.unwrap_or(u64::MAX).saturating_sub(BASE_FILES + SHARD_FILES * shards);
+        let connections = (usable - (usable / 3).min(STORAGE_FILES)).min(max_connections).max(1);
+        let rest = usable.saturating_sub(connections);
+        let share = rest.min(STORAGE_FILES) * DEFAULT_OPEN_SEGMENTS as u64 / STORAGE_FILES;
+        let segments = (share + rest.saturating_sub(STORAGE_FILES) / 2).clamp(1, MAX_OPEN_SEGMENTS);
+        DescriptorBudget { connections: connections as usize, segments: segments as usize }
+    }
+
+    /// Logs the limits, and warns if they allow fewer connections than the settings do.
+    pub(crate) fn report(self, settings: &Settings) {
         let show = |limit: Option<u64>| limit.map_or_else(|| "unlimited".into(), |limit| limit.to_string());
         tracing::info!(soft = show(self.soft), hard = show(self.hard), "open file limit");
-        let wanted = max_connections as u64 + OWN_FILES;
-        if self.soft.is_some_and(|soft| soft < wanted) {
-            tracing::warn!(wanted, "the open file limit is too low for limits.max_connections; raise the hard limit");
+        let (connections, configured) = (self.budget(settings).connections, u64::from(settings.limits.max_connections));
+        if (connections as u64) < configured {
+            let wanted = configured + STORAGE_FILES + BASE_FILES + SHARD_FILES * u64::from(settings.node.shards);
+            tracing::warn!(
+                "the open file limit allows only {connections} client connections, fewer than limits.max_connections; \
+                 raise it to {wanted} (ulimit -Hn, LimitNOFILE=)"
+            );
         }
     }
+}
+
+/// The shares of the open file limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct DescriptorBudget {
+    /// Maximum number of client connections.
+    pub(crate) connections: usize,
+    /// Maximum number of segments kept open for reading.
+    pub(crate) segments: usize,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const OWN_FILES: u64 = STORAGE_FILES + BASE_FILES + SHARD_FILES;
+
+    fn divide(soft: Option<u64>) -> (usize, usize) {
+        let DescriptorBudget { connections, segments } = OpenFiles { soft, hard: None }.divide(10_000, 1);
+        (connections, segments)
+    }
+
     #[test]
     fn segments_get_half_of_the_spare_descriptors() {
-        let segments = |soft| OpenFiles { soft, hard: None }.for_segments(10_000);
-        assert_eq!(segments(Some(1024)), 256);
-        assert_eq!(segments(Some(10_000 + OWN_FILES)), 256);
-        assert_eq!(segments(Some(10_000 + OWN_FILES + 2 * 5_000)), 256 + 5_000);
-        assert_eq!(segments(Some(1 << 20)), 16_384);
-        assert_eq!(segments(None), 16_384);
+        assert_eq!(divide(Some(10_000 + OWN_FILES)), (10_000, 256));
+        assert_eq!(divide(Some(10_000 + OWN_FILES + 2 * 5_000)), (10_000, 256 + 5_000));
+        assert_eq!([divide(Some(1 << 20)), divide(None)], [(10_000, 16_384); 2]);
+    }
+
+    #[test]
+    fn connections_and_storage_fit_under_any_limit() {
+        assert_eq!([divide(Some(1024)), divide(Some(9))], [(659, 94), (1, 1)]);
+        for limit in 64..12_000 {
+            let (connections, segments) = divide(Some(limit));
+            let key_files = (segments / 2).min(MAX_OPEN_KEY_FILES) + segments.min(MAX_COMPACTION_KEY_FILES);
+            let transient = segments.min(TRANSIENT_FILES as usize);
+            let used = (connections + segments + key_files + transient) as u64 + BASE_FILES + SHARD_FILES;
+            assert!(used <= limit, "{used} of {limit}");
+        }
     }
 
     #[test]

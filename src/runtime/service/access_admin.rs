@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use utoipa::ToSchema;
 
 /// Maximum length of a user name in bytes.
@@ -307,7 +308,15 @@ fn check_user_name(name: &str) -> Result<(), AccessError> {
 }
 
 async fn hash_password(password: String) -> Result<PasswordHash, AccessError> {
-    let hashed = tokio::task::spawn_blocking(move || PasswordHash::of(password.as_bytes())).await;
+    /// Each hash takes 19 MiB, so they are computed one at a time.
+    static HASHING: Semaphore = Semaphore::const_new(1);
+    let permit = HASHING.acquire().await;
+    let hash = move || {
+        // Hashing continues if the client disconnects, so the permit is held by this closure.
+        let _held = permit;
+        PasswordHash::of(password.as_bytes())
+    };
+    let hashed = tokio::task::spawn_blocking(hash).await;
     let allowed = || AccessError::Invalid(format!("a password must be 1 to {MAX_PASSWORD_BYTES} bytes long"));
     hashed.ok().flatten().ok_or_else(allowed)
 }

@@ -43,7 +43,7 @@ pub struct ServiceConfig {
     pub clock: ClusterClock,
     /// Maximum size of a value in bytes.
     pub max_value_bytes: usize,
-    /// Maximum number of concurrent listings.
+    /// Maximum number of listing pages that are built concurrently.
     pub max_listings: usize,
 }
 
@@ -160,14 +160,14 @@ impl KeyValueService {
         }
     }
 
-    /// Starts a listing. It counts toward `max_listings` until it is dropped. Requires the `read` role for the whole prefix.
+    /// Starts a listing. It counts toward `max_listings` only while it builds a page. Requires the `read` role for
+    /// the whole prefix.
     pub fn list(&self, caller: &Caller, request: ListRequest) -> Result<Listing, ServiceError> {
         caller.authorize(Role::Read, &request.prefix)?;
-        let permit =
-            Arc::clone(&self.listing_permits).try_acquire_owned().map_err(|_| ServiceError::TooManyListings)?;
+        let permits = Arc::clone(&self.listing_permits);
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
         let views = (clock.clone(), Arc::clone(authenticator));
-        Ok(Listing::new(core.clone(), secrets.signing().clone(), views, request, *defaults, permit))
+        Ok(Listing::new(core.clone(), secrets.signing().clone(), views, request, *defaults, permits))
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys

@@ -13,7 +13,7 @@ use crate::store::{KeyPage, KeyQuery, PageEnd};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 /// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
@@ -21,6 +21,9 @@ const READ_CONCURRENCY: usize = 32;
 
 /// A page ends once its values reach this size in bytes, because it is built in memory.
 const MAX_PAGE_BYTES: usize = 8 << 20;
+
+/// While all permits are in use, a page ends after this long, so that long timeouts do not delay other listings.
+const CONTENDED_PAGE_TIME: Duration = Duration::from_millis(500);
 
 /// A listing in progress. It is not a snapshot: each key is read when the listing reaches it.
 #[derive(Debug)]
@@ -35,7 +38,8 @@ pub struct Listing {
     from: Bytes,
     options: Options,
     detail: ListDetail,
-    _permit: OwnedSemaphorePermit,
+    /// Shared by all listings. A permit is never held while waiting for a client.
+    permits: Arc<Semaphore>,
 }
 
 /// One page of a listing.
@@ -87,7 +91,7 @@ impl Listing {
         (clock, authenticator): (ClusterClock, Arc<Authenticator>),
         request: ListRequest,
         defaults: Options,
-        permit: OwnedSemaphorePermit,
+        permits: Arc<Semaphore>,
     ) -> Listing {
         let ListRequest { prefix, start, options, detail } = request;
         Listing {
@@ -99,7 +103,7 @@ impl Listing {
             from: start,
             options: options.or(defaults),
             detail,
-            _permit: permit,
+            permits,
         }
     }
 
@@ -108,6 +112,9 @@ impl Listing {
     /// The page ends early on a timeout, on a failure, or when its values reach 8 MiB, so it may be empty without being the
     /// last. Returns an error only if the listing made no progress; the call can then be retried.
     pub async fn next_page(&mut self, limit: usize) -> Result<ListPage, ServiceError> {
+        let permit = Arc::clone(&self.permits).acquire_owned();
+        let permit = tokio::time::timeout(Duration::from_millis(self.options.timeout_ms), permit).await;
+        let _permit = permit.ok().and_then(Result::ok).ok_or(ServiceError::TooManyListings)?;
         let mut page = ListPage { items: Vec::new(), continue_after: None };
         match self.fill(&mut page, limit).await {
             Err(error) if page.continue_after.is_none() => Err(error),
@@ -135,7 +142,8 @@ impl Listing {
                 return Ok(());
             };
             self.advance(page, Some(last));
-            if page.items.len() >= limit || started.elapsed() >= timeout {
+            let is_contended = self.permits.available_permits() == 0 && started.elapsed() >= CONTENDED_PAGE_TIME;
+            if page.items.len() >= limit || started.elapsed() >= timeout || is_contended {
                 return Ok(());
             }
         }

@@ -206,9 +206,10 @@ settings! {
         /// The maximum size of a value. Values are written, sent and cached whole. Must be the same on all nodes.
         max_value_bytes: Size = "1MiB", Bounds::between(1 << 10, MAX_VALUE_BYTES as u64);
         "Raise it only if large values are rare, because they delay small ones."
-        /// The maximum number of client connections. Further connections are refused (503).
+        /// The maximum number of client connections. At the limit, a new connection displaces an idle or slow one. The
+        /// node lowers this limit if the open file limit is too low for it.
         max_connections: u32 = "10240", Bounds::between(1, 1_000_000);
-        "Raise it together with the open file limit (ulimit -n), which must be higher."
+        "Raise it together with the open file limit (ulimit -n)."
         /// The maximum number of requests that each shard works on at once. Further requests are queued for up to half
         /// their timeout and then refused (503).
         max_requests_in_flight: u32 = "256", Bounds::between(1, MAX_OPEN_COMMANDS as u64);
@@ -221,6 +222,11 @@ settings! {
         /// or one batch always fits.
         max_held_body_bytes: Size = "256MiB", Bounds::between(1 << 20, 1 << 40);
         "Lower it on machines with little memory. Raise it for many concurrent large values."
+        /// The total size of the responses that may wait in memory for their clients to read. Above it, connections
+        /// that have read nothing for a second are closed, and above twice this size the slowest others too. The values
+        /// of the batches in progress have a separate budget of the same size.
+        max_held_response_bytes: Size = "256MiB", Bounds::between(64 << 20, 1 << 40);
+        "Lower it on machines with little memory. Raise it for many concurrent downloads of large values."
         /// The maximum number of operations in a batch. Clients rely on at least 1000. Must be the same on all nodes.
         max_batch_operations: u32 = "1000", Bounds::between(DEFAULT_MAX_BATCH_OPERATIONS as u64, MAX_BATCH_OPERATIONS as u64);
         "Raise it for bulk loads of very small values."
@@ -231,13 +237,14 @@ settings! {
         /// nodes.
         max_page_keys: u32 = "1000", Bounds::between(MAX_PAGE_KEYS as u64, 100_000);
         "Raise it to list keys with fewer requests. Streamed listings do not need pages."
-        /// The maximum number of concurrent listings, each of which may hold 40 MiB of values. Further listings are
-        /// refused (503).
+        /// The maximum number of listing pages that are built at once, each of which may hold 40 MiB of values. Further
+        /// listings wait for up to their timeout and are then refused (503). A listing that is waiting for its client
+        /// does not count.
         max_listings: u32 = "16", Bounds::between(1, 10_000);
         "Raise it if many clients list keys at once and there is enough memory."
         /// The time limit for a client to send the request headers. It is also the idle timeout between requests.
         header_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
-        "Lower it if idle connections use up max_connections."
+        "Raise it if a proxy keeps idle connections open for longer."
         /// The time limit for a client to send a request body.
         body_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
         "Raise it for large values on slow networks."

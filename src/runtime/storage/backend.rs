@@ -52,7 +52,7 @@ pub(crate) fn open_store(
         )),
         error => ServeError::from_store(directory, &error),
     })?;
-    opened.reader.set_max_open_segments(OpenFiles::current().for_segments(settings.limits.max_connections as usize));
+    opened.reader.set_max_open_segments(OpenFiles::current().budget(settings).segments);
     log_recovery(&opened.recovered);
     Ok(opened)
 }

@@ -47,7 +47,7 @@ impl StorageHandle {
     ) -> std::io::Result<(Vec<Self>, Sender<FlushRequest>)> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded_channel()).unzip();
         let flusher = flusher::start(log, senders, Arc::clone(metrics))?;
-        let mut listings = Some(ListingPool::start(Arc::clone(disk), &flusher)?);
+        let mut listings = Some(ListingPool::start(Arc::clone(disk), reader.max_open_segments() / 2, &flusher)?);
         let mut handles = Vec::with_capacity(shards);
         for flushed in receivers {
             // Each key belongs to one shard, so the shards do not need to share a cache.

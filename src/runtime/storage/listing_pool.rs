@@ -45,12 +45,16 @@ struct Worker {
 }
 
 impl ListingPool {
-    /// Starts the listing threads.
-    pub(crate) fn start(disk: Arc<NodeDisk>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
+    /// Starts the listing threads, which keep at most `max_open_files` key files open.
+    pub(crate) fn start(
+        disk: Arc<NodeDisk>,
+        max_open_files: usize,
+        flusher: &Sender<FlushRequest>,
+    ) -> std::io::Result<ListingPool> {
         let (requests, waiting) = channel();
         let (sender, responses) = unbounded_channel();
         let requests_waiting = Arc::new(Mutex::new(waiting));
-        let lister = Arc::new(KeyLister::new(disk));
+        let lister = Arc::new(KeyLister::new(disk).with_max_open_files(max_open_files));
         for number in 0..THREADS {
             let worker = Worker {
                 lister: Arc::clone(&lister),

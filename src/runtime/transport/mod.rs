@@ -35,3 +35,4 @@ pub(super) use quic::endpoint::{
     DialError, EndpointKeys, JOIN_PROTOCOL, Purpose, configs, dial, dial_at, join_transport_config, open, resolve,
 };
 pub(super) use quic::refusal::{NO_SUCH_PROTOCOL, advice, alert_of};
+pub(super) use quic::slots::Slots;

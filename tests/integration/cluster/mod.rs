@@ -7,6 +7,7 @@ mod bench;
 mod certificates;
 mod client;
 mod growth;
+mod descriptors;
 mod join;
 mod layout_change;
 mod limits;

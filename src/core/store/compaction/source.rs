@@ -5,13 +5,12 @@ use crate::base::{Mutation, broken};
 use crate::ring::PartitionId;
 use crate::store::format::names::segment_name;
 use crate::store::format::sealed::SealedSegment;
-use crate::store::key_file::{EntryKind, KeyEntry, KeyFile, KeyFileError};
+use crate::store::key_file::{Descriptor, EntryKind, KeyEntry, KeyFile, KeyFileError};
 use crate::store::{Disk, LostRecord, ReadError, Reader, RecordLocation, RecordOwner, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Maximum number of key files that a compaction opens to check tombstones. They cover 16 GiB of 64 MiB segments and
-/// use a quarter of the usual 1,024 file descriptors.
+/// Maximum number of key files that a compaction opens to check tombstones. They cover 16 GiB of 64 MiB segments.
 pub const MAX_COMPACTION_KEY_FILES: usize = 256;
 
 /// The sealed segments at the start of a compaction. Segments sealed later hold only newer records.
@@ -71,7 +70,10 @@ impl<D: Disk> Source<D> {
         let another = || corrupt(KeyFileError::Corrupt { segment, reason: "does not match the manifest" });
         let sealed = self.sealed.iter().find(|sealed| sealed.segment == segment).ok_or_else(another)?;
         let segment_key = self.reader.codec().keys().segment_key(sealed.data_key);
-        let file = KeyFile::open(self.disk.clone(), segment, sealed.generation, segment_key).map_err(corrupt)?;
+        let has_descriptor = self.key_files.len() < self.reader.max_open_segments();
+        let descriptor = if has_descriptor { Descriptor::Kept } else { Descriptor::PerRead };
+        let file = KeyFile::open_as(self.disk.clone(), segment, sealed.generation, segment_key, descriptor);
+        let file = file.map_err(corrupt)?;
         if sealed.key_file != file.summary().into() {
             return Err(another());
         }

@@ -17,6 +17,7 @@ pub const MAX_OPEN_KEY_FILES: usize = 128;
 pub struct KeyLister<D: Disk> {
     disk: Arc<D>,
     open: Mutex<BTreeMap<u32, Open<D>>>,
+    max_open_files: usize,
 }
 
 /// A cached key file.
@@ -40,7 +41,12 @@ pub enum ListError {
 impl<D: Disk> KeyLister<D> {
     /// Creates a lister for the store on `disk`.
     pub fn new(disk: Arc<D>) -> Self {
-        KeyLister { disk, open: Mutex::default() }
+        KeyLister { disk, open: Mutex::default(), max_open_files: MAX_OPEN_KEY_FILES }
+    }
+
+    /// Keeps at most `count` key files open, or [`MAX_OPEN_KEY_FILES`] if that is fewer.
+    pub fn with_max_open_files(self, count: usize) -> Self {
+        KeyLister { max_open_files: count.min(MAX_OPEN_KEY_FILES), ..self }
     }
 
     /// Returns the keys in `snapshot` that match `query` and belong to a `wanted` partition.
@@ -87,7 +93,7 @@ impl<D: Disk> KeyLister<D> {
         let (descriptor, known) = {
             let open = self.lock();
             let kept = open.values().filter(|open| open.descriptor == Descriptor::Kept).count();
-            let descriptor = if kept < MAX_OPEN_KEY_FILES { Descriptor::Kept } else { Descriptor::PerRead };
+            let descriptor = if kept < self.max_open_files { Descriptor::Kept } else { Descriptor::PerRead };
             let known = open.get(&sealed.segment).filter(|open| open.generation == sealed.generation);
             (descriptor, known.map(|open| open.file.clone()))
         };

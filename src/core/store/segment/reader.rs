@@ -89,6 +89,11 @@ impl<D: Disk> Reader<D> {
         self.write_lock().max_open_files = max_segments.max(1);
     }
 
+    /// Returns the limit on open segment files. Compaction keeps at most as many key files open.
+    pub fn max_open_segments(&self) -> usize {
+        self.read_lock().max_open_files
+    }
+
     pub(crate) fn codec(&self) -> &Arc<Codec> {
         &self.codec
     }

@@ -18,7 +18,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use serde_json::json;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Maximum total size of the values in a batch response, in bytes. The response is built in memory.
 pub const MAX_BATCH_VALUE_BYTES: usize = 16 << 20;
@@ -26,6 +27,36 @@ pub const MAX_BATCH_VALUE_BYTES: usize = 16 << 20;
 /// A 409 up to this size in bytes does not count toward [`MAX_BATCH_VALUE_BYTES`], so that a write that exceeds a sibling
 /// limit is always reported as such.
 const MAX_UNCOUNTED_CONFLICT_BYTES: usize = 4 << 10;
+
+/// The first values of a batch, up to this size in bytes, do not count toward the budget that all batches share. Small
+/// batches therefore succeed while large ones exhaust it.
+const UNSHARED_VALUE_BYTES: usize = 64 << 10;
+
+/// The memory for the values in one batch response.
+struct ValueBudget<'a> {
+    shared: &'a Semaphore,
+    /// The bytes used so far, and the permits that they hold.
+    used: Mutex<(usize, Vec<SemaphorePermit<'a>>)>,
+}
+
+impl ValueBudget<'_> {
+    /// Reserves `bytes` until the budget is dropped. Fails with 503 if this batch or all batches together are too large.
+    fn reserve(&self, bytes: usize) -> Result<(), Problem> {
+        let (used, permits) = &mut *self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let (total, max) = (*used + bytes, MAX_BATCH_VALUE_BYTES);
+        if total > max {
+            let detail = format!("the values in this batch response exceed {max} bytes; read this key separately");
+            return Err(Problem::new(Code::Overloaded, detail).retryable().limit(max));
+        }
+        if total > UNSHARED_VALUE_BYTES && bytes > 0 {
+            let permit = u32::try_from(bytes).ok().and_then(|bytes| self.shared.try_acquire_many(bytes).ok());
+            let detail = "the node has no memory left for the values of batches; read this key separately";
+            permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail).retryable())?);
+        }
+        *used = total;
+        Ok(())
+    }
+}
 
 /// The `key` and `key_b64` fields of an operation. Its result repeats them.
 type KeyFields = (Option<String>, Option<String>);
@@ -58,7 +89,7 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         let (key, parsed) = parse(operation, options).map_err(|reason| malformed(&format!("ops[{index}] {reason}")))?;
         slots.push((key, parsed.map(|operation| operations.push(operation)).err()));
     }
-    let budget = AtomicUsize::new(MAX_BATCH_VALUE_BYTES);
+    let budget = ValueBudget { shared: &request.state.batch_values, used: Mutex::default() };
     let executed = service.batch(&request.caller, operations, |reply| result_of(reply, service, &budget)).await;
     let mut executed = executed.into_iter();
     let results = slots.into_iter().filter_map(|((key, key_b64), invalid)| {
@@ -151,8 +182,8 @@ fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
     query::ttl("ttl", text.trim())
 }
 
-/// Encodes a reply. If its values exceed the remaining `budget` of bytes, the result is a 503 instead.
-fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &AtomicUsize) -> BatchResult {
+/// Encodes a reply. If its values do not fit into `budget`, the result is a 503 instead.
+fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &ValueBudget<'_>) -> BatchResult {
     let response = match reply {
         OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
         OperationReply::Read(reply) => {
@@ -166,11 +197,5 @@ fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &Atom
         }
         _ => 0,
     };
-    if budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| remaining.checked_sub(bytes)).is_ok() {
-        return response.into_batch_result();
-    }
-    let detail =
-        format!("the values in this batch response exceed {MAX_BATCH_VALUE_BYTES} bytes; read this key separately");
-    KeyResponse::from(Problem::new(Code::Overloaded, detail).retryable().limit(MAX_BATCH_VALUE_BYTES))
-        .into_batch_result()
+    budget.reserve(bytes).map_or_else(KeyResponse::from, |()| response).into_batch_result()
 }

@@ -10,7 +10,7 @@ use crate::runtime::http::state::HttpState;
 use crate::runtime::service::{ListItem, ListPage, Listing, ServiceError};
 use axum::body::Body;
 use bytes::Bytes;
-use http_body_util::channel::{Channel, Sender};
+use futures_util::{Stream, stream};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
@@ -21,9 +21,6 @@ const DEFAULT_LIMIT: usize = 100;
 
 /// Items per chunk of a stream.
 const CHUNK_ITEMS: usize = 256;
-
-/// Chunks that are buffered for a slow client before the listing pauses.
-const MAX_BUFFERED_CHUNKS: usize = 2;
 
 /// Attempts per chunk of a stream. Together with [`RETRY_DELAY`] this is long enough for a node to restart.
 const MAX_ATTEMPTS: u32 = 5;
@@ -52,9 +49,7 @@ pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> 
     let mut response = if !is_ndjson {
         response::json(StatusCode::OK, &Page { items: items(first.items, &state), next })
     } else if next.is_some() && limit.is_none() && head.method == Method::GET {
-        let (sender, chunks) = Channel::new(MAX_BUFFERED_CHUNKS);
-        tokio::spawn(stream(state, listing, first, sender));
-        response::with_body(StatusCode::OK, NDJSON, Body::new(chunks))
+        response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks(state, listing, first)))
     } else {
         let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first.items, &state));
         next.into_iter().for_each(|next| response::set(&mut response, NEXT, next));
@@ -79,36 +74,49 @@ fn lines(page: Vec<ListItem>, state: &HttpState) -> Bytes {
     lines.into()
 }
 
-/// Sends pages until the listing is complete or the client disconnects.
-async fn stream(
-    state: Arc<HttpState>,
-    mut listing: Listing,
-    mut page: ListPage,
-    mut sender: Sender<Bytes, ServiceError>,
-) {
-    loop {
-        let chunk = lines(page.items, &state);
-        if (!chunk.is_empty() && sender.send_data(chunk).await.is_err()) || page.continue_after.is_none() {
-            return;
-        }
-        page = match next_with_retries(&mut listing).await {
-            Ok(page) => page,
+/// The next step of a streamed listing.
+enum Step {
+    Send(ListPage),
+    Fetch,
+    Abort(ServiceError),
+    End,
+}
+
+/// Returns the pages as chunks of NDJSON. A page is built only when the connection can take it, so a stalled client
+/// holds one chunk and no listing permit.
+fn chunks(state: Arc<HttpState>, listing: Listing, first: ListPage) -> impl Stream<Item = Result<Bytes, ServiceError>> {
+    stream::unfold((state, listing, Step::Send(first)), |(state, mut listing, step)| async move {
+        let page = match step {
+            Step::Send(page) => Ok(page),
+            Step::Fetch => next_with_retries(&mut listing).await,
+            Step::Abort(error) => {
+                // Lets the connection send the line with the problem first.
+                tokio::task::yield_now().await;
+                return Some((Err(error), (state, listing, Step::End)));
+            }
+            Step::End => return None,
+        };
+        let (chunk, next) = match page {
+            Ok(ListPage { items, continue_after: Some(_) }) => (lines(items, &state), Step::Fetch),
+            Ok(ListPage { items, continue_after: None }) => (lines(items, &state), Step::End),
+            // Aborting resets the connection, so the client detects the truncation even if this line is lost.
             Err(error) => {
-                let line = format!("{}\n", json!({"problem": Problem::from(error.clone()).0}));
-                // Aborting omits the terminating chunk, so the client detects the truncation even if this line is lost.
-                let _ = sender.send_data(line.into()).await;
-                return sender.abort(error);
+                (format!("{}\n", json!({"problem": Problem::from(error.clone()).0})).into(), Step::Abort(error))
             }
         };
-    }
+        Some((Ok(chunk), (state, listing, next)))
+    })
 }
 
 async fn next_with_retries(listing: &mut Listing) -> Result<ListPage, ServiceError> {
-    for _ in 1..MAX_ATTEMPTS {
-        if let Ok(page) = listing.next_page(CHUNK_ITEMS).await {
-            return Ok(page);
+    let mut attempts = 1;
+    loop {
+        match listing.next_page(CHUNK_ITEMS).await {
+            // The stream has only been waiting for its turn.
+            Err(ServiceError::TooManyListings) => continue,
+            Err(_) if attempts < MAX_ATTEMPTS => attempts += 1,
+            result => return result,
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    listing.next_page(CHUNK_ITEMS).await
 }

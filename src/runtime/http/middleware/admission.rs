@@ -63,7 +63,8 @@ async fn authenticate(state: &HttpState, headers: &HeaderMap, peer: &Peer) -> Re
             let basic = decoded.as_deref().and_then(name_and_password).ok_or_else(|| {
                 Problem::unauthenticated("the Authorization header must be Bearer TOKEN or Basic base64(NAME:PASSWORD)")
             })?;
-            Credentials { basic: Some(basic), ..Credentials::default() }
+            let address = peer.address.map(|address| address.ip());
+            Credentials { basic: Some(basic), address, ..Credentials::default() }
         }
     };
     Ok(authenticator.authenticate(credentials, state.service.now()).await?)

@@ -2,6 +2,7 @@
 
 use super::body_budget::{BodyBudget, PartialBodyGuard};
 use super::problem::{Code, Problem};
+use crate::runtime::http::connections::{Stage, in_stage};
 use crate::runtime::service::ServiceError;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -51,6 +52,7 @@ pub(crate) async fn read<'a>(
     if usize::try_from(body.size_hint().lower()).is_ok_and(|declared| declared > limits.max_bytes) {
         return Err(too_large(limits.max_bytes));
     }
+    let _stage = in_stage(Stage::ReceivingBody);
     let collected = tokio::time::timeout(limits.timeout, collect(body, limits.max_bytes, budget)).await;
     collected.unwrap_or_else(|_| {
         let detail = format!("the request body was not received within {} s", limits.timeout.as_secs_f32());
@@ -110,6 +112,7 @@ pub(crate) async fn drain(headers: &HeaderMap, body: &mut Incoming) {
     if body.is_end_stream() || headers.contains_key(EXPECT) {
         return;
     }
+    let _stage = in_stage(Stage::DiscardingBody);
     let rest = async {
         let mut left = DRAIN_BYTES;
         while let Some(Ok(frame)) = body.frame().await {

@@ -1,10 +1,10 @@
 //! Accepts connections, distributes them over the shard threads, and dispatches their requests.
 
+mod connection;
 mod dispatch;
 mod listener;
 mod wake_queue;
 
+pub use connection::serve_stream;
 pub use dispatch::permissions;
-pub use listener::{
-    AssignedConnection, MAX_ASSIGNED_CONNECTIONS, listen, serve, serve_assigned, serve_shared, serve_stream,
-};
+pub use listener::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, listen, serve, serve_assigned, serve_shared};

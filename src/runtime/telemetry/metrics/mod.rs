@@ -45,6 +45,7 @@ pub struct Metrics {
     latency: ThreadFamily<OperationLabel, Latencies>,
     events: ThreadFamily<EventLabel, Count>,
     connections: Gauge,
+    connections_shed: Counter,
     certificates: Family<CertificateLabel, Gauge>,
     hints: Family<TargetLabel, Gauge>,
     hint_bytes: Family<TargetLabel, Gauge>,
@@ -133,6 +134,7 @@ impl Metrics {
             latency: ThreadFamily::default(),
             events: ThreadFamily::default(),
             connections: Gauge::default(),
+            connections_shed: Counter::default(),
             certificates: Family::default(),
             hints: Family::default(),
             hint_bytes: Family::default(),
@@ -174,6 +176,8 @@ impl Metrics {
             self.latency.clone(),
         );
         registry.register("http_connections", "Open client connections", self.connections.clone());
+        let shed = "Client connections closed or refused at a limit";
+        registry.register("http_connections_shed", shed, self.connections_shed.clone());
         let expiry = "Certificate expiry time in Unix seconds";
         registry.register("certificate_expiration_timestamp_seconds", expiry, self.certificates.clone());
         registry.register(
@@ -318,6 +322,11 @@ impl Metrics {
     /// Counts a new client connection as open.
     pub fn connection_opened(&self) {
         self.connections.inc();
+    }
+
+    /// Counts a client connection that was closed or refused at a limit.
+    pub fn connection_shed(&self) {
+        self.connections_shed.inc();
     }
 
     /// Counts a client connection as closed.

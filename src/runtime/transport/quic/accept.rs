@@ -4,6 +4,7 @@ use super::close::Close;
 use super::counters::Counters;
 use super::endpoint::JOIN_PROTOCOL;
 use super::limits::{HANDSHAKE_TIMEOUT, MAX_HANDSHAKES, RETRY_FROM_HANDSHAKES};
+use super::slots::Slots;
 use crate::base::{ClusterId, NodeId};
 use crate::membership::MAX_MEMBERS;
 use crate::runtime::tls::certificates::identity_of;
@@ -14,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -23,7 +23,7 @@ pub(crate) struct Acceptor {
     node: NodeId,
     cluster: ClusterId,
     counters: Arc<Counters>,
-    handshakes: Arc<Semaphore>,
+    handshakes: Slots,
     /// The current connection of each peer, for at most [`MAX_MEMBERS`] peers. A new connection from a peer replaces
     /// its old one.
     newest: Mutex<BTreeMap<NodeId, Connection>>,
@@ -48,7 +48,7 @@ impl Acceptor {
         counters: Arc<Counters>,
         banned: &Arc<BTreeSet<NodeId>>,
     ) -> Arc<Self> {
-        let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+        let handshakes = Slots::new(MAX_HANDSHAKES);
         let (banned, join_handler) = (Arc::clone(banned), Arc::default());
         Arc::new(Self { node, cluster, counters, handshakes, newest: Mutex::default(), banned, join_handler })
     }
@@ -68,22 +68,16 @@ impl Acceptor {
         let mut tasks = JoinSet::new();
         while let Some(incoming) = endpoint.accept().await {
             while tasks.try_join_next().is_some() {}
-            let free = self.handshakes.available_permits();
-            if free <= MAX_HANDSHAKES - RETRY_FROM_HANDSHAKES && !incoming.remote_address_validated() {
+            if self.handshakes.in_use() >= RETRY_FROM_HANDSHAKES && !incoming.remote_address_validated() {
                 // If a retry is not allowed, dropping the attempt refuses it.
                 let _ = incoming.retry();
                 continue;
             }
-            let Ok(permit) = Arc::clone(&self.handshakes).try_acquire_owned() else {
-                self.counters.refused.add(1);
-                incoming.refuse();
-                continue;
-            };
+            let admitting = Arc::clone(&self);
+            let handshake = self.handshakes.run(async move { admitting.admit(incoming).await });
             let (acceptor, serve) = (Arc::clone(&self), serve.clone());
             tasks.spawn(async move {
-                let admitted = acceptor.admit(incoming).await;
-                drop(permit);
-                match admitted {
+                match handshake.await.flatten() {
                     Some(Admitted::Peer(peer, connection)) => {
                         serve(peer, connection.clone()).await;
                         acceptor.forget(peer, &connection);

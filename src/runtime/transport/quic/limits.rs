@@ -65,7 +65,7 @@ pub const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// more than 64 KiB. quinn allocates 2,048 times this size for receiving, of which it touches 2 MiB.
 pub const MAX_UDP_PAYLOAD_BYTES: u16 = 6_500;
 
-/// Maximum concurrent handshakes, each of which costs about 1 ms of CPU. Further connections are refused.
+/// Maximum concurrent handshakes, each of which costs about 1 ms of CPU. A further one cancels the oldest.
 pub const MAX_HANDSHAKES: usize = 128;
 
 /// With this many handshakes in progress, a client must first validate its address with a QUIC Retry.

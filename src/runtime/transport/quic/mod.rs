@@ -9,4 +9,5 @@ pub(crate) mod endpoint;
 pub mod limits;
 pub(crate) mod refusal;
 mod runtime;
+pub(crate) mod slots;
 mod trickle;

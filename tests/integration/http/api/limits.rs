@@ -5,7 +5,7 @@ use dunlin::client::{Method, Request};
 use dunlin::runtime::http::{HttpLimits, MAX_HEADERS};
 use serde_json::json;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 #[test]
@@ -126,7 +126,7 @@ fn listing_over_the_limit_gets_503_until_another_ends() {
             while api.core.lock().unwrap().held.as_ref().is_some_and(|held| held.len() < 2) {
                 tokio::task::yield_now().await;
             }
-            assert_eq!(status_and_code(&api.get("/kv").await), problem(503, "overloaded"));
+            assert_eq!(status_and_code(&api.get("/kv?timeout=10ms").await), problem(503, "overloaded"));
             // Dropping the reply channels makes the parked listings fail with 504.
             api.core.lock().unwrap().held = None;
         };
@@ -136,22 +136,6 @@ fn listing_over_the_limit_gets_503_until_another_ends() {
             [problem(504, "outcome_unknown"), problem(504, "outcome_unknown")]
         );
         assert_eq!(api.get("/kv").await.status, 200);
-    });
-}
-
-#[test]
-fn connection_over_the_limit_gets_503() {
-    with_limits(HttpLimits { max_connections: 2, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
-        assert_eq!(api.get("/livez").await.status, 200);
-        let mut second = TcpStream::connect(api.address).await.unwrap();
-        second.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-        let mut begun = [0; 12];
-        second.read_exact(&mut begun).await.unwrap();
-        assert_eq!(&begun, b"HTTP/1.1 200");
-        let mut refused = TcpStream::connect(api.address).await.unwrap();
-        let mut response = String::new();
-        refused.read_to_string(&mut response).await.unwrap();
-        assert!(response.starts_with("HTTP/1.1 503 ") && response.contains("\"overloaded\""), "{response}");
     });
 }
 

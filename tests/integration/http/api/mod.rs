@@ -3,6 +3,7 @@
 mod batches;
 mod docs;
 mod fixture;
+mod greedy_clients;
 mod limits;
 mod listing;
 mod node;

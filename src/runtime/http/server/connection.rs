@@ -1,0 +1,180 @@
+//! Serves one connection: the TLS handshake, its requests, and closing it when it is shed.
+
+use super::dispatch;
+use crate::runtime::http::connections::{
+    Connection, ConnectionTable, Stage, TrackedBody, TrackedStream, on_connection,
+};
+use crate::runtime::http::limits::MAX_HEADERS;
+use crate::runtime::http::peer::Peer;
+use crate::runtime::http::state::HttpState;
+use crate::runtime::http::tls::{HttpTls, common_name};
+use futures_util::FutureExt;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use socket2::SockRef;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_io_timeout::TimeoutWriter;
+
+/// Size of a connection's read buffer, unless `max_header_bytes` is larger.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// The response to a connection that is refused or shed. Sending it needs no task and no parsing.
+const OVERLOADED_RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n\
+    retry-after: 1\r\nconnection: close\r\ncontent-length: 168\r\n\r\n\
+    {\"type\":\"urn:dunlin:problem:overloaded\",\"title\":\"Node is overloaded\",\"status\":503,\
+    \"detail\":\"too many connections\",\"code\":\"overloaded\",\"in_doubt\":false,\"retryable\":true}";
+
+/// The state in which a connection ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    BetweenResponses,
+    WithinResponse,
+}
+
+/// Serves plain HTTP on an arbitrary stream until either side closes it. The stream does not count toward
+/// `max_connections`.
+pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, state: &Arc<HttpState>) {
+    let Some(connection) = ConnectionTable::new(&state.limits).admit(None).await else { return };
+    let peer = Peer { connected_while_draining: state.is_draining(), ..Peer::default() };
+    // The sender must stay alive, because dropping it signals shutdown.
+    let (_running, stopped) = watch::channel(false);
+    serve_requests(with_write_timeout(stream, state.limits.write_timeout), &peer, &connection, state, stopped).await;
+}
+
+/// Serves an accepted socket until either side closes it, it is shed, or the server stops.
+pub(super) async fn serve_socket(
+    mut socket: TcpStream,
+    connection: &Arc<Connection>,
+    state: &Arc<HttpState>,
+    stopped: watch::Receiver<bool>,
+) {
+    // Responses are written whole, so Nagle's algorithm would only add latency. A failure here is harmless.
+    let _ = socket.set_nodelay(true);
+    state.service.metrics().connection_opened();
+    // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
+    let address = socket.peer_addr().ok().map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
+    let peer = Peer { address, certificate: None, connected_while_draining: state.is_draining() };
+    let stream = with_write_timeout(&mut socket, state.limits.write_timeout);
+    let ending = match &state.tls {
+        None => serve_requests(stream, &peer, connection, state, stopped).await,
+        Some(tls) => match tls_handshake(stream, tls, connection, state).await {
+            Some((stream, certificate)) => {
+                serve_requests(stream, &Peer { certificate, ..peer }, connection, state, stopped).await
+            }
+            None => Ending::BetweenResponses,
+        },
+    };
+    if ending == Ending::WithinResponse {
+        // A reset frees the kernel's buffers. It is also the only way to tell an HTTP/1.0 client, such as a proxy, that
+        // a streamed response is incomplete. This fails only if the connection is already gone.
+        let _ = SockRef::from(&socket).set_linger(Some(Duration::ZERO));
+    }
+    state.service.metrics().connection_closed();
+}
+
+/// Best effort. The response fits into the send buffer of a new socket.
+pub(super) fn refuse(socket: &TcpStream) {
+    let _ = SockRef::from(socket).send(OVERLOADED_RESPONSE);
+}
+
+/// Makes writes fail after `timeout` without progress, so that a client that does not read cannot pin memory.
+fn with_write_timeout<S: AsyncWrite>(stream: S, timeout: Duration) -> Pin<Box<TimeoutWriter<S>>> {
+    let mut stream = TimeoutWriter::new(stream);
+    stream.set_timeout(Some(timeout));
+    Box::pin(stream)
+}
+
+/// Returns the TLS stream and the common name of the client certificate, if any. Returns `None` if the handshake fails
+/// or times out, or if the connection is shed.
+async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    tls: &HttpTls,
+    connection: &Connection,
+    state: &HttpState,
+) -> Option<(tokio_rustls::server::TlsStream<S>, Option<String>)> {
+    let stream = tokio::select! {
+        accepted = tokio::time::timeout(state.limits.header_timeout, tls.acceptor().accept(stream)) => accepted.ok()?.ok()?,
+        () = connection.shed() => {
+            state.service.metrics().connection_shed();
+            return None;
+        }
+    };
+    let (_, session) = stream.get_ref();
+    let name = session.peer_certificates().and_then(|chain| chain.first()).and_then(common_name);
+    Some((stream, name))
+}
+
+async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    peer: &Peer,
+    connection: &Arc<Connection>,
+    state: &Arc<HttpState>,
+    mut stopped: watch::Receiver<bool>,
+) -> Ending {
+    let service = service_fn(|request| async {
+        connection.on_request();
+        let response = dispatch::handle(state, request, peer).await;
+        Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, Arc::clone(connection))))
+    });
+    let until_closed = async {
+        let mut served = pin!(
+            http1::Builder::new()
+                .timer(TokioTimer::new())
+                .header_read_timeout(state.limits.header_timeout)
+                .max_headers(MAX_HEADERS)
+                .max_header_size(state.limits.max_header_bytes)
+                .max_buf_size(BUFFER_BYTES.max(state.limits.max_header_bytes))
+                .serve_connection(TokioIo::new(TrackedStream::new(&mut stream, connection)), service)
+        );
+        let (mut is_stopping, mut is_shed) = (false, false);
+        loop {
+            tokio::select! {
+                // A request that has just arrived is served before the connection is shed.
+                biased;
+                // On an error, hyper has already sent an error response where that was possible.
+                result = &mut served => return (result.is_ok(), false),
+                _ = stopped.wait_for(|stopped| *stopped), if !is_stopping => is_stopping = true,
+                () = connection.shed() => {
+                    if !std::mem::replace(&mut is_shed, true) {
+                        state.service.metrics().connection_shed();
+                    }
+                    if connection.is_waiting_for_client() {
+                        return (false, connection.can_refuse());
+                    }
+                }
+            }
+            served.as_mut().graceful_shutdown();
+        }
+    };
+    let (is_complete, is_refused) = on_connection(connection, until_closed).await;
+    if is_refused {
+        // A request that is on its way then gets a definite 503 instead of an unknown outcome. Best effort.
+        let _ = stream.write_all(OVERLOADED_RESPONSE).now_or_never();
+    }
+    if !is_complete && connection.stage() == Stage::Flushing {
+        Ending::WithinResponse
+    } else {
+        Ending::BetweenResponses
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overloaded_response_has_the_correct_content_length() {
+        let text = std::str::from_utf8(OVERLOADED_RESPONSE).unwrap();
+        let (head, body) = text.split_once("\r\n\r\n").unwrap();
+        assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
+        assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["code"], "overloaded");
+    }
+}
