@@ -33,7 +33,8 @@ pub(super) struct Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Node {
     pub(super) url: Uri,
-    pub(super) address: SocketAddr,
+    /// All addresses of the host name. The node may listen on only one of them.
+    pub(super) addresses: Vec<SocketAddr>,
     /// Value of the `Host` header.
     pub(super) host: String,
     /// Value of the `Authorization` header.
@@ -87,7 +88,7 @@ impl Target {
     /// Returns the addresses of the nodes whose resource usage should be measured. This includes nodes that receive no
     /// client requests, because they still work as replicas.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        let named: Vec<SocketAddr> = self.nodes.iter().map(|node| node.address).collect();
+        let named: Vec<SocketAddr> = self.nodes.iter().flat_map(|node| node.addresses.iter().copied()).collect();
         let living = self.living_addresses.iter().flatten().filter_map(|address| address.parse().ok());
         let living: Vec<SocketAddr> = living.collect();
         // The loopback addresses of a remote cluster do not refer to this machine, even if a local tunnel leads there.
@@ -116,9 +117,8 @@ impl Node {
         };
         let parsed = url.parse::<Uri>().ok().filter(|_| !host.contains('/')).ok_or_else(expected)?;
         let named = if parsed.port().is_some() { host.to_owned() } else { format!("{host}:{port}") };
-        let mut addresses = named.to_socket_addrs().map_err(|error| format!("{url}: {error}"))?;
-        let address = addresses.next().ok_or_else(|| format!("{url}: the host name has no address"))?;
-        Ok(Node { url: parsed, address, host: host.to_owned(), authorization: None })
+        let addresses = named.to_socket_addrs().map_err(|error| format!("{url}: {error}"))?.collect();
+        Ok(Node { url: parsed, addresses, host: host.to_owned(), authorization: None })
     }
 }
 
@@ -135,7 +135,7 @@ async fn fetch_cluster(client: &Client, limit: Duration) -> Option<Cluster> {
 /// Fails unless at least one node accepts a TCP connection.
 async fn check_reachable(nodes: &[Node]) -> Result<(), String> {
     let mut attempts = JoinSet::new();
-    for address in nodes.iter().map(|node| node.address) {
+    for address in nodes.iter().flat_map(|node| node.addresses.iter().copied()) {
         attempts.spawn(async move { (address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
     }
     let mut failed = Vec::new();
@@ -168,10 +168,10 @@ mod tests {
     #[test]
     fn url_is_parsed_into_host_and_port() {
         let node = Node::at("http://127.0.0.1:8101/").unwrap();
-        assert_eq!((node.address, node.host.as_str()), ("127.0.0.1:8101".parse().unwrap(), "127.0.0.1:8101"));
-        assert_eq!(Node::at("http://[::1]:9").unwrap().address, "[::1]:9".parse().unwrap());
+        assert_eq!((node.addresses[0], node.host.as_str()), ("127.0.0.1:8101".parse().unwrap(), "127.0.0.1:8101"));
+        assert_eq!(Node::at("http://[::1]:9").unwrap().addresses[0], "[::1]:9".parse().unwrap());
         assert_eq!(
-            ["http", "https"].map(|by| Node::at(&format!("{by}://127.0.0.1")).unwrap().address.port()),
+            ["http", "https"].map(|by| Node::at(&format!("{by}://127.0.0.1")).unwrap().addresses[0].port()),
             [80, 443]
         );
         for url in ["", "127.0.0.1:1", "ftp://127.0.0.1:1", "http://127.0.0.1:1/kv", "http://"] {

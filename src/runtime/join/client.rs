@@ -4,9 +4,11 @@ use super::message::{JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_RESPONSE_BYTES
 use super::pinned_verifier::PinnedVerifier;
 use super::ticket::Ticket;
 use crate::runtime::tls::certificates::{node_name, provider};
-use crate::runtime::transport::{DialError, JOIN_PROTOCOL, NO_SUCH_PROTOCOL, alert_of, dial, join_transport_config};
+use crate::runtime::transport::{
+    DialError, DualStackEndpoint, JOIN_PROTOCOL, NO_SUCH_PROTOCOL, alert_of, dial, join_transport_config,
+};
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ClientConfig, Connection, Endpoint, VarInt};
+use quinn::{ClientConfig, Connection, EndpointConfig, VarInt};
 use rustls::client::Resumption;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use tokio::time::timeout;
 
 /// A QUIC client that sends join requests to the issuer named in a ticket.
 pub(super) struct JoinClient {
-    endpoint: Endpoint,
+    endpoint: DualStackEndpoint,
     client: ClientConfig,
     pinned: Arc<PinnedVerifier>,
     address: String,
@@ -59,7 +61,8 @@ impl JoinClient {
         let tls = QuicClientConfig::try_from(tls).map_err(|error| local(&error))?;
         let mut client = ClientConfig::new(Arc::new(tls));
         client.transport_config(Arc::new(join_transport_config()));
-        let endpoint = Endpoint::client(SocketAddr::new(from, 0)).map_err(|error| local(&error))?;
+        let endpoint = DualStackEndpoint::bind(SocketAddr::new(from, 0), EndpointConfig::default(), None);
+        let endpoint = endpoint.map_err(|error| local(&error))?;
         let name = node_name(ticket.invitation.issuer, ticket.invitation.cluster);
         Ok(Self { endpoint, client, pinned, address: ticket.issuer_address.clone(), name })
     }

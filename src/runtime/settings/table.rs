@@ -38,10 +38,11 @@ settings! {
         /// dunlin-data.
         data_dir: PathBuf = "data", Bounds::NONE;
         "Set it to keep the data on a dedicated disk."
-        /// The address of the HTTP API. With port 0 the kernel chooses a port.
+        /// The address of the HTTP API. With port 0 the kernel chooses a port. [::] accepts IPv6 and IPv4, and
+        /// 0.0.0.0 only IPv4.
         http_address: SocketAddr = "127.0.0.1:8101", Bounds::NONE;
         "Change it to accept clients from other machines, and set tls.http_certificate."
-        /// The address for QUIC (UDP) traffic from other nodes.
+        /// The address for QUIC (UDP) traffic from other nodes. Both 0.0.0.0 and [::] accept IPv4 and IPv6.
         peer_address: SocketAddr = "127.0.0.1:7400", Bounds::NONE;
         "Change it to accept peers from other machines. A new port also requires a layout change."
         /// The address that other nodes use to reach this node. Its host is also advertised to clients if http_address

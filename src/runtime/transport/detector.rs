@@ -4,14 +4,15 @@
 //! time out.
 
 use super::{
-    Acceptor, Close, Counters, DialError, EndpointKeys, Purpose, TransportCounters, TransportError, advice, configs,
-    dial_at, limits, open, peer_of, resolve,
+    Acceptor, Close, Counters, DialError, DualStackEndpoint, EndpointKeys, Purpose, TransportCounters, TransportError,
+    advice, configs, dial_any, dial_at, limits, open, peer_of, resolve,
 };
 use crate::base::{ClusterId, NodeId};
 use crate::membership::{MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
+use crate::runtime::process::log_throttle::LogThrottle;
 use crate::runtime::tls::certificates::{CertificateError, TlsFiles, cluster_name};
 use bytes::Bytes;
-use quinn::{ClientConfig, Connection, Endpoint};
+use quinn::{ClientConfig, Connection};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,14 +58,14 @@ impl DetectorCertificates {
         let Self(network) = self;
         tls.check(network.node, network.cluster)?;
         let (server, client) = configs(tls, Purpose::Detection)?;
-        network.endpoint.set_server_config(Some(server));
+        network.endpoint.listening().set_server_config(Some(server));
         *lock(&network.client) = client;
         Ok(())
     }
 }
 
-/// A packet from another node of the cluster. Responses can be sent to `from`, because nodes dial from the socket they
-/// listen on.
+/// A packet from another node of the cluster. Responses can be sent to `from`, because they use the connection on which
+/// the packet arrived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DetectorPacket {
     /// A packet received as a QUIC datagram.
@@ -94,7 +95,7 @@ enum Payload {
 
 /// State shared by the endpoint's tasks.
 struct Network {
-    endpoint: Endpoint,
+    endpoint: DualStackEndpoint,
     client: Mutex<ClientConfig>,
     name: String,
     node: NodeId,
@@ -124,6 +125,7 @@ struct Contact {
     waiting: PendingPayloads,
     /// The refusal that was last logged for this address.
     logged_advice: Option<&'static str>,
+    warnings: LogThrottle,
     last_used: u64,
 }
 
@@ -163,7 +165,7 @@ impl DetectorEndpoint {
         let listener = Arc::clone(&network);
         let serve = move |peer, connection| Arc::clone(&listener).listen(peer, connection, sender.clone());
         let acceptor = Acceptor::new(node, cluster, Arc::clone(&network.counters), tls.banned());
-        let accepting = tokio::spawn(acceptor.run(network.endpoint.clone(), serve)).abort_handle();
+        let accepting = tokio::spawn(acceptor.run(network.endpoint.listening().clone(), serve)).abort_handle();
         Ok(Self { network, packets, accepting })
     }
 
@@ -174,7 +176,7 @@ impl DetectorEndpoint {
 
     /// Returns the address that the socket is bound to.
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
-        self.network.endpoint.local_addr()
+        self.network.endpoint.listening().local_addr()
     }
 
     /// Returns a handle for replacing the certificates from any thread.
@@ -355,21 +357,14 @@ impl Network {
         {
             return Ok(known);
         }
-        let mut last = DialError::NoAddress;
-        for remote in shuffled(found).into_iter().take(limits::MAX_ADDRESSES_PER_DIAL) {
-            if let Some(known) = known(&remote) {
-                return Ok(known);
-            }
-            match self.dial(name, remote).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        dial_any(shuffled(found), |remote| self.dial(name, remote)).await
     }
 
-    /// Dials `remote`, checks its identity and starts listening on the connection.
+    /// Dials `remote`, checks its identity and starts listening on the connection. Reuses an open connection.
     async fn dial(self: &Arc<Self>, name: &str, remote: SocketAddr) -> Result<Connection, DialError> {
+        if let Some(known) = self.connection_to(&canonical(remote)) {
+            return Ok(known);
+        }
         let client = lock(&self.client).clone();
         let connection = dial_at(&self.endpoint, &client, remote, &self.name).await?;
         self.counters.connected.add(1);
@@ -401,8 +396,15 @@ impl Network {
         let Some(contact) = contacts.by_address.get_mut(address) else { return };
         let old = std::mem::take(&mut contact.waiting);
         self.counters.dropped_unreachable.add((old.datagrams.len() + old.full_syncs.len()) as u64);
-        if let DialError::Connection(error) = error {
-            log_refusal_once(&mut contact.logged_advice, address, Some(error));
+        match error {
+            DialError::OwnAddress => {}
+            DialError::Connection(error) if advice(error).is_some() => {
+                log_refusal_once(&mut contact.logged_advice, address, Some(error));
+            }
+            _ if contact.warnings.allows(Instant::now()) => {
+                tracing::warn!(address, "cannot connect to a membership address, retrying: {error}");
+            }
+            _ => {}
         }
     }
 

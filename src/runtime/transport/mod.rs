@@ -31,8 +31,10 @@ pub use received::Received;
 pub(super) use quic::accept::{Acceptor, JoinHandler, peer_of};
 pub(super) use quic::close::Close;
 pub(super) use quic::counters::Counters;
+pub(super) use quic::dual_stack::DualStackEndpoint;
 pub(super) use quic::endpoint::{
-    DialError, EndpointKeys, JOIN_PROTOCOL, Purpose, configs, dial, dial_at, join_transport_config, open, resolve,
+    DialError, EndpointKeys, JOIN_PROTOCOL, Purpose, configs, dial, dial_any, dial_at, join_transport_config, open,
+    resolve,
 };
 pub(super) use quic::refusal::{NO_SUCH_PROTOCOL, advice, alert_of};
 pub(super) use quic::slots::Slots;

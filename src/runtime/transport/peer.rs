@@ -5,6 +5,7 @@ use super::peer_names::PeerNames;
 use super::queue::{Pushed, Queue};
 use super::quic::close::Close;
 use super::quic::counters::Counters;
+use super::quic::dual_stack::DualStackEndpoint;
 use super::quic::endpoint::{DialError, dial};
 use super::quic::limits::{
     BULK_FROM_BYTES, BULK_QUEUE_BYTES, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_BACKOFF,
@@ -12,8 +13,9 @@ use super::quic::limits::{
 };
 use crate::base::NodeId;
 use crate::runtime::process::aligned_timer::next_tick;
+use crate::runtime::process::log_throttle::LogThrottle;
 use bytes::{Bytes, BytesMut};
-use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, SendStream, WriteError};
+use quinn::{ClientConfig, Connection, ConnectionError, SendStream, WriteError};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -40,7 +42,7 @@ pub(crate) type Links = BTreeMap<NodeId, u64>;
 
 /// The state that a peer's task needs in order to dial.
 pub(crate) struct Dialler {
-    pub(crate) endpoint: Endpoint,
+    pub(crate) endpoint: DualStackEndpoint,
     pub(crate) client: Arc<Mutex<ClientConfig>>,
     /// The TLS server name of the peer.
     pub(crate) name: String,
@@ -121,6 +123,7 @@ impl Peer {
     pub(crate) async fn run(self: Arc<Self>, dialler: Dialler) {
         let mut back_off = BackOff(INITIAL_BACKOFF);
         let mut changes = self.address.subscribe();
+        let mut warnings = LogThrottle::default();
         loop {
             let address = changes.borrow_and_update().clone();
             self.clear_wake().await;
@@ -133,7 +136,7 @@ impl Peer {
                             back_off = BackOff(INITIAL_BACKOFF);
                         }
                     }
-                    Err(error) => self.on_dial_failed(&dialler, &address, &error),
+                    Err(error) => self.on_dial_failed(&dialler, &address, &error, &mut warnings),
                 },
                 _ = changes.changed() => changes.mark_changed(),
                 () = self.stale_dial(Instant::now() + STALE_DIAL) => {
@@ -166,8 +169,13 @@ impl Peer {
     }
 
     /// Drops the queued frames, which would be outdated by the time the peer is reachable.
-    fn on_dial_failed(&self, dialler: &Dialler, address: &str, error: &DialError) {
-        tracing::debug!(peer = %self.node, name = dialler.names.get(self.node), address, %error, "dial failed");
+    fn on_dial_failed(&self, dialler: &Dialler, address: &str, error: &DialError, warnings: &mut LogThrottle) {
+        let name = dialler.names.get(self.node);
+        if warnings.allows(Instant::now()) {
+            tracing::warn!(peer = %self.node, name, address, "cannot connect to a peer, retrying: {error}");
+        } else {
+            tracing::debug!(peer = %self.node, name, address, %error, "dial failed");
+        }
         dialler.counters.failed_dials.add(1);
         dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.bulk.clear());
     }
@@ -218,7 +226,8 @@ impl Dialler {
     async fn connect(&self, address: &str) -> Result<(Connection, u64), DialError> {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let connection = dial(&self.endpoint, &client, address, &self.name).await?;
-        let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection)).await.map_err(|_| DialError::Timeout)??;
+        let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection)).await;
+        let hello = hello.map_err(|_| DialError::Timeout(connection.remote_address()))??;
         Ok((connection, hello.epoch))
     }
 

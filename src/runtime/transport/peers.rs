@@ -8,6 +8,7 @@ use super::queue::Pushed;
 use super::quic::accept::{Acceptor, JoinHandler};
 use super::quic::close::Close;
 use super::quic::counters::{Counters, TransportCounters};
+use super::quic::dual_stack::DualStackEndpoint;
 use super::quic::endpoint::{EndpointKeys, Purpose, TransportError, configs, open};
 use super::quic::limits::{CLOSE_TIMEOUT, RECEIVED_BATCHES};
 use super::reader::StreamReader;
@@ -17,7 +18,7 @@ use crate::node::Sharding;
 use crate::replication::{AntiEntropyMessage, Message, ReplicateRequest, RequestId};
 use crate::runtime::tls::certificates::{CertificateError, TlsFiles, node_name};
 use bytes::Bytes;
-use quinn::{ClientConfig, Endpoint};
+use quinn::ClientConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -48,7 +49,7 @@ pub struct TransportConfig {
 
 /// A node's data endpoint. Sending is best effort and never blocks.
 pub struct Transport {
-    endpoint: Endpoint,
+    endpoint: DualStackEndpoint,
     node: NodeId,
     cluster: ClusterId,
     epoch: u64,
@@ -117,7 +118,7 @@ impl Transport {
         let serve = move |peer, connection| Arc::clone(&stream_reader).serve(peer, connection);
         let acceptor = Acceptor::new(node, cluster, Arc::clone(&counters), tls.banned());
         let (banned, join_handler) = (Arc::clone(tls.banned()), Arc::clone(acceptor.join_handler()));
-        let accepting = tokio::spawn(acceptor.run(opened.endpoint.clone(), serve)).abort_handle();
+        let accepting = tokio::spawn(acceptor.run(opened.endpoint.listening().clone(), serve)).abort_handle();
         let transport = Self {
             endpoint: opened.endpoint,
             node,
@@ -144,7 +145,7 @@ impl Transport {
 
     /// Returns the address that the socket is bound to.
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
-        self.endpoint.local_addr()
+        self.endpoint.listening().local_addr()
     }
 
     /// Sets the name that log lines show for a peer.
@@ -220,7 +221,7 @@ impl Transport {
     pub fn replace_tls(&self, tls: &TlsFiles) -> Result<(), CertificateError> {
         tls.check(self.node, self.cluster)?;
         let (server, client) = configs(tls, Purpose::Data)?;
-        self.endpoint.set_server_config(Some(server));
+        self.endpoint.listening().set_server_config(Some(server));
         *lock(&self.client) = client;
         Ok(())
     }

@@ -37,10 +37,15 @@ impl Cluster {
 
     /// Like [`Cluster::init`], with the given number of partitions.
     pub(crate) fn init_partitions(nodes: &[(&str, u16)], partitions: usize) -> Cluster {
-        let directory = tempfile::tempdir().unwrap();
         let named: Vec<String> = nodes.iter().map(|(name, port)| format!("{name}=localhost:{port}")).collect();
+        Cluster::init_at(&named, partitions)
+    }
+
+    /// Initializes a cluster from `NAME=HOST:PORT` entries.
+    pub(crate) fn init_at(nodes: &[String], partitions: usize) -> Cluster {
+        let directory = tempfile::tempdir().unwrap();
         let mut init = dunlin();
-        init.args(["cluster", "init", "--partitions", &partitions.to_string(), "--nodes", &named.join(",")]);
+        init.args(["cluster", "init", "--partitions", &partitions.to_string(), "--nodes", &nodes.join(",")]);
         init.args(["--replicas", &nodes.len().min(3).to_string(), "--dir"]).arg(directory.path().join("cluster"));
         let output = init.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -16,7 +16,7 @@ use crate::runtime::process::error::kind_of;
 use crate::runtime::process::log_throttle::LogThrottle;
 use crate::store::DiskErrorKind;
 use socket2::SockRef;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,9 +46,17 @@ const BACKLOG: u32 = 4096;
 /// makes the node generate and buffer megabytes of responses.
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
-/// Binds a listener with a large backlog. Must be called within a Tokio runtime.
+/// Binds a listener with a large backlog. `[::]` also accepts IPv4, and only IPv4 on a system without IPv6. Must be
+/// called within a Tokio runtime.
 pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let is_dual_stack = address.ip() == Ipv6Addr::UNSPECIFIED;
+    let socket = match if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() } {
+        Err(_) if is_dual_stack => return listen((Ipv4Addr::UNSPECIFIED, address.port()).into()),
+        socket => socket?,
+    };
+    if is_dual_stack {
+        SockRef::from(&socket).set_only_v6(false)?;
+    }
     // Lets a restarted node bind while its previous connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;

@@ -1,19 +1,16 @@
 //! Opens and dials QUIC endpoints.
 
 use super::ack_frequency::ack_frequency;
+use super::dual_stack::{DualStackEndpoint, race};
 use super::limits::{
     CONNECTION_WINDOW_BYTES, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP, KEEP_ALIVE,
-    MAX_ADDRESSES_PER_DIAL, MAX_UDP_PAYLOAD_BYTES, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES,
+    MAX_UDP_PAYLOAD_BYTES, RESOLVE_TIMEOUT, STREAM_WINDOW_BYTES,
 };
-use super::runtime::QuicRuntime;
 use super::trickle::TrickleConfig;
 use crate::runtime::tls::certificates::{CertificateError, TlsFiles};
 use quinn::crypto::{CryptoError, HmacKey};
-use quinn::{
-    ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt,
-};
+use quinn::{ClientConfig, Connection, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
-use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,9 +19,6 @@ use tokio::time::timeout;
 
 /// The ALPN protocol for join requests, which an issuer's data endpoint accepts without a client certificate.
 pub(crate) const JOIN_PROTOCOL: &[u8] = b"dunlin-join/1";
-
-/// Number of socket buffer sizes to try, each half of the previous one.
-const BUFFER_SIZE_ATTEMPTS: u32 = 5;
 
 /// Random keys that persist across restarts. They let a restarted node reset its old connections, so that peers do not
 /// have to wait for the idle timeout.
@@ -45,7 +39,7 @@ pub(crate) enum Purpose {
 
 /// A bound endpoint and its configuration for outgoing connections.
 pub(crate) struct Opened {
-    pub(crate) endpoint: Endpoint,
+    pub(crate) endpoint: DualStackEndpoint,
     pub(crate) client: ClientConfig,
 }
 
@@ -69,15 +63,20 @@ pub enum TransportError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
     #[error("cannot resolve the host name: {0}")]
-    Resolve(#[from] io::Error),
-    #[error("the host name has no address in this endpoint's IP family")]
+    Resolve(io::Error),
+    #[error("the host name has no address")]
     NoAddress,
+    #[error("cannot open a socket for the IP family of {0}: {1}")]
+    Socket(SocketAddr, io::Error),
     #[error(transparent)]
     Connect(#[from] quinn::ConnectError),
     #[error(transparent)]
     Connection(#[from] quinn::ConnectionError),
-    #[error("no response within {HANDSHAKE_TIMEOUT:?}")]
-    Timeout,
+    #[error(
+        "no response from {0} within {HANDSHAKE_TIMEOUT:?}; check that the node is running and listens on that \
+         address, and that UDP traffic can reach it"
+    )]
+    Timeout(SocketAddr),
     #[error("the address belongs to this node")]
     OwnAddress,
     #[error("the address belongs to a banned node or to another cluster")]
@@ -135,10 +134,8 @@ pub(crate) fn open(
     purpose: Purpose,
 ) -> Result<Opened, TransportError> {
     let (server, client) = configs(tls, purpose)?;
-    let bind = |error| TransportError::Bind { address, error };
-    let socket = socket(address).map_err(bind)?;
-    let endpoint =
-        Endpoint::new(endpoint_config(keys, purpose), Some(server), socket, Arc::new(QuicRuntime)).map_err(bind)?;
+    let endpoint = DualStackEndpoint::bind(address, endpoint_config(keys, purpose), Some(server));
+    let endpoint = endpoint.map_err(|error| TransportError::Bind { address, error })?;
     Ok(Opened { endpoint, client })
 }
 
@@ -152,54 +149,50 @@ pub(crate) fn configs(tls: &TlsFiles, purpose: Purpose) -> Result<(ServerConfig,
     Ok((server, client))
 }
 
-/// Resolves `host:port` to the addresses that `endpoint` can reach, in the resolver's order.
-pub(crate) async fn resolve(endpoint: &Endpoint, address: &str) -> Result<Vec<SocketAddr>, DialError> {
-    let here = endpoint.local_addr()?;
-    let found =
-        timeout(HANDSHAKE_TIMEOUT, tokio::net::lookup_host(address)).await.map_err(|_| DialError::Timeout)??;
-    Ok(found.filter(|remote| remote.is_ipv4() == here.is_ipv4() || here.is_ipv6()).collect())
+/// Resolves `host:port`. The addresses that the listening socket can reach come first, otherwise in the resolver's order.
+pub(crate) async fn resolve(endpoint: &DualStackEndpoint, address: &str) -> Result<Vec<SocketAddr>, DialError> {
+    let found = timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await;
+    let found = found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(DialError::Resolve)?;
+    let mut found: Vec<SocketAddr> = found.collect();
+    found.sort_by_key(|remote| !endpoint.listens_for(*remote));
+    Ok(found)
 }
 
-/// Resolves `host:port` and dials its addresses in order until one succeeds.
+/// Resolves `host:port` and connects to one of its addresses.
 pub(crate) async fn dial(
-    endpoint: &Endpoint,
+    endpoint: &DualStackEndpoint,
     client: &ClientConfig,
     address: &str,
     name: &str,
 ) -> Result<Connection, DialError> {
-    let mut last = DialError::NoAddress;
-    for remote in resolve(endpoint, address).await?.into_iter().take(MAX_ADDRESSES_PER_DIAL) {
-        match dial_at(endpoint, client, remote, name).await {
-            Ok(connection) => return Ok(connection),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+    let found = resolve(endpoint, address).await?;
+    dial_any(found, |remote| dial_at(endpoint, client, remote, name)).await
+}
+
+/// Races `attempt` over `addresses`. If all attempts fail, returns the error that says most about the peer.
+pub(crate) async fn dial_any<Attempt: Future<Output = Result<Connection, DialError>>>(
+    addresses: Vec<SocketAddr>,
+    attempt: impl Fn(SocketAddr) -> Attempt,
+) -> Result<Connection, DialError> {
+    let vagueness = |error: &DialError| match error {
+        DialError::Connection(_) | DialError::RejectedPeer => 0,
+        DialError::Timeout(_) => 1,
+        _ => 2,
+    };
+    let raced = race(addresses, attempt).await;
+    raced.map_err(|errors| errors.into_iter().min_by_key(vagueness).unwrap_or(DialError::NoAddress))
 }
 
 /// Dials one socket address, expecting the TLS server name `name`.
 pub(crate) async fn dial_at(
-    endpoint: &Endpoint,
+    endpoint: &DualStackEndpoint,
     client: &ClientConfig,
     remote: SocketAddr,
     name: &str,
 ) -> Result<Connection, DialError> {
+    let endpoint = endpoint.for_dialing(remote).map_err(|error| DialError::Socket(remote, error))?;
     let connecting = endpoint.connect_with(client.clone(), remote, name)?;
-    Ok(timeout(HANDSHAKE_TIMEOUT, connecting).await.map_err(|_| DialError::Timeout)??)
-}
-
-fn socket(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    if address.is_ipv6() && address.ip().is_unspecified() {
-        socket.set_only_v6(false)?;
-    }
-    // Linux lowers a size that is above the system's limit, but macOS rejects it.
-    let mut sizes = (0..BUFFER_SIZE_ATTEMPTS).map(|halvings| SOCKET_BUFFER_BYTES >> halvings);
-    if !sizes.any(|size| socket.set_recv_buffer_size(size).and_then(|()| socket.set_send_buffer_size(size)).is_ok()) {
-        tracing::warn!(%address, "cannot enlarge the socket buffers; bursts of packets may be dropped");
-    }
-    socket.bind(&address.into())?;
-    Ok(socket.into())
+    Ok(timeout(HANDSHAKE_TIMEOUT, connecting).await.map_err(|_| DialError::Timeout(remote))??)
 }
 
 /// Returns the QUIC configuration for a join client.
@@ -264,6 +257,7 @@ impl HmacKey for ResetKey {
 
 #[cfg(test)]
 mod tests {
+    use super::super::dual_stack::socket;
     use super::*;
     use crate::base::{ClusterId, NodeId};
     use crate::runtime::tls::certificates::{Authority, node_name};
@@ -295,9 +289,9 @@ mod tests {
         let tls = TlsFiles::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap();
         let keys = EndpointKeys { reset_key: [1; 64], connection_key: 1 };
         let [near, far] = [(); 2].map(|()| open(loopback(), &tls, &keys, Purpose::Data).unwrap());
-        let dialled =
-            near.endpoint.connect_with(near.client, far.endpoint.local_addr().unwrap(), &node_name(node, cluster));
-        let _accepted = far.endpoint.accept().await.unwrap().await.unwrap();
+        let (client, near, far) = (near.client, near.endpoint.listening(), far.endpoint.listening());
+        let dialled = near.connect_with(client, far.local_addr().unwrap(), &node_name(node, cluster));
+        let _accepted = far.accept().await.unwrap().await.unwrap();
         let connection = dialled.unwrap().await.unwrap();
         let found = async {
             while connection.stats().path.current_mtu < 6_000 {

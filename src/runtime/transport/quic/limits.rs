@@ -71,7 +71,10 @@ pub const MAX_HANDSHAKES: usize = 128;
 /// With this many handshakes in progress, a client must first validate its address with a QUIC Retry.
 pub const RETRY_FROM_HANDSHAKES: usize = 32;
 
-/// Timeout for each step of establishing a connection: name lookup, handshake and hello.
+/// Timeout for resolving a host name. It lets the resolver fall back to another name server, which takes five seconds.
+pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Timeout for each step of establishing a connection: handshake and hello.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Idle timeout of data connections, about as long as the failure detector needs to mark a node down.
@@ -118,6 +121,9 @@ pub const STABLE_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// Maximum addresses tried per dial if a host name resolves to several.
 pub const MAX_ADDRESSES_PER_DIAL: usize = 4;
+
+/// Delay between the attempts for the addresses of one host name. All attempts start before [`STALE_DIAL`].
+pub const DIAL_STAGGER: Duration = Duration::from_millis(75);
 
 /// How long closing an endpoint waits for peers to be notified.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -5,6 +5,7 @@ pub(crate) mod accept;
 mod ack_frequency;
 pub(crate) mod close;
 pub(crate) mod counters;
+pub(crate) mod dual_stack;
 pub(crate) mod endpoint;
 pub mod limits;
 pub(crate) mod refusal;
