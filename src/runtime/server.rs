@@ -382,7 +382,10 @@ fn http_state(
         max_value_bytes: limits.max_value_bytes,
         max_listings: limits.max_listings,
     });
-    Ok(HttpState::new(settings.node.name.clone(), service, limits))
+    let mut state = HttpState::new(settings.node.name.clone(), service, limits);
+    let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());
+    state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
+    Ok(state)
 }
 
 fn token_secret(path: &std::path::Path) -> Result<TokenSecret, ServeError> {

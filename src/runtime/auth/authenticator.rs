@@ -128,6 +128,11 @@ impl Authenticator {
         self.rules.load()
     }
 
+    /// Returns whether a client without credentials can use more than the public endpoints.
+    pub fn admits_anonymous_clients(&self) -> bool {
+        self.anonymous_access == AnonymousAccess::Allowed && !self.rules.load().requires_authentication
+    }
+
     /// Returns whether every client has all permissions, regardless of its credentials.
     pub fn is_open(&self) -> bool {
         // The flag must be read before the rules, because the rules are published before the flag is set.

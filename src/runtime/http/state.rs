@@ -9,6 +9,7 @@ use super::tls::HttpTls;
 use crate::runtime::cluster::layout_service::LayoutService;
 use crate::runtime::join::JoinServer;
 use crate::runtime::service::{AccessAdmin, KeyValueService};
+use crate::runtime::settings::HostPattern;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 use std::sync::Arc;
@@ -34,6 +35,9 @@ pub struct HttpState {
     pub(crate) issuer: Option<Arc<JoinServer>>,
     /// The server certificate, or `None` for plain HTTP.
     pub tls: Option<Arc<HttpTls>>,
+    /// The host names that are accepted without credentials, besides IP addresses and the names in the certificate.
+    /// Initially `localhost` and the node's name.
+    pub allowed_hosts: Vec<HostPattern>,
     /// Bounds the memory for the values of the batches in progress. One permit is one byte.
     pub(super) batch_values: Semaphore,
     pub(super) audit: AuditLog,
@@ -45,6 +49,7 @@ impl HttpState {
     pub fn new(name: String, service: KeyValueService, limits: HttpLimits) -> HttpState {
         let body_bytes = limits.max_held_body_bytes.max(limits.max_value_bytes).max(limits.max_batch_bytes);
         HttpState {
+            allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
             name,
             service,
             limits,

@@ -2,7 +2,7 @@
 
 use crate::runtime::process::aligned_timer::next_tick;
 use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::Tls;
+use crate::runtime::settings::{HostPattern, Tls};
 use crate::runtime::tls::certificates::{CertificateError, expires_at, provider};
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio_rustls::TlsAcceptor;
+use x509_parser::extensions::GeneralName;
 
 /// How often the files are checked for changes. Short, so that a leaked key can be replaced quickly.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,6 +35,8 @@ pub struct HttpTlsFiles {
 pub struct HttpTls {
     files: HttpTlsFiles,
     current: ArcSwap<ServerConfig>,
+    /// The DNS names of the server certificate.
+    names: ArcSwap<Vec<HostPattern>>,
     /// The earliest expiry time in the certificate chain, as Unix time in seconds.
     expires_at: AtomicI64,
     /// The digest of the last files that were tried, so that invalid files are reported only once.
@@ -59,11 +62,17 @@ impl HttpTls {
         let contents = files.read()?;
         let current = ArcSwap::from_pointee(contents.config()?);
         let expires_at = AtomicI64::new(contents.expires_at());
-        Ok(HttpTls { files, current, expires_at, last_digest: Mutex::new(contents.digest()) })
+        let names = ArcSwap::from_pointee(contents.names().unwrap_or_default());
+        Ok(HttpTls { files, current, names, expires_at, last_digest: Mutex::new(contents.digest()) })
     }
 
     pub(super) fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(self.current.load_full())
+    }
+
+    /// Returns whether `host` matches a DNS name of the server certificate.
+    pub(super) fn is_valid_for(&self, host: &str) -> bool {
+        self.names.load().iter().any(|name| name.matches(host))
     }
 
     /// Returns the earliest expiry time in the certificate chain, as Unix time in seconds.
@@ -98,6 +107,7 @@ impl HttpTls {
             return Ok(false);
         }
         self.current.store(Arc::new(contents.config()?));
+        self.names.store(Arc::new(contents.names().unwrap_or_default()));
         self.expires_at.store(contents.expires_at(), Ordering::Relaxed);
         Ok(true)
     }
@@ -121,6 +131,17 @@ impl Contents {
             hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
         }
         hasher.finalize()
+    }
+
+    /// Returns the DNS names of the first certificate, or `None` if it has no subject alternative names.
+    fn names(&self) -> Option<Vec<HostPattern>> {
+        let certificate = CertificateDer::from_pem_slice(&self.certificate).ok()?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).ok()?;
+        let names = parsed.subject_alternative_name().ok()??.value.general_names.iter().filter_map(|name| match name {
+            GeneralName::DNSName(name) => name.parse().ok(),
+            _ => None,
+        });
+        Some(names.collect())
     }
 
     /// Returns `i64::MAX` if no certificate can be parsed.

@@ -2,7 +2,7 @@
 
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
-use super::{HostPort, LogFormat, LogLevel, Size};
+use super::{HostPattern, HostPort, LogFormat, LogLevel, Size};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS, MAX_VALUE_BYTES};
 use crate::base::{ClusterId, NodeId};
 use crate::control::ActorGcMode;
@@ -49,6 +49,11 @@ settings! {
         /// is 0.0.0.0 or [::]. Defaults to peer_address.
         advertise_address: Option<HostPort> = "", Bounds::NONE;
         "Set it if peer_address is 0.0.0.0 or [::], or behind NAT."
+        /// Further host names by which clients may address this node while the cluster has no users or tokens. IP
+        /// addresses, localhost, the node's name, the host of advertise_address and the names in tls.http_certificate
+        /// are always accepted. Other names are refused (403) to prevent DNS rebinding.
+        allowed_hosts: Vec<HostPattern> = "", Bounds::between(0, 64);
+        "Set it if clients without credentials use a proxy, a load balancer or a DNS alias."
         /// The node's failure domain, such as a rack or region. Nodes with the same value are in the same zone.
         zone: String = "", Bounds::between(0, MAX_ZONE_BYTES as u64);
         "Set it if the cluster spans several failure domains. Replicas are spread across zones first."
@@ -405,7 +410,9 @@ mod tests {
         match spec.name().as_str() {
             "node.name" | "node.zone" => "x".repeat(size as usize),
             "node.seeds" => items(|number| format!("a:{}", number + 1)),
-            "cluster.secret_file" | "storage.encryption_key_file" => items(|number| number.to_string()),
+            "node.allowed_hosts" | "cluster.secret_file" | "storage.encryption_key_file" => {
+                items(|number| number.to_string())
+            }
             "cluster.banned" => items(|number| format!("{number:016x}")),
             "storage.compression" => items(|number| format!("{number}=lz4")),
             _ => size.to_string(),

@@ -1,5 +1,6 @@
 //! Parsing of the Dunlin-specific setting types.
 
+use super::host_pattern::HostPattern;
 use super::host_port::HostPort;
 use super::spec::list_items;
 use super::value::{Input, Setting};
@@ -184,5 +185,17 @@ impl Setting for HostPort {
 
     fn allowed(_: Bounds) -> String {
         "a host and a port (db1.example.org:7400, 10.0.0.1:7400, [::1]:7400)".into()
+    }
+}
+
+impl Setting for HostPattern {
+    const SHAPE: Shape = Shape::Quoted;
+
+    fn read(input: &Input) -> Option<Self> {
+        input.text()?.parse().ok()
+    }
+
+    fn allowed(_: Bounds) -> String {
+        "a host name without a port (db.example.org), a wildcard (*.example.org) or *".into()
     }
 }

@@ -52,9 +52,9 @@ impl Attack {
         let first = match self {
             Attack::NoReading => return request_without_reading(address).await,
             Attack::Silence => Vec::new(),
-            Attack::SlowHead => b"GET /kv/k HTTP/1.1\r\nHost: a\r\nA: ".to_vec(),
+            Attack::SlowHead => b"GET /kv/k HTTP/1.1\r\nHost: localhost\r\nA: ".to_vec(),
             Attack::SlowBody(bytes) => {
-                let head = b"PUT /kv/k HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n";
+                let head = b"PUT /kv/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n";
                 [&head[..], &vec![b'a'; bytes]].concat()
             }
         };
@@ -85,7 +85,7 @@ async fn request_without_reading(address: SocketAddr) -> String {
     socket.set_recv_buffer_size(16 << 10).unwrap();
     socket.set_send_buffer_size(16 << 10).unwrap();
     let mut stream = socket.connect(address).await.unwrap();
-    while stream.write_all(b"GET /kv/large HTTP/1.1\r\nHost: a\r\n\r\n").await.is_ok() {}
+    while stream.write_all(b"GET /kv/large HTTP/1.1\r\nHost: localhost\r\n\r\n").await.is_ok() {}
     String::new()
 }
 

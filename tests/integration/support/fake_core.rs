@@ -31,7 +31,8 @@ pub(crate) struct FakeCore {
     writes: u64,
 }
 
-/// Returns the state of a node named `n1` that signs tokens with the secret `[1; 32]`.
+/// Returns the state of a node named `n1` that signs tokens with the secret `[1; 32]`. It also accepts the
+/// short host names that raw requests use.
 pub(crate) fn http_state(
     core: CoreHandle,
     authenticator: Arc<Authenticator>,
@@ -48,7 +49,9 @@ pub(crate) fn http_state(
         max_value_bytes: limits.max_value_bytes,
         max_listings: limits.max_listings,
     });
-    HttpState::new("n1".into(), service, limits)
+    let mut state = HttpState::new("n1".into(), service, limits);
+    state.allowed_hosts.extend(["a", "n", "x"].iter().filter_map(|name| name.parse().ok()));
+    state
 }
 
 impl FakeCore {

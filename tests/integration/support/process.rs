@@ -49,8 +49,12 @@ pub(crate) struct BlockingClient {
 impl BlockingClient {
     /// Creates a client that sends requests round-robin to `urls`.
     pub(crate) fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> BlockingClient {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        BlockingClient { client: Client::new(urls).unwrap(), runtime }
+        BlockingClient::of(Client::new(urls).unwrap())
+    }
+
+    /// Wraps a client that is already configured.
+    pub(crate) fn of(client: Client) -> BlockingClient {
+        BlockingClient { client, runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap() }
     }
 
     /// Sends a request. Panics if no response arrives.

@@ -1,5 +1,6 @@
 //! The checks that run before a handler: cross-site protection, shutdown, authentication and authorization.
 
+use super::host::check_host;
 use crate::runtime::auth::{Caller, Credentials, Role};
 use crate::runtime::http::peer::Peer;
 use crate::runtime::http::protocol::endpoint::{Endpoint, Scope};
@@ -18,7 +19,7 @@ pub(crate) async fn admit(
     head: &Parts,
     peer: &Peer,
 ) -> (Caller, Result<(), Problem>) {
-    let allowed = check_origin(head);
+    let allowed = check_site(state, head);
     if allowed.is_err() || endpoint.role == Role::Public {
         return (Caller::Unauthenticated, allowed);
     }
@@ -36,9 +37,14 @@ pub(crate) async fn admit(
     }
 }
 
+/// Rejects a request that a web page of another site may have caused.
+pub(crate) fn check_site(state: &HttpState, head: &Parts) -> Result<(), Problem> {
+    check_host(state, head).and_then(|()| check_origin(head))
+}
+
 /// Rejects a state-changing request that a browser sends on behalf of another site (cross-site request forgery). Such a
 /// request needs no CORS preflight and may carry the user's credentials. Clients other than browsers send no `Origin`.
-pub(crate) fn check_origin(head: &Parts) -> Result<(), Problem> {
+fn check_origin(head: &Parts) -> Result<(), Problem> {
     let Some(origin) = head.headers.get(ORIGIN) else { return Ok(()) };
     let site = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, site)| site.as_bytes());
     if head.method.is_safe() || site == head.headers.get(HOST).map(HeaderValue::as_bytes) {

@@ -1,5 +1,6 @@
 //! Checks and instrumentation that apply to every request, whether or not it goes through the router.
 
 pub(super) mod admission;
+mod host;
 #[cfg(feature = "otlp")]
 pub(super) mod traces;

@@ -82,13 +82,13 @@ impl Api {
         let Ok(mut response) = self.router.clone().call(request).await;
         match response.extensions_mut().remove::<Routed>() {
             Some(routed) => (response, Some(routed)),
-            None => (self.no_route(head), None),
+            None => (self.no_route(state, head), None),
         }
     }
 
     /// Returns 405 if the path has routes for other methods, and 404 otherwise.
-    pub(crate) fn no_route(&self, head: &Parts) -> Response {
-        if let Err(problem) = admission::check_origin(head) {
+    pub(crate) fn no_route(&self, state: &HttpState, head: &Parts) -> Response {
+        if let Err(problem) = admission::check_site(state, head) {
             return problem.into_response();
         }
         let methods = self.allowed_methods(head.uri.path());

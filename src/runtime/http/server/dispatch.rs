@@ -74,7 +74,7 @@ async fn dispatch_key(
             };
             (result.into_response(), Some(Routed { endpoint, caller }))
         }
-        None => (API.no_route(head), None),
+        None => (API.no_route(state, head), None),
     };
     drain(head, &mut body, response.status()).await;
     (response, routed)

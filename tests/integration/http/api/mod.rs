@@ -7,5 +7,6 @@ mod greedy_clients;
 mod limits;
 mod listing;
 mod node;
+mod proxies;
 mod siblings;
 mod values;
