@@ -33,7 +33,7 @@ pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
 pub use key_view::{KeyView, Sibling};
 pub use listing::{ListItem, ListPage, ListedValues, Listing, successor};
-pub use preconditions::{EntityTag, EntityTags, Preconditions};
+pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, WriteRequest};
 pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 pub use token_secrets::TokenSecrets;

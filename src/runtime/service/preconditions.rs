@@ -6,6 +6,9 @@ use crate::causal::{Dot, DotSet, Token, TokenError, TokenSecret};
 use crate::policy::{BlindWrites, Conflicts, Namespace};
 use crate::replication::Condition;
 
+/// The suffixes that Jetty, Apache and Caddy append to the ETag of a response that they compress.
+const ENCODING_SUFFIXES: [&str; 5] = ["--gzip", "-gzip", "-br", "-zstd", "-deflate"];
+
 /// The tokens that a client sent with a request, not yet verified.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Preconditions {
@@ -19,20 +22,11 @@ pub struct Preconditions {
 
 /// The states of a key that a condition refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EntityTags<T = EntityTag> {
+pub enum EntityTags<T = String> {
     /// Any state in which the key has a value.
     Any,
-    /// The states identified by these tags.
+    /// The states identified by these context tokens.
     Listed(Vec<T>),
-}
-
-/// A context token that is used to identify a state of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EntityTag {
-    /// The token.
-    pub token: String,
-    /// Whether a proxy has marked the tag as weak. A weak tag never satisfies `if_match` (RFC 9110, section 13.1.1).
-    pub weak: bool,
 }
 
 /// Preconditions whose tokens have been verified for one key.
@@ -60,22 +54,28 @@ pub(super) enum WriteKind {
 impl Preconditions {
     /// Verifies every token, including those that have no effect on the request.
     pub(super) fn verify(&self, secrets: &[TokenSecret], key: &Key) -> Result<VerifiedPreconditions, TokenError> {
-        let verify_tags = |tags: &EntityTags, counts: fn(&EntityTag) -> bool| {
-            let EntityTags::Listed(tags) = tags else { return Ok::<_, TokenError>(EntityTags::Any) };
-            let mut tokens = Vec::new();
-            for tag in tags {
-                let token = Token::verify(secrets, key, &tag.token)?;
-                tokens.extend(counts(tag).then_some(token));
+        let verify_tags = |tags: &EntityTags| match tags {
+            EntityTags::Any => Ok(EntityTags::Any),
+            EntityTags::Listed(tags) => {
+                tags.iter().map(|tag| verify_tag(secrets, key, tag)).collect::<Result<_, _>>().map(EntityTags::Listed)
             }
-            Ok(EntityTags::Listed(tokens))
         };
         let context = self.context.as_ref().map(|text| Token::verify(secrets, key, text)).transpose()?;
         Ok(VerifiedPreconditions {
             context: context.map(|token| token.context),
-            if_match: self.if_match.as_ref().map(|tags| verify_tags(tags, |tag| !tag.weak)).transpose()?,
-            if_none_match: self.if_none_match.as_ref().map(|tags| verify_tags(tags, |_| true)).transpose()?,
+            if_match: self.if_match.as_ref().map(verify_tags).transpose()?,
+            if_none_match: self.if_none_match.as_ref().map(verify_tags).transpose()?,
         })
     }
+}
+
+/// Verifies an entity tag that may have one of the [`ENCODING_SUFFIXES`]. A token can end with the same characters, so
+/// the unchanged tag is tried first.
+fn verify_tag(secrets: &[TokenSecret], key: &Key, tag: &str) -> Result<Token, TokenError> {
+    Token::verify(secrets, key, tag).or_else(|error| {
+        let mut stripped = ENCODING_SUFFIXES.iter().filter_map(|suffix| tag.strip_suffix(suffix));
+        stripped.find_map(|token| Token::verify(secrets, key, token).ok()).ok_or(error)
+    })
 }
 
 impl EntityTags<Token> {
@@ -157,8 +157,8 @@ mod tests {
         token(counter).sign(&secrets()[1], &key(), &DotSet::EMPTY)
     }
 
-    fn tags(counters: &[u64], weak: bool) -> Option<EntityTags> {
-        Some(EntityTags::Listed(counters.iter().map(|counter| EntityTag { token: signed(*counter), weak }).collect()))
+    fn tags(counters: &[u64]) -> Option<EntityTags> {
+        Some(EntityTags::Listed(counters.iter().map(|counter| signed(*counter)).collect()))
     }
 
     fn write(
@@ -182,10 +182,10 @@ mod tests {
     #[test]
     fn if_match_tag_is_both_condition_and_default_context() {
         let condition = Condition::LiveHashIn(vec![token(1).live_hash]);
-        assert_eq!(write(None, tags(&[1], false), None), Ok(conditions(Some(token(1).context), condition.clone())));
-        assert_eq!(write(Some(signed(2)), tags(&[1], false), None), Ok(conditions(Some(token(2).context), condition)));
+        assert_eq!(write(None, tags(&[1]), None), Ok(conditions(Some(token(1).context), condition.clone())));
+        assert_eq!(write(Some(signed(2)), tags(&[1]), None), Ok(conditions(Some(token(2).context), condition)));
         let either = Condition::LiveHashIn(vec![token(1).live_hash, token(2).live_hash]);
-        assert_eq!(write(None, tags(&[1, 2], false), None).unwrap().condition, either);
+        assert_eq!(write(None, tags(&[1, 2]), None).unwrap().condition, either);
     }
 
     #[test]
@@ -197,11 +197,10 @@ mod tests {
     }
 
     #[test]
-    fn weak_tag_counts_only_for_if_none_match_and_is_not_a_context() {
+    fn if_none_match_tag_is_not_a_context() {
         let changed = Condition::LiveHashNotIn(vec![token(1).live_hash]);
-        assert_eq!(write(None, None, tags(&[1], true)), Ok(conditions(None, changed)));
-        assert_eq!(write(None, tags(&[1], true), None).unwrap().condition, Condition::LiveHashIn(vec![]));
-        let read = Preconditions { if_none_match: tags(&[1], true), ..Preconditions::default() };
+        assert_eq!(write(None, None, tags(&[1])), Ok(conditions(None, changed)));
+        let read = Preconditions { if_none_match: tags(&[1]), ..Preconditions::default() };
         assert!(read.verify(&secrets(), &key()).unwrap().if_none_match.unwrap().matches(Some(token(1).live_hash)));
     }
 
@@ -210,7 +209,7 @@ mod tests {
         let foreign = token(1).sign(&TokenSecret::new([3; 32]), &key(), &DotSet::EMPTY);
         for bad in [foreign.as_str(), "x", "", "\u{e9}"] {
             assert!(matches!(write(Some(bad.into()), None, None), Err(ServiceError::InvalidToken(_))));
-            let tag = EntityTags::Listed(vec![EntityTag { token: bad.into(), weak: true }]);
+            let tag = EntityTags::Listed(vec![bad.into()]);
             assert!(matches!(write(None, Some(tag), None), Err(ServiceError::InvalidToken(_))));
         }
     }

@@ -72,7 +72,9 @@ class Operations:
 
     def head(self, key: str | bytes) -> Steps[Head]:
         """Reads a key's context and metadata."""
-        newest = yield from self._send("HEAD", path_of(key), {"resolve": "newest"}, results=READ_STATUSES)
+        # A compressing proxy would change or drop Content-Length.
+        identity = {"accept-encoding": "identity"}
+        newest = yield from self._send("HEAD", path_of(key), {"resolve": "newest"}, identity, results=READ_STATUSES)
         if newest.status == 404:
             return Head(key_text(key), context_of(newest), 0)
         siblings = int(newest.headers.get("dunlin-siblings", "1"))
@@ -101,7 +103,8 @@ class Operations:
         """Writes a value under a generated key. `put.key` is ignored."""
         headers, ttl = put_attributes(put)
         response = yield from self._send("POST", "/kv", ttl, headers, body_of(put.value), frozenset({201}))
-        return written(response.headers["location"].removeprefix("/kv/"), response)
+        # A proxy may make the location absolute. Generated keys contain no slash.
+        return written(response.headers["location"].rpartition("/")[2], response)
 
     def delete(self, delete: Delete) -> Steps[Written]:
         """Deletes a key."""

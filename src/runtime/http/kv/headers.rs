@@ -4,7 +4,7 @@ use super::query;
 use crate::runtime::http::protocol::problem::{Code, Problem};
 use crate::runtime::http::protocol::response::{CONTEXT, META_PREFIX, TTL};
 use crate::runtime::service::{
-    AttributeError, EntityTag, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl,
+    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl,
     ValueAttributes,
 };
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
@@ -26,6 +26,9 @@ pub(super) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Proble
 }
 
 /// Parses `*` or a comma-separated list of entity tags (RFC 9110, section 13.1). `name` is used in the error.
+///
+/// Unlike in the RFC, a weak tag also satisfies `If-Match`. Dunlin issues only strong tags, and one that a compressing
+/// proxy has marked as weak still identifies the same state of the key.
 pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem> {
     // Tokens contain no commas, so quoting does not affect the split.
     let items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
@@ -33,8 +36,8 @@ pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem>
         return Ok(EntityTags::Any);
     }
     let tags = items.iter().map(|item| {
-        let (weak, quoted) = item.strip_prefix("W/").map_or((false, *item), |quoted| (true, quoted));
-        Some(EntityTag { token: quoted.strip_prefix('"')?.strip_suffix('"')?.to_owned(), weak })
+        let quoted = item.strip_prefix("W/").unwrap_or(item);
+        Some(quoted.strip_prefix('"')?.strip_suffix('"')?.to_owned())
     });
     let tags = tags.collect::<Option<Vec<_>>>().filter(|tags| !tags.is_empty());
     tags.map(EntityTags::Listed)
@@ -100,8 +103,7 @@ mod tests {
     fn entity_tags_are_collected_from_all_header_lines() {
         let parsed =
             preconditions(&headers(&[("if-match", "\"a\" , W/\"b\""), ("if-match", "\"c\""), ("if-none-match", "*")]));
-        let tags =
-            [("a", false), ("b", true), ("c", false)].map(|(token, weak)| EntityTag { token: token.into(), weak });
+        let tags = ["a", "b", "c"].map(str::to_owned);
         let expected = Preconditions {
             context: None,
             if_match: Some(EntityTags::Listed(tags.into())),
