@@ -130,7 +130,7 @@ impl Authenticator {
 
     /// Returns whether a client without credentials can use more than the public endpoints.
     pub fn admits_anonymous_clients(&self) -> bool {
-        self.anonymous_access == AnonymousAccess::Allowed && !self.rules.load().requires_authentication
+        self.admits_anonymous(&self.rules.load())
     }
 
     /// Returns whether every client has all permissions, regardless of its credentials.

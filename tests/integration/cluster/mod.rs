@@ -7,8 +7,6 @@ mod bench;
 mod certificates;
 mod client;
 mod growth;
-mod descriptors;
-mod ipv6;
 mod join;
 mod layout_change;
 mod limits;

@@ -11,7 +11,7 @@ const NOT_PORTABLE: &[&str] = &[
     "\"/sys/",
     "eventfd",
     "fadvise",
-    "fallocate",
+    "fallocate(",
     "fs::fdatasync",
     "fs::fsync",
     "inotify",

@@ -1,7 +1,6 @@
 //! The open connections of all threads, and the limits on their number and on their unread responses.
 
 use super::activity::{Activity, Stage, sort_for_shedding};
-use crate::runtime::http::limits::HttpLimits;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -50,15 +49,15 @@ pub(crate) struct Connection {
 }
 
 impl ConnectionTable {
-    pub(crate) fn new(limits: &HttpLimits) -> Arc<ConnectionTable> {
-        let capacity = u32::try_from(limits.max_connections).unwrap_or(u32::MAX);
+    pub(crate) fn new(max_connections: usize, max_unread_bytes: usize) -> Arc<ConnectionTable> {
+        let capacity = u32::try_from(max_connections).unwrap_or(u32::MAX);
         Arc::new(ConnectionTable {
             permits: Arc::new(Semaphore::new(capacity as usize)),
             capacity,
             entries: Mutex::default(),
             next_id: AtomicU64::new(0),
             unread_bytes: AtomicUsize::new(0),
-            max_unread_bytes: limits.max_held_response_bytes,
+            max_unread_bytes,
         })
     }
 

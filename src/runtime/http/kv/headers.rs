@@ -4,8 +4,7 @@ use super::query;
 use crate::runtime::http::protocol::problem::{Code, Problem};
 use crate::runtime::http::protocol::response::{CONTEXT, META_PREFIX, TTL};
 use crate::runtime::service::{
-    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl,
-    ValueAttributes,
+    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl, ValueAttributes,
 };
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use std::borrow::Cow;

@@ -81,12 +81,7 @@ pub async fn serve_shared(
 ) {
     limit_unsent(&listener);
     let maintenance = tokio::spawn(run_maintenance(Arc::clone(&state)));
-    let mut acceptor = Acceptor {
-        table: ConnectionTable::new(&state.limits),
-        others,
-        next_thread: 0,
-        warnings: LogThrottle::default(),
-    };
+    let mut acceptor = Acceptor { table: new_table(&state), others, next_thread: 0, warnings: LogThrottle::default() };
     let mut connections = Connections::new(Arc::clone(&state));
     tokio::pin!(shutdown);
     loop {
@@ -104,6 +99,10 @@ pub async fn serve_shared(
     drop(acceptor);
     connections.finish().await;
     maintenance.abort();
+}
+
+fn new_table(state: &HttpState) -> Arc<ConnectionTable> {
+    ConnectionTable::new(state.limits.max_connections, state.limits.max_held_response_bytes)
 }
 
 /// Accepted connections inherit the option from the listener.
@@ -155,7 +154,7 @@ impl Acceptor {
     /// Keeps accepting until the existing connections have closed and no new one has arrived for [`QUIET_PERIOD`], but
     /// for at most [`DRAIN_TIMEOUT`]. Then closes the listener.
     async fn drain(&mut self, listener: TcpListener, connections: &mut Connections) {
-        let existing = std::mem::replace(&mut self.table, ConnectionTable::new(&connections.state.limits));
+        let existing = std::mem::replace(&mut self.table, new_table(&connections.state));
         let end = Instant::now() + DRAIN_TIMEOUT;
         let mut quiet_at = end;
         let existing_closed = existing.wait_until_empty(DRAIN_TIMEOUT);
