@@ -20,11 +20,19 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Number of keys that a batch processes concurrently: enough to hide replica latency, few enough to leave room in the
 /// core's queue for other clients.
 const BATCH_CONCURRENCY: usize = 32;
+
+/// Number of operations that all batches together have in progress. It keeps the shards' queues short, so that many
+/// concurrent batches do not crowd out single-key requests.
+const MAX_BATCH_OPERATIONS_IN_PROGRESS: usize = 1024;
+
+/// How long an operation of a batch waits for its turn before it fails as overloaded.
+const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The dependencies and limits of a [`KeyValueService`].
 #[derive(Debug)]
@@ -52,6 +60,7 @@ pub struct ServiceConfig {
 pub struct KeyValueService {
     config: ServiceConfig,
     listing_permits: Arc<Semaphore>,
+    batch_permits: Semaphore,
 }
 
 /// An authorized put that is waiting for its value. See [`KeyValueService::prepare_put`].
@@ -72,7 +81,11 @@ struct PreparedWrite {
 impl KeyValueService {
     /// Creates the service.
     pub fn new(config: ServiceConfig) -> KeyValueService {
-        KeyValueService { listing_permits: Arc::new(Semaphore::new(config.max_listings)), config }
+        KeyValueService {
+            listing_permits: Arc::new(Semaphore::new(config.max_listings)),
+            batch_permits: Semaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
+            config,
+        }
     }
 
     /// Returns the handle to the core.
@@ -200,7 +213,11 @@ impl KeyValueService {
     ) -> Vec<(usize, T)> {
         let mut results = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
+            let permit = tokio::time::timeout(BATCH_QUEUE_TIMEOUT, self.batch_permits.acquire()).await;
+            let overloaded = || failed(Failure::Overloaded, self.core(), None);
             let reply = match operation {
+                Operation::Get(_) if permit.is_err() => OperationReply::Read(overloaded().into()),
+                _ if permit.is_err() => OperationReply::Write(overloaded().into()),
                 Operation::Get(request) => OperationReply::Read(self.get(caller, request).await),
                 Operation::Put(request, attributes, value) => {
                     OperationReply::Write(self.put(caller, request, attributes, value).await)

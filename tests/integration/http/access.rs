@@ -297,6 +297,19 @@ fn put_files(directory: &Path, signed: &Signed) -> HttpTlsFiles {
 }
 
 #[test]
+fn stalled_tls_handshakes_do_not_lock_out_a_new_client() {
+    let (directory, (authority, pem)) = (tempfile::tempdir().unwrap(), authority());
+    let tls = Arc::new(HttpTls::load(put_files(directory.path(), &signed(&authority, &pem, "one"))).unwrap());
+    let limits = HttpLimits { max_connections: 2, ..HttpLimits::default() };
+    with_server(HttpAccess { tls: Some(tls), ..HttpAccess::default() }, limits, async |address| {
+        let _stalled = [(); 4].map(|()| std::net::TcpStream::connect(address).unwrap());
+        let security = Security::default().authorities(pem.as_bytes()).unwrap();
+        let client = Client::with_security([format!("https://{address}")], security).unwrap();
+        assert_eq!(client.send(Request::raw(Method::GET, "/livez")).await.unwrap().status, 200);
+    });
+}
+
+#[test]
 fn https_certificate_is_reloaded_without_a_failed_request() {
     let directory = tempfile::tempdir().unwrap();
     let ((old, old_pem), (new, new_pem)) = (authority(), authority());

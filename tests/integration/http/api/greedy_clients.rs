@@ -1,13 +1,21 @@
 //! One client that holds connections, listings or memory must not lock out others.
 
 use super::fixture::*;
+use crate::support::fake_core::http_state;
 use crate::support::single_connection::SingleConnection;
+use dunlin::base::Key;
 use dunlin::client::{Method, Request};
+use dunlin::policy::Policies;
+use dunlin::runtime::auth::{AnonymousAccess, Authenticator, Caller};
 use dunlin::runtime::http::HttpLimits;
+use dunlin::runtime::process::wall_clock::system_wall_clock;
+use dunlin::runtime::service::{CoreHandle, GetRequest, Operation, REQUEST_QUEUE_CAPACITY, Selection};
+use futures_util::FutureExt;
 use serde_json::json;
 use std::io::ErrorKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::{mpsc, watch};
 
 const MEBIBYTE: usize = 1 << 20;
 
@@ -166,4 +174,26 @@ fn aborted_stream_resets_an_http_1_0_connection() {
         assert!(api.raw("GET /livez HTTP/1.0\r\n\r\n").await.contains(" 200 "));
         assert_eq!(rest(stalled).await.map(|text| text.len()), Err(ErrorKind::ConnectionReset));
     });
+}
+
+#[tokio::test]
+async fn concurrent_batches_leave_room_in_the_queue_for_single_requests() {
+    let (commands, queue) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+    let core = CoreHandle::new(commands, watch::channel(status().into()).1);
+    let open = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
+    let service = http_state(core, open.into(), HttpLimits::default(), system_wall_clock).service;
+    let get = |number: usize| GetRequest {
+        key: Key::new(number.to_string().as_str()).unwrap(),
+        options: Default::default(),
+        preconditions: Default::default(),
+        selection: Selection::All,
+    };
+    let caller = Caller::Unrestricted;
+    let batch = |_| Box::pin(service.batch(&caller, (0..32).map(get).map(Operation::Get).collect(), |_| ()));
+    let mut batches: Vec<_> = (0..100).map(batch).collect();
+    // Nothing responds, so each batch submits as many operations as it may and then waits.
+    assert!(batches.iter_mut().all(|batch| tokio::task::unconstrained(batch).now_or_never().is_none()));
+    assert_eq!(queue.len(), 1_024);
+    assert!(tokio::task::unconstrained(service.get(&caller, get(0))).now_or_never().is_none());
+    assert_eq!(queue.len(), 1_025);
 }
