@@ -318,7 +318,7 @@ fn anonymous_endpoint(cluster: &Cluster, protocol: &[u8]) -> quinn::Endpoint {
 }
 
 #[test]
-fn unauthenticated_connections_cannot_block_joins_for_long() {
+fn unauthenticated_connections_cannot_block_joins() {
     let (cluster, a, port) = single_node_cluster();
     let layout = fs::read_to_string(cluster.home().join("layout.json")).unwrap();
     let layout: dunlin::ring::Layout = serde_json::from_str(&layout).unwrap();
@@ -342,20 +342,16 @@ fn unauthenticated_connections_cannot_block_joins_for_long() {
         if let Ok(connection) = peer.connect(address, &name).unwrap().await {
             tokio::time::timeout(HANDSHAKE_TIMEOUT * 5, connection.closed()).await.unwrap();
         }
-        // Idle connections occupy the four join slots. Further connections are closed immediately.
+        // Idle connections fill the 256 join slots, and the last one displaces the first.
         let mut idle = Vec::new();
-        for _ in 0..8 {
+        for _ in 0..=256 {
             idle.push(endpoint.connect(address, &name).unwrap().await.unwrap());
         }
-        for connection in &idle[4..] {
-            tokio::time::timeout(Duration::from_secs(5), connection.closed()).await.unwrap();
-        }
-        assert!(idle[..4].iter().all(|connection| connection.close_reason().is_none()));
+        tokio::time::timeout(Duration::from_secs(30), idle[0].closed()).await.unwrap();
         idle
     });
     let d = cluster.serve_in(&cluster.path("d"), free_port_pair(), &["--join", &cluster.invite(&["--name", "d"])]);
-    d.wait_for_log("retrying");
-    // The idle connections stay open, but their join attempts time out, so the issuer can admit `d`.
     a.wait_for_members(&["a", "d"]);
+    assert!(!d.log().contains("join request failed"), "{}", d.log());
     drop(idle);
 }
