@@ -53,7 +53,14 @@ impl Apply {
         if self.wait {
             return self.apply_and_wait();
         }
-        self.stage_named(&self.admin.request(Method::GET, "/admin/layout", None)?)?;
+        if !self.add.is_empty() || !self.remove.is_empty() {
+            self.stage_named(&self.admin.request(Method::GET, "/admin/layout", None)?)?;
+            let report = self.report()?;
+            // Applying an empty change would add the waiting nodes instead of the named ones.
+            if !has_staged(&report) {
+                return self.admin.show(&json!({"layout_version": report.layout.version}), "nothing to apply\n");
+            }
+        }
         let response: Value = self.admin.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
         let version = response.get("layout_version").map(Value::to_string).unwrap_or_default();
         let text = format!("applied layout {version}; follow its progress with `dunlin cluster apply --wait`\n");
