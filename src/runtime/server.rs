@@ -10,7 +10,7 @@ use super::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use super::data_dir::identity::NodeIdentity;
-use super::data_dir::layouts::layouts_after_recovery;
+use super::data_dir::runs::start_run;
 use super::http::{self, HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use super::join::JoinServer;
 use super::maintenance::unknown_files;
@@ -66,7 +66,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
 
     let me = own_identity(&settings, &identity, store.recovered.actor, http_address)?;
     let lifecycle = watch::Sender::new(Lifecycle::Running);
-    let layouts = layouts_after_recovery(&settings.node.data_dir, &identity, &store.recovered)?;
+    let (layouts, runs) = start_run(&settings, &identity, &store, epoch)?;
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
     let view = Arc::new(View::initial(identity.node, &layouts).with_namespaces(&identity.policies));
     let (snapshots, cluster) = watch::channel(Arc::new(ClusterSnapshot::initial(Arc::clone(&view))));
@@ -87,7 +87,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         metrics: Arc::clone(&metrics),
     };
     let issuer = start_issuer(&settings, &identity, &cluster, &transport)?;
-    let (thread, detector) = ControlThread::start(&settings, &identity, me, &tls, layouts, sharding.shards(), context)?;
+    let (thread, detector) =
+        ControlThread::start(&settings, &identity, me, &tls, (layouts, runs), sharding.shards(), context)?;
     let endpoints = (Arc::clone(&transport), detector);
     tokio::spawn(renew_certificates(certificates, settings.clone(), tls, endpoints, Arc::clone(&metrics)));
 
@@ -333,6 +334,10 @@ fn bind_transport(
     for node in &identity.layout.nodes {
         bound.0.set_name(node.id, &node.name);
         bound.0.set_address(node.id, node.address.clone());
+    }
+    // A copy of a single-node cluster is an independent cluster, and may run next to the original.
+    if let Some(own) = identity.layout.node(identity.node).filter(|_| identity.layout.nodes.len() > 1) {
+        bound.0.look_for_duplicate(own.address.clone());
     }
     Ok(bound)
 }

@@ -2,7 +2,7 @@
 
 use super::run_config::RunConfig;
 use dunlin_core::base::{ClusterId, NodeId, Random};
-use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, View};
+use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use dunlin_core::membership::Identity;
 use dunlin_core::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::BTreeMap;
@@ -51,6 +51,8 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
         namespaces: Arc::default(),
         confirmation: Confirmation::Confirmed,
         time: ClusterTime::default(),
+        store_check: StoreCheck::Confirmed,
+        checked_by: peers.keys().copied().collect(),
         layouts: Arc::new(LiveLayouts::single(layout.clone())),
         peers,
     })

@@ -18,7 +18,8 @@ pub enum Fault {
     PowerCut,
     /// A process pauses and later resumes with a stale view.
     Pause,
-    /// A node loses its disk, and restarts with an empty disk or a backup.
+    /// A node loses its disk, and restarts with an empty disk or a backup. With the real control plane it may also
+    /// restart with a snapshot, or with the directory that it had before its first start.
     DiskLoss,
     /// A sync or a directory operation fails, which leaves the contents of the disk unknown.
     SyncError,
@@ -368,11 +369,14 @@ impl RunConfig {
         }
     }
 
-    /// Disables fsync in one run out of eight. Runs in which N may drop to 1 need fsync, and so does actor GC
-    /// (docs/internals/actor-gc.md).
+    /// Disables fsync in one run out of eight. Runs in which N may drop to 1 need fsync. With the real control plane, a
+    /// node bootstraps after a power loss, which needs more than a quorum of the nodes.
     fn draw_durability(&mut self, random: &mut Random) {
-        if random.chance(0.125) && !self.changes_replicas() && self.actor_gc_requests.is_none() {
+        if random.chance(0.125) && !self.changes_replicas() {
             self.durability = Durability::Os;
+            if self.detection == Detection::Real {
+                self.survivors = Survivors::All;
+            }
         }
     }
 
@@ -396,9 +400,6 @@ impl RunConfig {
         let shipped = NodeConfig::default();
         if self.actor_gc_requests.is_some() {
             self.actor_gc = pick(random, &[ActorGcMode::OnRequest, ActorGcMode::Automatic]);
-        } else if self.durability == Durability::Os {
-            // The settings reject actor GC without fsync.
-            self.actor_gc = ActorGcMode::Never;
         } else if self.hint_bytes == shipped.hint_bytes && random.chance(0.5) {
             self.actor_gc = shipped.actor_gc;
             (self.page_objects, self.recent_dots) = (shipped.page_objects, shipped.recent_dots);

@@ -23,7 +23,7 @@ const FRAME_FORMAT_AT: usize = 8;
 /// Deterministically builds an encrypted store in the current format, with sealed segments, a compaction output, a
 /// checkpoint and a tail. Returns its files and a description of their contents.
 pub fn make() -> (BTreeMap<String, Vec<u8>>, String) {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut harness = StoreHarness::open(&disk, EncryptionMode::Encrypted.options(model::ACTOR)).unwrap();
     for batch in model::workload() {
         harness.append(&batch).unwrap();
@@ -48,13 +48,13 @@ pub fn make() -> (BTreeMap<String, Vec<u8>>, String) {
 
 /// Opens `files` as if they were in their original directory, and returns a description of their contents.
 pub fn read(files: &BTreeMap<String, Vec<u8>>) -> Result<String, String> {
-    let disk = SimDisk::new(1);
+    let disk = SimDisk::default();
     for (name, bytes) in files {
         let file = disk.create(&FileName(name.clone())).map_err(|error| error.to_string())?;
         disk.write_at(&file, 0, bytes).map_err(|error| error.to_string())?;
     }
     let encryption = if files.contains_key("keys") { EncryptionMode::Encrypted } else { EncryptionMode::Plain };
-    let opened = dunlin_core::store::open(Arc::new(disk.copied(1)), encryption.options(model::ACTOR + 1));
+    let opened = dunlin_core::store::open(Arc::new(disk.copied()), encryption.options(model::ACTOR + 1));
     Ok(describe(&opened.map_err(|error| error.to_string())?))
 }
 

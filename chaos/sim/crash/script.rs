@@ -51,7 +51,7 @@ enum Stop {
 pub(super) fn play(seed: u64, calls: u64) -> Result<Cut, String> {
     let mut random = Random::from_seed(seed);
     let history = History::new(&mut random);
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let (step, interruption) = ("open: first", Interruption::Process);
     let mut runner = ScriptRunner { disk, history, random, left: calls, step, interruption, last: None };
     match runner.play() {
@@ -212,8 +212,7 @@ impl ScriptRunner {
         let unsynced = self.history.durability == Durability::Os;
         match (self.random.below(10), self.history.reset_expectation) {
             (0, ResetExpectation::None) => {
-                self.disk = Arc::new(self.disk.copied(2 + self.history.recoveries));
-                self.history.reset_expectation = ResetExpectation::Certain;
+                self.disk = Arc::new(self.disk.copied());
                 self.step = "open: copied directory";
             }
             (_, ResetExpectation::Certain) => {

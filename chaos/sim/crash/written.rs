@@ -94,7 +94,7 @@ pub struct WrittenStore {
 impl WrittenStore {
     /// Builds a store from random records.
     pub fn new(random: &mut Random, shutdown: ShutdownKind, encryption: EncryptionMode) -> WrittenStore {
-        let disk = Arc::new(SimDisk::new(1));
+        let disk = Arc::new(SimDisk::default());
         let mut harness = StoreHarness::open(&disk, encryption.options(model::ACTOR)).unwrap();
         let (mut records, mut counters) = (Vec::new(), [0u64; 2]);
         // Closing the log seals one more segment.

@@ -60,7 +60,6 @@ struct State {
     next_inode: u64,
     epoch: u64,
     locked: bool,
-    directory: u64,
     capacity: u64,
     faults: Faults,
     recording: Option<Vec<Operation>>,
@@ -111,13 +110,14 @@ impl Faults {
     }
 }
 
-impl SimDisk {
-    /// Creates an empty directory with the given directory id.
-    pub fn new(directory: u64) -> Self {
-        let state = State { directory, capacity: DEFAULT_CAPACITY_BYTES, ..State::default() };
-        SimDisk { state: Mutex::new(state) }
+impl Default for SimDisk {
+    /// Creates an empty directory.
+    fn default() -> Self {
+        SimDisk { state: Mutex::new(State { capacity: DEFAULT_CAPACITY_BYTES, ..State::default() }) }
     }
+}
 
+impl SimDisk {
     /// Returns an independent copy that includes the unsynced changes, so that several crashes can start from one
     /// state.
     pub fn snapshot(&self) -> SimDisk {
@@ -125,11 +125,10 @@ impl SimDisk {
     }
 
     /// Returns a copy of all files in a new directory, as if an operator had copied and synced them.
-    pub fn copied(&self, directory: u64) -> SimDisk {
+    pub fn copied(&self) -> SimDisk {
         let copy = self.snapshot();
         {
             let mut state = copy.lock_state();
-            state.directory = directory;
             state.sync_everything();
             state.end_process();
         }
@@ -169,11 +168,11 @@ impl SimDisk {
         self.lock_state().end_process();
     }
 
-    /// Replaces the directory with an empty one that has the given id.
-    pub fn wipe(&self, directory: u64) {
+    /// Replaces the directory with an empty one.
+    pub fn wipe(&self) {
         let mut state = self.lock_state();
         let (epoch, capacity) = (state.epoch + 1, state.capacity);
-        *state = State { directory, capacity, epoch, ..State::default() };
+        *state = State { capacity, epoch, ..State::default() };
     }
 
     /// Cuts the power after `calls` more modifying calls. All later modifying calls fail and have no effect.
@@ -575,9 +574,5 @@ impl Disk for SimDisk {
         }
         state.locked = true;
         Ok(())
-    }
-
-    fn directory_id(&self) -> Result<u64, DiskError> {
-        Ok(self.lock_state().directory)
     }
 }

@@ -3,7 +3,7 @@
 use super::packet::Packet;
 use bytes::Bytes;
 use dunlin_core::causal::Actor;
-use dunlin_core::control::{ControlInput, LayoutState};
+use dunlin_core::control::{ControlInput, LayoutState, RunHistory};
 use dunlin_core::node::{Input, StoreResponse};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{KeyQuery, RecordLocation};
@@ -64,6 +64,8 @@ pub(crate) enum ProcessEvent {
     Control(Box<ControlInput>),
     /// The layout state reaches the disk.
     LayoutsDurable(Box<LayoutState>),
+    /// The run history reaches the disk.
+    RunsDurable(Box<RunHistory>),
 }
 
 /// A background job of the store.
@@ -88,9 +90,12 @@ pub(crate) type StoreResponses = Vec<(usize, u64, StoreResponse)>;
 impl Event {
     /// Returns whether the event is delayed by a slow disk.
     pub(crate) fn is_disk_io(&self) -> bool {
-        use ProcessEvent::{ActorRotated, Flush, Flushed, LayoutsDurable, List, Read};
+        use ProcessEvent::{ActorRotated, Flush, Flushed, LayoutsDurable, List, Read, RunsDurable};
         let Event::Process { event, .. } = self else { return false };
-        matches!(event, Flush | Flushed(_) | ActorRotated { .. } | Read { .. } | List { .. } | LayoutsDurable(_))
+        matches!(
+            event,
+            Flush | Flushed(_) | ActorRotated { .. } | Read { .. } | List { .. } | LayoutsDurable(_) | RunsDurable(_)
+        )
     }
 
     /// Returns the node whose process handles the event. The event waits while that process is paused.

@@ -1,5 +1,6 @@
 //! Loss of whole disks, backups, and restores of one node or of the whole cluster.
 
+use super::rollback;
 use crate::engine::{Context, Event, Stream};
 use crate::machine::Arming;
 use crate::world::World;
@@ -26,6 +27,11 @@ pub(super) struct DiskLossInjector {
 impl DiskLossInjector {
     pub(super) fn new(cx: &mut Context) -> Self {
         Self { random: cx.stream(Stream::Backup).clone() }
+    }
+
+    /// Occasionally takes a snapshot of a disk, or reverts a disk without marking it.
+    pub(super) fn maybe_roll_back(&mut self, world: &mut World) {
+        rollback::step(world, &mut self.random);
     }
 
     /// Occasionally backs up a random node, whether it is running or not.

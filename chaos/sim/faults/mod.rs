@@ -10,6 +10,7 @@ mod layouts;
 mod network;
 mod policies;
 mod process;
+mod rollback;
 mod scheduler;
 mod survivors;
 

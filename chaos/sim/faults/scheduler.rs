@@ -41,6 +41,7 @@ impl FaultScheduler {
         }
         if self.faults.contains(&Fault::DiskLoss) {
             self.disk_loss.maybe_back_up(world);
+            self.disk_loss.maybe_roll_back(world);
         }
         if let Some(fault) = world.cx.random().pick(&self.faults).copied() {
             let node = world.cx.random().below(world.nodes.len() as u64) as usize;

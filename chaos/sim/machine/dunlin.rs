@@ -37,12 +37,11 @@ const SHARE_OF_STALE_BLOCKS: f64 = 0.3;
 /// A machine that runs the real core and store on a [`SimDisk`].
 pub struct DunlinMachine {
     disk: Arc<SimDisk>,
-    /// The id of the current data directory.
-    directory: u64,
     /// The number of power losses so far.
     power_cycles: u64,
     faults: DiskFaults,
     backup: Option<SimDisk>,
+    snapshot: Option<SimDisk>,
     /// The random actor value of the first boot.
     first_actor: Option<u64>,
     last_boot: Option<BootOptions>,
@@ -69,18 +68,24 @@ struct DunlinProcess {
 
 impl DunlinMachine {
     /// Creates a machine with an empty disk.
-    pub fn new(random: &mut Random) -> Self {
-        let directory = random.u64();
+    fn new() -> Self {
         Self {
-            disk: Arc::new(SimDisk::new(directory)),
-            directory,
+            disk: Arc::new(SimDisk::default()),
             power_cycles: 0,
             faults: DiskFaults::default(),
             backup: None,
+            snapshot: None,
             first_actor: None,
             last_boot: None,
             read_errors: Arc::default(),
         }
+    }
+
+    fn replace_disk(&mut self, disk: SimDisk) {
+        disk.set_capacity(u64::MAX);
+        self.disk = Arc::new(disk);
+        let faults = std::mem::take(&mut self.faults);
+        self.set_faults(faults);
     }
 
     /// Draws (offset, bit) pairs to flip in a file, up to its last non-zero byte.
@@ -163,8 +168,8 @@ impl DunlinMachine {
     }
 
     /// Creates a boxed machine. Pass this function as the [`Build`](super::Build) of a run.
-    pub fn build(_: NodeId, random: &mut Random) -> Box<dyn Machine> {
-        Box::new(Self::new(random))
+    pub fn build(_: NodeId, _: &mut Random) -> Box<dyn Machine> {
+        Box::new(Self::new())
     }
 }
 
@@ -180,7 +185,7 @@ impl Machine for DunlinMachine {
     fn boot(&mut self, boot: &BootOptions) -> Option<Box<dyn Process>> {
         let actor = self.actor_for(boot);
         self.last_boot = Some(boot.clone());
-        let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?;
+        let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?.renew_actor(actor).ok()?;
         let options = NodeOptions {
             node: boot.node,
             boot_id: boot.epoch,
@@ -218,12 +223,11 @@ impl Machine for DunlinMachine {
     }
 
     fn wipe(&mut self) {
-        self.directory = self.directory.wrapping_add(1);
-        self.disk.wipe(self.directory);
+        self.disk.wipe();
     }
 
     fn back_up(&mut self) -> bool {
-        let target = SimDisk::new(0);
+        let target = SimDisk::default();
         let taken = back_up(&*self.disk, &target, &[], &mut |_| Ok(Linked::No)).is_ok();
         if taken {
             self.backup = Some(target);
@@ -237,11 +241,19 @@ impl Machine for DunlinMachine {
 
     fn restore(&mut self) -> bool {
         let Some(backup) = &self.backup else { return false };
-        self.directory = self.directory.wrapping_add(1);
-        self.disk = Arc::new(backup.copied(self.directory));
-        let faults = std::mem::take(&mut self.faults);
-        self.set_faults(faults);
+        self.replace_disk(backup.copied());
         true
+    }
+
+    fn take_snapshot(&mut self) -> bool {
+        self.snapshot = Some(self.disk.copied());
+        true
+    }
+
+    fn roll_back(&mut self) {
+        if let Some(snapshot) = &self.snapshot {
+            self.replace_disk(snapshot.copied());
+        }
     }
 
     fn corrupt(&mut self, random: &mut Random) -> bool {
@@ -353,6 +365,10 @@ impl Process for DunlinProcess {
 
     fn actor(&self) -> Actor {
         self.log.actor()
+    }
+
+    fn last_sequence(&self) -> u64 {
+        self.log.last_sequence().0
     }
 
     fn rotate_actor(&mut self, actor: Actor) -> RotationResult {

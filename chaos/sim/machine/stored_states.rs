@@ -4,7 +4,7 @@ use crate::disk::SimDisk;
 use dunlin_core::base::Key;
 use dunlin_core::causal::{DotSet, Object, Outline};
 use dunlin_core::ring::PartitionId;
-use dunlin_core::store::{Body, Disk, OpenOptions, Opened, open};
+use dunlin_core::store::{Body, OpenOptions, Opened, open};
 use std::sync::Arc;
 
 /// Returns the stored object of a key, filled with the partition's clock, followed by its pending hints. Returns `None`
@@ -19,7 +19,7 @@ pub(super) fn stored_states(
     key: &Key,
     mut clock: DotSet,
 ) -> Option<Vec<Outline>> {
-    let copy = disk.copied(disk.directory_id().ok()?);
+    let copy = disk.copied();
     copy.clear_pending_faults();
     copy.set_capacity(u64::MAX);
     let Opened { reader, recovered, .. } = open(Arc::new(copy), options).ok()?;
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn residual_context_and_hint_survive_a_clock_reset_and_the_disk_is_unchanged() {
-        let (disk, key) = (Arc::new(SimDisk::new(1)), Key::new("a").unwrap());
+        let (disk, key) = (Arc::new(SimDisk::default()), Key::new("a").unwrap());
         let mut log = open(disk.clone(), options()).unwrap().log;
         let mut append = |body| drop(log.append(&[Record { partition: PARTITION, body }]).unwrap());
         let contexts = |key| -> Vec<DotSet> {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn clock_of_the_running_process_is_used_if_recovery_would_reset_it() {
-        let (disk, key) = (Arc::new(SimDisk::new(1)), Key::new("a").unwrap());
+        let (disk, key) = (Arc::new(SimDisk::default()), Key::new("a").unwrap());
         let mut log = open(disk.clone(), options()).unwrap().log;
         log.append(&[Record { partition: PARTITION, body: Body::Join { dots: dots(&[1]) } }]).unwrap();
         let context = |clock| stored_states(&disk, options(), PARTITION, &key, clock).unwrap().remove(0).context;

@@ -38,6 +38,12 @@ pub trait Machine {
     fn restore(&mut self) -> bool {
         false
     }
+    /// Takes a snapshot of the disk, as a file system or a hypervisor would. Returns `false` if that is not supported.
+    fn take_snapshot(&mut self) -> bool {
+        false
+    }
+    /// Reverts the disk to its last snapshot.
+    fn roll_back(&mut self) {}
     /// Corrupts a random file of a stopped machine. Returns `false` if nothing was corrupted.
     fn corrupt(&mut self, random: &mut Random) -> bool;
     /// Corrupts segments that have a key file, or their key files, even while a process is running. Returns the segment
@@ -76,7 +82,7 @@ pub struct BootOptions {
     pub node: NodeId,
     /// A random number that identifies the process.
     pub epoch: u64,
-    /// The random part of the actor, in case the store needs a new one.
+    /// The random part of the new actor.
     pub actor: u64,
     /// The number of shards.
     pub shards: usize,
@@ -142,6 +148,10 @@ pub trait Process {
     /// Returns the current actor of the log.
     fn actor(&self) -> Actor {
         Actor(0)
+    }
+    /// Returns the sequence number of the last record in the log.
+    fn last_sequence(&self) -> u64 {
+        0
     }
     /// Runs one bounded step of compaction or of a log job. `seed` is a new random number for each call.
     fn maintain(&mut self, _seed: u64) -> JobStep {

@@ -1,8 +1,9 @@
-//! The state that a node persists outside its store: layouts, policies and the SWIM incarnation.
+//! The state that a node persists outside its store: layouts, policies, runs and the SWIM incarnation.
 
 use dunlin_core::base::WallTime;
-use dunlin_core::control::{DiskLoss, LayoutState};
+use dunlin_core::control::{DiskLoss, LayoutState, RunHistory};
 use dunlin_core::policy::{Policies, PolicyVersion};
+use dunlin_core::replication::Run;
 use dunlin_core::ring::Layout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 /// The policy names that operators write. There are few, so that concurrent changes conflict.
 pub(crate) const POLICY_NAMES: [&str; 6] = ["name/0", "name/1", "name/2", "name/3", "name/4", "name/5"];
 
-/// The durable metadata of a node, and its copy in the node's last backup.
+/// The durable metadata of a node, and its copies in the node's last backup and last snapshot.
 pub(crate) struct Metadata {
     layouts: LayoutState,
     /// Whether the layout state was ever replaced by an older one.
@@ -21,7 +22,19 @@ pub(crate) struct Metadata {
     /// The durable version of each policy when the node last acknowledged a change.
     acknowledged_policies: BTreeMap<String, PolicyVersion>,
     incarnation: u64,
+    runs: RunHistory,
     backup: Option<(LayoutState, Policies)>,
+    snapshot: Option<Snapshot>,
+}
+
+/// The metadata in a snapshot of the disk.
+#[derive(Clone)]
+struct Snapshot {
+    layouts: LayoutState,
+    policies: Policies,
+    runs: RunHistory,
+    /// The last sequence number of the log in the snapshot.
+    log: u64,
 }
 
 impl Metadata {
@@ -33,7 +46,9 @@ impl Metadata {
             unsynced_policies: None,
             acknowledged_policies: BTreeMap::new(),
             incarnation: 0,
+            runs: RunHistory::default(),
             backup: None,
+            snapshot: None,
         }
     }
 
@@ -43,6 +58,14 @@ impl Metadata {
 
     pub(crate) fn set_layouts(&mut self, layouts: LayoutState) {
         self.layouts = layouts;
+    }
+
+    pub(crate) fn runs(&self) -> &RunHistory {
+        &self.runs
+    }
+
+    pub(crate) fn set_runs(&mut self, runs: RunHistory) {
+        self.runs = runs;
     }
 
     pub(crate) fn was_rolled_back(&self) -> bool {
@@ -96,7 +119,32 @@ impl Metadata {
         self.replace(LayoutState::new(Arc::clone(first)).after_loss(DiskLoss::Empty), Policies::default());
     }
 
+    /// Resets to the state that `cluster init` or a join produced, in which nothing marks the disk as replaced.
+    pub(super) fn provision_again(&mut self, first: &Arc<Layout>) {
+        self.replace(LayoutState::new(Arc::clone(first)), Policies::default());
+    }
+
+    pub(super) fn take_snapshot(&mut self, log: u64) {
+        let (layouts, policies, runs) = (self.layouts.clone(), self.policies.clone(), self.runs.clone());
+        self.snapshot = Some(Snapshot { layouts, policies, runs, log });
+    }
+
+    /// Returns whether the snapshot lacks something that a peer has `recorded`, or `None` if there is no snapshot.
+    pub(crate) fn is_snapshot_behind(&self, recorded: Option<Run>) -> Option<bool> {
+        let snapshot = self.snapshot.as_ref()?;
+        // No process has the boot id 0.
+        Some(recorded.is_some_and(|recorded| !snapshot.runs.clone().start_run(0, snapshot.log).contains(&recorded)))
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        if let Some(Snapshot { layouts, policies, runs, .. }) = self.snapshot.clone() {
+            self.replace(layouts, policies);
+            self.runs = runs;
+        }
+    }
+
     fn replace(&mut self, layouts: LayoutState, policies: Policies) {
+        self.runs = RunHistory::default();
         (self.layouts, self.policies) = (layouts, policies);
         self.rolled_back = true;
         // An acknowledged policy that had not reached another node is lost with the disk.

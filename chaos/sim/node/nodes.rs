@@ -6,9 +6,10 @@ use crate::engine::{Context, Stream};
 use crate::machine::{BootOptions, EmptyDisk, Machine, Process};
 use dunlin_core::base::NodeId;
 use dunlin_core::causal::Actor;
-use dunlin_core::control::{Control, LayoutReplicator, LayoutTimings, PolicyReplicator, View};
+use dunlin_core::control::{ActorGcMode, Control, LayoutReplicator, LayoutTimings, PolicyReplicator, View};
 use dunlin_core::membership::{Detector, DetectorConfig, Identity};
 use dunlin_core::ring::{Layout, LayoutNode};
+use dunlin_core::store::RotationReason;
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
@@ -98,6 +99,12 @@ impl Nodes {
         self.nodes[node].metadata.wipe(&self.first);
     }
 
+    /// Replaces the disk of a stopped node with the directory that it had before its first start.
+    pub(crate) fn provision_again(&mut self, node: usize) {
+        self.nodes[node].storage.provision_again();
+        self.nodes[node].metadata.provision_again(&self.first);
+    }
+
     /// Opens the store of a stopped node. Returns the new process, or `None` if recovery fails.
     pub(crate) fn open(&mut self, cx: &mut Context, node: usize) -> Option<Box<dyn Process>> {
         self[node].begin_boot();
@@ -124,11 +131,17 @@ impl Nodes {
 
     /// Starts a process that [`Nodes::open`] returned, with a control plane in runs with real failure detectors.
     pub(crate) fn run(&mut self, cx: &mut Context, node: usize, process: Box<dyn Process>) {
-        let control = (cx.config().detection == Detection::Real).then(|| self.control(cx, node, process.actor()));
+        let control = (cx.config().detection == Detection::Real).then(|| self.control(cx, node, &*process));
         self[node].run(process, control);
     }
 
-    fn control(&mut self, cx: &mut Context, node: usize, Actor(actor): Actor) -> Control {
+    fn control(&mut self, cx: &mut Context, node: usize, process: &dyn Process) -> Control {
+        let (Actor(actor), actor_gc) = (process.actor(), cx.config().actor_gc);
+        let mut runs = self[node].metadata.runs().clone().start_run(self[node].boot(), process.last_sequence());
+        if process.rotation_reason() == Some(RotationReason::MachineRestart) && actor_gc != ActorGcMode::Never {
+            runs = runs.assume_lost_records();
+        }
+        self[node].metadata.set_runs(runs.clone());
         let (id, wall) = (self[node].id(), self[node].clock.read(cx.now()).wall);
         let first_incarnation = self[node].metadata.next_incarnation(wall);
         let config = DetectorConfig { first_incarnation, ..DetectorConfig::default() };
@@ -141,7 +154,7 @@ impl Nodes {
         let random = cx.stream(Stream::Layout).clone().fork();
         let policies = PolicyReplicator::new(id, self[node].metadata.recover_policies(), random)
             .with_initial_sync(self.iter().map(SimNode::id));
-        Control::new(id, layouts, policies, detector, cx.config().shards).with_actor_gc(cx.config().actor_gc)
+        Control::new(id, layouts, policies, detector, runs, cx.config().shards).with_actor_gc(actor_gc)
     }
 
     fn layout_replicator(&self, cx: &mut Context, node: usize) -> LayoutReplicator {

@@ -9,7 +9,7 @@ use crate::engine::{Context, Event, Job, Phase, ProcessEvent, Stream};
 use crate::machine::{Arming, BootOptions, JobStep, Machine, Process};
 use dunlin_core::base::{Key, NodeId, Time};
 use dunlin_core::causal::{Actor, Outline};
-use dunlin_core::control::{Control, ControlInput, View};
+use dunlin_core::control::{Control, ControlInput, StoreCheck, View};
 use dunlin_core::node::{Input, StoreResponse};
 use dunlin_core::ring::{Layout, PartitionId};
 use dunlin_core::store::{KeyQuery, Record, RecordLocation};
@@ -177,6 +177,22 @@ impl SimNode {
         restored
     }
 
+    /// Takes a snapshot of the disk of a running node. Returns `false` if there is no process or no snapshot support.
+    pub(crate) fn take_snapshot(&mut self) -> bool {
+        let Some(log) = self.process().map(Process::last_sequence) else { return false };
+        let taken = self.storage.machine_mut().take_snapshot();
+        if taken {
+            self.metadata.take_snapshot(log);
+        }
+        taken
+    }
+
+    /// Reverts the disk of a stopped node to its last snapshot.
+    pub(crate) fn roll_back(&mut self) {
+        self.storage.machine_mut().roll_back();
+        self.metadata.roll_back();
+    }
+
     /// Schedules an event for the current process.
     pub(crate) fn after(&self, cx: &mut Context, delay: Duration, event: ProcessEvent) {
         self.schedule(cx, cx.now() + delay, event);
@@ -307,9 +323,10 @@ impl SimNode {
         self.driver_mut().map_or(0, |driver| driver.process_mut().hints(targets))
     }
 
-    /// Returns whether the node is running and none of its partitions is bootstrapping.
+    /// Returns whether the node is running, has passed the rollback check, and has no bootstrapping partition.
     pub(crate) fn is_complete(&mut self) -> bool {
-        self.driver_mut().is_some_and(|driver| driver.process_mut().is_complete())
+        self.view().is_none_or(|view| view.store_check == StoreCheck::Confirmed)
+            && self.driver_mut().is_some_and(|driver| driver.process_mut().is_complete())
     }
 
     /// Returns the number of scrub rounds that the current process has completed.

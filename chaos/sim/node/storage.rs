@@ -79,6 +79,12 @@ impl Storage {
         self.was_replaced = true;
     }
 
+    /// Replaces the disk with an empty one that claims to belong to a new cluster.
+    pub(super) fn provision_again(&mut self) {
+        self.machine.wipe();
+        self.was_replaced = false;
+    }
+
     /// Replaces the disk with its last backup. Returns `false` if there is no backup.
     pub(super) fn restore(&mut self) -> bool {
         let restored = self.machine.restore();

@@ -6,6 +6,7 @@ use crate::checkers::{
 };
 use crate::node::{Death, Nodes, SimNode};
 use crate::world::World;
+use dunlin_core::control::StoreCheck;
 use dunlin_core::ring::{Layout, PartitionId};
 
 /// Returns every reason why the cluster has not converged yet.
@@ -28,6 +29,7 @@ pub(super) fn check(world: &mut World) -> Vec<Violation> {
 
     let mut violations = check_converged(&partitions, &hints, residual);
     violations.extend(check_views(nodes.views(), &missing));
+    violations.extend(nodes.iter().filter_map(unfinished_store_check));
     if config.layout_changes.is_some() || config.actor_gc_requests.is_some() {
         violations.extend(unfinished_changes(nodes));
     }
@@ -83,6 +85,14 @@ fn policies(node: &SimNode) -> Option<NodePolicies<'_>> {
 fn still_measuring_clocks(node: &SimNode) -> Option<Violation> {
     let detail = || format!("node {} has not finished comparing clocks after its start", node.index());
     node.view()?.time.is_measuring.then(|| Violation::new(Property::Availability, detail()))
+}
+
+/// A node that reaches no peer stays unconfirmed, and serves requests once it has a provisional actor.
+fn unfinished_store_check(node: &SimNode) -> Option<Violation> {
+    let check = node.view()?.store_check;
+    let serves_alone = check == StoreCheck::Unconfirmed && node.process()?.actor().is_provisional();
+    let detail = || format!("the rollback check of node {} is still {check:?}", node.index());
+    (check != StoreCheck::Confirmed && !serves_alone).then(|| Violation::new(Property::Convergence, detail()))
 }
 
 /// A failed sync in a log job counts as an ongoing fault until the log has seen it and the process has exited.

@@ -63,6 +63,9 @@ const EXPECTED: &[(u64, &[&str])] = &[
         &[
             "layout: write deferred by a full disk",
             "backup: restored",
+            "rollback: to a snapshot",
+            "rollback: to the first-day directory",
+            "rollback: detected",
             "compaction: copied, then process exit",
             "compaction: installed, then process exit",
             "compaction: relocating, then process exit",

@@ -53,10 +53,7 @@ fn every_actor_gc_mode_is_drawn_and_only_with_valid_settings() {
     for mode in [ActorGcMode::Never, ActorGcMode::OnRequest, ActorGcMode::Automatic] {
         assert!(draws.iter().any(|run| run.actor_gc == mode), "{mode:?}");
     }
-    for run in draws {
-        match run.actor_gc {
-            ActorGcMode::Never => assert_eq!(run.actor_gc_requests, None),
-            ActorGcMode::OnRequest | ActorGcMode::Automatic => assert_eq!(run.durability, Durability::Fsync),
-        }
+    for run in draws.iter().filter(|run| run.actor_gc == ActorGcMode::Never) {
+        assert_eq!(run.actor_gc_requests, None);
     }
 }

@@ -1,6 +1,6 @@
 //! Starts and stops processes, and routes their inputs and effects.
 
-use super::control_monitor::{ControlMonitor, Removal, count_change, count_member_event};
+use super::control_monitor::{ControlMonitor, Removal, check_rollback, count_change, count_member_event};
 use super::network::Network;
 use super::transport::Transport;
 use crate::checkers::Property;
@@ -11,7 +11,7 @@ use crate::node::{Death, FlushResult, Nodes};
 use crate::workload::{Clients, Workload};
 use dunlin_core::base::{NodeId, Random};
 use dunlin_core::causal::Actor;
-use dunlin_core::control::{ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
+use dunlin_core::control::{ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput, RunHistory, RunInput};
 use dunlin_core::membership::DetectorInput;
 use dunlin_core::node::{DiskSpace, Effect, Input, StoreResponse};
 use dunlin_core::replication::{AntiEntropyMessage, Message, PullResponse, ReadReply, ReplicateRequest};
@@ -27,7 +27,7 @@ const BOOT_RETRY: Duration = Duration::from_millis(500);
 /// Retry delay after an actor rotation has found the disk full.
 const ROTATION_RETRY: Duration = Duration::from_millis(200);
 
-/// Retry delay after a write of the layout state has found the disk full.
+/// Retry delay after a write of the layout state or the run history has found the disk full.
 const LAYOUT_RETRY: Duration = Duration::from_secs(1);
 
 /// The pause between two runs of a background job, as a multiple of the pause between two steps.
@@ -182,6 +182,7 @@ impl World {
             ProcessEvent::Job(job) => self.run_job(node, job),
             ProcessEvent::Control(input) => self.control(node, *input),
             ProcessEvent::LayoutsDurable(state) => self.layouts_durable(node, state),
+            ProcessEvent::RunsDurable(history) => self.runs_durable(node, history),
         }
     }
 
@@ -211,6 +212,7 @@ impl World {
             Message::Policy(message) => {
                 self.control(to, ControlInput::Policies(PolicyInput::Message { from, message }))
             }
+            Message::Run(report) => self.control(to, ControlInput::Runs(RunInput::Report { from, report: *report })),
             message => self.feed(to, Input::Message { from, message }),
         }
     }
@@ -304,6 +306,9 @@ impl World {
                 target.send_control(cx, ControlInput::Bootstrapped { shard, revision, version });
             }
             Effect::Closed { shard, version } => target.send_control(cx, ControlInput::Closed { shard, version }),
+            Effect::ResyncStarted { shard, rollback } => {
+                target.send_control(cx, ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));
+            }
             Effect::ActorGcNeeded { .. } => target.send_control(cx, ControlInput::ActorGcNeeded),
             Effect::Event(event) => cx.count(&format!("{event:?}")),
         }
@@ -333,6 +338,9 @@ impl World {
     }
 
     fn flushed(&mut self, node: usize, responses: StoreResponses) {
+        if let Some((_, _, StoreResponse::Appended { sequence, .. })) = responses.last() {
+            self.control(node, ControlInput::Runs(RunInput::Appended(sequence.0)));
+        }
         for (shard, id, response) in responses {
             self.cx.record(node, "stored", id, shard as u64);
             self.feed(node, Input::Store { shard, id, response });
@@ -437,6 +445,9 @@ impl World {
             ControlEffect::SendLayout { to, message } => transport.send(cx, nodes, node, &to, Message::Layout(message)),
             ControlEffect::SendPolicy { to, message } => transport.send(cx, nodes, node, &to, Message::Policy(message)),
             ControlEffect::SendTime { to, message } => transport.send(cx, nodes, node, &to, Message::Time(message)),
+            ControlEffect::SendRun { to, report } => transport.send(cx, nodes, node, &[to], Message::Run(report)),
+            ControlEffect::PersistRuns(history) => nodes[node].after_io(cx, ProcessEvent::RunsDurable(history)),
+            ControlEffect::RolledBack { .. } => check_rollback(cx, nodes, node),
             ControlEffect::View(view) => {
                 cx.record(node, "view", bit_mask(nodes.iter().map(|peer| view.is_up(peer.id()))), 0);
                 self.feed(node, Input::View(view));
@@ -485,6 +496,14 @@ impl World {
         self.monitor.layouts_durable(&mut self.cx, node, &state);
         self.nodes[node].metadata.set_layouts(*state);
         self.control(node, ControlInput::Persisted);
+    }
+
+    fn runs_durable(&mut self, node: usize, history: Box<RunHistory>) {
+        if self.nodes[node].storage.machine().faults().full {
+            return self.nodes[node].after(&mut self.cx, LAYOUT_RETRY, ProcessEvent::RunsDurable(history));
+        }
+        self.nodes[node].metadata.set_runs(*history);
+        self.control(node, ControlInput::Runs(RunInput::Persisted));
     }
 
     fn layout_event(&mut self, node: usize, event: LayoutEvent) {

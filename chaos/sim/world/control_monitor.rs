@@ -2,10 +2,11 @@
 
 use crate::checkers::{KnownLayouts, Property};
 use crate::engine::Context;
-use crate::node::{Death, SimNode};
+use crate::node::{Death, Nodes, SimNode};
 use dunlin_core::base::NodeId;
 use dunlin_core::control::{ApplyError, LayoutEvent, LayoutState};
 use dunlin_core::membership::MemberEvent;
+use dunlin_core::store::Durability;
 use std::collections::BTreeSet;
 
 /// The history of all layouts that became durable on any node.
@@ -82,6 +83,14 @@ impl ControlMonitor {
                 None
             }
         }
+    }
+}
+
+/// Checks that a node which reports a rollback can have lost records. A false report would cost a full bootstrap.
+pub(super) fn check_rollback(cx: &mut Context, nodes: &Nodes, node: usize) {
+    cx.count("rollback: detected");
+    if nodes.disk_losses() == 0 && cx.config().durability == Durability::Fsync {
+        cx.fail(Property::ValidEffects, format!("node {node} reported a rollback, but no disk has lost data"));
     }
 }
 

@@ -223,6 +223,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
         Message::Time(_) => "time",
+        Message::Run(_) => "run report",
     }
 }
 

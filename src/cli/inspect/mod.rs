@@ -120,7 +120,7 @@ impl fmt::Display for Report {
             .try_for_each(|found| writeln!(f, "found: {}", describe_inconsistency(found)))?;
         match inspection.outcome {
             OpenOutcome::New => writeln!(f, "on next start: a new store is created"),
-            OpenOutcome::SameActor => writeln!(f, "on next start: the node keeps its actor"),
+            OpenOutcome::SameActor => writeln!(f, "on next start: the node keeps its data and clocks"),
             OpenOutcome::NewActor { reason } if reason.resets_clocks() => {
                 writeln!(
                     f,
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!((&json["contents"]["kinds"]["abort"], &json["records"]["last"]), (&1.into(), &1.into()));
         assert_eq!((&json["manifest"]["closed_cleanly"], &json["corrupt"]), (&false.into(), &false.into()));
         log.close().unwrap();
-        assert!(text().contains(", closed cleanly") && text().contains("keeps its actor"), "{}", text());
+        assert!(text().contains(", closed cleanly") && text().contains("keeps its data and clocks"), "{}", text());
         std::fs::remove_file(directory.path().join("manifest")).unwrap();
         assert!(text().contains("bootstraps from the other replicas: ManifestLost"), "{}", text());
     }

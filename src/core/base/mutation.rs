@@ -43,8 +43,8 @@ mutations! {
     FailOnlyOneAppend: "fail-only-one-append", "failed-append rule", Seeds;
     FailedAppendKeepsSessions: "failed-append-keeps-sessions", "failed-append rule", Seeds;
     DropHintUndelivered: "drop-hint-undelivered", "hint-retention rule", Seeds;
-    ReuseCounter: "reuse-counter", "unique-dot rule", Seeds;
-    CounterFromHints: "counter-from-hints", "unique-dot rule", Seeds;
+    KeepActorAtStart: "keep-actor-at-start", "unique-dot rule", Seeds;
+    IgnoreRollback: "ignore-rollback", "rollback rule", Seeds;
     ReuseActor: "reuse-actor", "unique-dot rule", Seeds;
     CountFallbackTwice: "count-fallback-twice", "each node counts once", Seeds;
     NotFoundOnReadError: "not-found-on-read-error", "read errors are never 'not found'", Seeds;
@@ -53,6 +53,8 @@ mutations! {
     WriteNewestLayoutOnly: "write-newest-layout-only", "safe membership changes", Seeds;
     ReadNewestLayout: "read-newest-layout", "safe membership changes", Seeds;
     DropPartitionEarly: "drop-partition-early", "complete-replica rule", Seeds;
+    ReuseCounter: "reuse-counter", "unique-dot rule", CrashTest;
+    CounterFromHints: "counter-from-hints", "unique-dot rule", CrashTest;
     AcknowledgeBeforeSync: "acknowledge-before-sync", "durability", CrashTest;
     RetryFailedSync: "retry-failed-sync", "durability", CrashTest;
     SkipDirectorySync: "skip-directory-sync", "durable file names", CrashTest;

@@ -9,7 +9,7 @@ const RANDOM_BITS: u32 = 44;
 
 /// The identity under which a store allocates dots.
 ///
-/// A node switches to a new actor whenever it may have lost its counters (unique-dot rule), and in each actor GC round.
+/// A node switches to a new actor at every start (unique-dot rule), after corruption, and in each actor GC round.
 /// The high 20 bits are the *epoch* of the node's newest layout when the actor was created. The low 44 bits are random.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Actor(pub u64);

@@ -72,14 +72,14 @@ impl Token {
         Token { context, live_hash: super::live_hash(live.dots()) }
     }
 
-    /// Encodes and signs the token in at most [`MAX_TOKEN_BYTES`] (token-size rule).
+    /// Encodes and signs the token in less than [`MAX_TOKEN_BYTES`] (token-size rule).
     ///
     /// `shown` contains the live dots returned to the client. If the token is too long, the ranges above each base are
     /// dropped, except for `shown`. If it is still too long, only some of `shown` are kept. A smaller context is safe:
     /// at worst the write leaves a sibling, which a later write supersedes.
     pub fn sign(&self, secret: &TokenSecret, key: &Key, shown: &DotSet) -> String {
         let whole = self.encode(secret, key);
-        if whole.len() <= MAX_TOKEN_BYTES {
+        if whole.len() < MAX_TOKEN_BYTES {
             return whole;
         }
         let mut context = DotSet::default();
@@ -88,14 +88,14 @@ impl Token {
         }
         context.union(shown);
         let bases = Token { context, live_hash: self.live_hash }.encode(secret, key);
-        if bases.len() <= MAX_TOKEN_BYTES {
+        if bases.len() < MAX_TOKEN_BYTES {
             return bases;
         }
         let mut covered: Vec<Dot> = shown.dots().collect();
         loop {
             let context = covered.iter().copied().collect();
             let some = Token { context, live_hash: self.live_hash }.encode(secret, key);
-            if some.len() <= MAX_TOKEN_BYTES {
+            if some.len() < MAX_TOKEN_BYTES {
                 return some;
             }
             covered.truncate(covered.len() * 3 / 4);

@@ -1,17 +1,22 @@
 //! Decides when to start a round of actor GC (actor-GC rule). See docs/internals/actor-gc.md.
 
 use super::{LayoutInput, View};
-use crate::base::{NodeId, Time};
+use crate::base::Time;
+use crate::causal::Actor;
 use crate::membership::MemberTable;
+use crate::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Minimum interval between proposals. Each one adds a layout version and makes every node rotate its actor.
-const MIN_INTERVAL: Duration = Duration::from_secs(600);
+/// A round starts once no node has changed its actor and no layout has changed for this long. A restart or a layout
+/// change interrupts a round, so rounds stay out of the way of rolling restarts and of operators.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
-/// Interval after a round that did not complete, because a node has actor GC disabled or lost its disk. Such a round
-/// only adds one actor per node to every clock.
-const INTERVAL_AFTER_FAILURE: Duration = Duration::from_secs(24 * 3600);
+/// Each node waits this much longer than the one before it in the layout, so that proposals rarely compete.
+const STAGGER: Duration = Duration::from_secs(2);
+
+/// Nodes after this position in the layout all wait equally long.
+const MAX_STAGGER_STEPS: usize = 8;
 
 /// The request id of proposals that no operator is waiting for.
 pub(super) const INTERNAL_REQUEST: u64 = u64::MAX;
@@ -32,38 +37,66 @@ pub enum ActorGcMode {
 #[derive(Debug)]
 pub(super) struct ActorGcProposer {
     mode: ActorGcMode,
-    proposed_at: Option<Time>,
+    quiet: Option<QuietPeriod>,
+}
+
+/// A layout version and the actors of its nodes, which have not changed since some time.
+#[derive(Debug)]
+struct QuietPeriod {
+    version: u64,
+    actors: Vec<Actor>,
+    since: Time,
 }
 
 impl ActorGcProposer {
     pub(super) fn new(mode: ActorGcMode) -> Self {
-        Self { mode, proposed_at: None }
+        Self { mode, quiet: None }
     }
 
-    /// Proposes a round if this node is first in the layout, all nodes are up, and no layout change is in progress.
+    /// Proposes a round if one can complete now and the cluster has been quiet. Called while clocks are large.
     pub(super) fn propose_if_due(&mut self, now: Time, view: &View, members: &MemberTable) -> LayoutInput {
-        let nodes = &view.layouts.newest().nodes;
-        let first = nodes.first().is_some_and(|node| node.id == view.me);
-        let all_up = nodes.iter().all(|node| view.is_up(node.id));
-        let quiet = view.layouts.versions.len() == 1 && view.layouts.ending.is_empty();
-        let failed = view.layouts.gc_layout().is_some() && view.layouts.closed_gc_layout().is_none();
-        let interval = if failed { INTERVAL_AFTER_FAILURE } else { MIN_INTERVAL };
-        let due = self.proposed_at.is_none_or(|at| now.since(at) >= interval);
-        if self.mode != ActorGcMode::Automatic || !(first && all_up && quiet && due) {
+        let newest = view.layouts.newest();
+        let position = newest.nodes.iter().position(|node| node.id == view.me);
+        let actors = actors_of(newest, members).filter(|actors| is_round_useful(view, actors));
+        let (ActorGcMode::Automatic, Some(position), Some(actors)) = (self.mode, position, actors) else {
+            self.quiet = None;
+            return LayoutInput::Tick;
+        };
+        self.quiet.take_if(|quiet| quiet.version != newest.version || quiet.actors != actors);
+        let since = self.quiet.get_or_insert(QuietPeriod { version: newest.version, actors, since: now }).since;
+        if now < since + QUIET_PERIOD + STAGGER * position.min(MAX_STAGGER_STEPS) as u32 {
             return LayoutInput::Tick;
         }
-        self.propose(now, view, members)
+        self.propose(view, members)
     }
 
     /// Proposes an actor GC layout, provided that the current actor of every node is known.
-    pub(super) fn propose(&mut self, now: Time, view: &View, members: &MemberTable) -> LayoutInput {
+    pub(super) fn propose(&mut self, view: &View, members: &MemberTable) -> LayoutInput {
         let newest = view.layouts.newest();
-        let actor = |node: NodeId| members.get(&node).map(|member| member.identity.actor);
-        let actors: Option<Vec<u64>> = newest.nodes.iter().map(|node| actor(node.id)).collect();
+        let actors = actors_of(newest, members).map(|actors| actors.iter().map(|actor| actor.0).collect());
         let Some(layout) = actors.and_then(|actors| newest.next_for_actor_gc(actors).ok()) else {
             return LayoutInput::Tick;
         };
-        self.proposed_at = Some(now);
+        self.quiet = None;
         LayoutInput::Apply { request: INTERNAL_REQUEST, expected: newest.version, layout: Arc::new(layout) }
     }
+}
+
+/// Returns the gossiped actor of each node of `layout`, if all are known.
+fn actors_of(layout: &Layout, members: &MemberTable) -> Option<Vec<Actor>> {
+    layout.nodes.iter().map(|node| members.get(&node.id).map(|member| Actor(member.identity.actor))).collect()
+}
+
+/// Returns whether a new round can complete, and would achieve more than the last one still can.
+fn is_round_useful(view: &View, actors: &[Actor]) -> bool {
+    let (layouts, newest) = (&view.layouts, view.layouts.newest());
+    let is_kept =
+        |(before, now): (&u64, &Actor)| [Actor(*before), Actor(*before).successor(newest.epoch)].contains(now);
+    let is_uninterrupted = !newest.actors.is_empty() && newest.actors.iter().zip(actors).all(is_kept);
+    // A node with a provisional actor is bootstrapping, and would keep two layouts live until it has finished.
+    !is_uninterrupted
+        && !actors.iter().any(|actor| actor.is_provisional())
+        && newest.nodes.iter().all(|node| view.is_up(node.id))
+        && layouts.versions.len() == 1
+        && layouts.ending.is_empty()
 }

@@ -1,4 +1,4 @@
-//! The control plane of a node: membership, layouts, policies and the cluster time.
+//! The control plane of a node: membership, layouts, policies, the cluster time and the rollback check.
 //!
 //! ```text
 //!  gossip, links ------> +-------------------------+ ----> send (best effort)
@@ -7,6 +7,7 @@
 //!  persisted, tick ----> |    LayoutReplicator     | ----> responses, events
 //!                        |    PolicyReplicator     |
 //!                        |    TimeSync             |
+//!                        |    RunTracker           |
 //!                        +-------------------------+
 //! ```
 //!
@@ -18,6 +19,7 @@ mod cluster_time;
 mod layouts;
 mod plane;
 mod policies;
+mod runs;
 mod time_sync;
 mod view;
 
@@ -32,4 +34,5 @@ pub use layouts::{
 };
 pub use plane::{Control, ControlEffect, ControlInput};
 pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
+pub use runs::{RunHistory, RunInput, StoreCheck};
 pub use view::{PeerState, View};

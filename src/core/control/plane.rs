@@ -1,16 +1,17 @@
 //! Combines the failure detector, peer connections, layouts and policies into one state machine.
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
+use super::runs::{RunEffect, RunTracker};
 use super::time_sync::TimeSync;
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
-    PolicyInput, PolicyReplicator, TransferMode, View,
+    PolicyInput, PolicyReplicator, RunHistory, RunInput, TransferMode, View,
 };
 use crate::base::{NodeId, Now, Time};
 use crate::causal::Actor;
 use crate::membership::{Detector, DetectorEffect, DetectorInput, Identity, MemberEvent, MemberState, MemberTable};
 use crate::policy::{Policies, PolicyError};
-use crate::replication::{LayoutMessage, LayoutTracker, PolicyMessage, TimeMessage};
+use crate::replication::{LayoutMessage, LayoutTracker, PolicyMessage, RunReport, TimeMessage};
 use crate::ring::Layout;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,8 @@ use std::sync::Arc;
 /// [`View`] that the shards route by.
 ///
 /// A peer is up only if membership reports it reachable *and* a connection to it is open. A request sent without a
-/// connection would be lost, and a forwarded write cannot be retried safely.
+/// connection would be lost, and a forwarded write cannot be retried safely. Both nodes must also have passed each
+/// other's rollback check.
 #[derive(Debug)]
 pub struct Control {
     detector: Detector,
@@ -28,7 +30,7 @@ pub struct Control {
     policies: PolicyReplicator,
     time_sync: TimeSync,
     progress: Vec<ShardProgress>,
-    links: BTreeMap<NodeId, u64>,
+    runs: RunTracker,
     view: Arc<View>,
     from_detector: Vec<DetectorEffect>,
     from_layouts: Vec<LayoutEffect>,
@@ -91,6 +93,8 @@ pub enum ControlInput {
     Persisted,
     /// An input for the policy replicator.
     Policies(PolicyInput),
+    /// An input for the rollback check.
+    Runs(RunInput),
     /// A shard has finished all requests from older revisions and dropped the partitions that it no longer owns.
     Drained {
         /// The reporting shard.
@@ -170,6 +174,20 @@ pub enum ControlEffect {
     /// Durably replace the stored policies, then pass [`PolicyInput::Persisted`]. If the write fails, the process must
     /// exit.
     PersistPolicies(Arc<Policies>),
+    /// Send a [`crate::replication::Message::Run`], best effort.
+    SendRun {
+        /// The receiver.
+        to: NodeId,
+        /// The report.
+        report: Box<RunReport>,
+    },
+    /// Durably replace the stored run history, then pass [`RunInput::Persisted`]. The write may be delayed indefinitely.
+    PersistRuns(Box<RunHistory>),
+    /// The disk lacks state that this node once had, and all its replicas will bootstrap. For the log.
+    RolledBack {
+        /// The peer whose report started the recovery.
+        peer: NodeId,
+    },
     /// Apply these policies in place of the previous ones.
     Policies(Arc<Policies>),
     /// The initial policy sync has completed. See [`PolicyEffect::Synced`].
@@ -204,12 +222,14 @@ pub enum ControlEffect {
 }
 
 impl Control {
-    /// Creates the control plane of node `me`, which has `shards` shards. All components must belong to that node.
+    /// Creates the control plane of node `me`, which has `shards` shards. All components must belong to that node,
+    /// and `runs` is the durable result of [`RunHistory::start_run`].
     pub fn new(
         me: NodeId,
         layouts: LayoutReplicator,
         policies: PolicyReplicator,
         detector: Detector,
+        runs: RunHistory,
         shards: usize,
     ) -> Self {
         let view = Arc::new(View::initial(me, &layouts).with_namespaces(policies.policies()));
@@ -220,7 +240,7 @@ impl Control {
             policies,
             time_sync: TimeSync::default(),
             progress,
-            links: BTreeMap::new(),
+            runs: RunTracker::new(me, runs, shards),
             view,
             from_detector: Vec::new(),
             from_layouts: Vec::new(),
@@ -241,16 +261,20 @@ impl Control {
         let now = self.view.time.correct(uncorrected);
         let (mut to_detector, mut to_layouts, mut to_policies) =
             (DetectorInput::Tick, LayoutInput::Tick, PolicyInput::Tick);
+        let mut to_runs = RunInput::Tick;
         match input {
             ControlInput::Detector(input) => to_detector = input,
-            ControlInput::Links(links) => self.links = links,
+            ControlInput::Links(links) => to_runs = RunInput::Links(links),
+            ControlInput::Runs(input) => to_runs = input,
+            // A node that may have been rolled back must not vote, or confirm the layouts of another node.
+            ControlInput::Layout { from, .. } if !self.view.admits(from) => {}
             ControlInput::Layout { from, message } => to_layouts = LayoutInput::Message { from, message },
             ControlInput::Time { from, message } => self.on_time_message(uncorrected, from, message, effects),
             ControlInput::Apply { request, expected, layout } => {
                 to_layouts = LayoutInput::Apply { request, expected, layout };
             }
             ControlInput::SetTransfers { request, mode } => to_layouts = LayoutInput::SetTransfers { request, mode },
-            ControlInput::Persisted => to_layouts = LayoutInput::Persisted,
+            ControlInput::Persisted => (to_layouts, to_runs) = (LayoutInput::Persisted, RunInput::LayoutsSaved),
             ControlInput::Policies(input) => to_policies = input,
             ControlInput::Drained { shard, revision } => to_layouts = self.drained(shard, revision),
             ControlInput::Bootstrapped { shard, revision, version } => {
@@ -264,22 +288,13 @@ impl Control {
             ControlInput::ActorGcNeeded => {
                 to_layouts = self.actor_gc.propose_if_due(now.time, &self.view, self.detector.members())
             }
-            ControlInput::StartActorGc => {
-                to_layouts = self.actor_gc.propose(now.time, &self.view, self.detector.members())
-            }
+            ControlInput::StartActorGc => to_layouts = self.actor_gc.propose(&self.view, self.detector.members()),
         }
         self.run_detector(now, to_detector, effects);
-        if !self.peers().eq(self.view.peers.iter().map(|(node, state)| (*node, *state))) {
-            let peers: BTreeMap<NodeId, PeerState> = self.peers().collect();
-            let up = |(node, state): (&NodeId, &PeerState)| matches!(state, PeerState::Up { .. }).then_some(*node);
-            let up: BTreeSet<NodeId> = peers.iter().filter_map(up).collect();
-            self.publish_view(View { peers, ..(*self.view).clone() }, effects);
-            self.time_sync.measure_now(now.time);
-            self.run_policies(now, PolicyInput::Peers(up.clone()), effects);
-            self.run_layouts(now, LayoutInput::Peers(up), effects);
-        }
         self.run_layouts(now, to_layouts, effects);
         self.run_policies(now, to_policies, effects);
+        self.run_tracker(now, to_runs, effects);
+        self.publish_peers(now, effects);
         if let Some((to, message)) = self.time_sync.start_round(now.time, &self.view) {
             effects.extend((!to.is_empty()).then_some(ControlEffect::SendTime { to, message }));
             self.update_time(uncorrected, effects);
@@ -299,6 +314,36 @@ impl Control {
         if let Some(time) = self.time_sync.estimate(now, &self.view.time, self.view.me, &voters) {
             self.publish_view(View { time, ..(*self.view).clone() }, effects);
         }
+    }
+
+    fn run_tracker(&mut self, now: Now, input: RunInput, effects: &mut Vec<ControlEffect>) {
+        for effect in self.runs.handle(now.time, input, &self.view.layouts) {
+            match effect {
+                RunEffect::Send(to, report) => effects.push(ControlEffect::SendRun { to, report: Box::new(report) }),
+                RunEffect::Persist(history) => effects.push(ControlEffect::PersistRuns(Box::new(history))),
+                RunEffect::RolledBack(peer) => {
+                    effects.push(ControlEffect::RolledBack { peer });
+                    self.run_layouts(now, LayoutInput::RolledBack, effects);
+                }
+            }
+        }
+    }
+
+    /// Publishes a view if the state of a peer or of the rollback check has changed.
+    fn publish_peers(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
+        let (store_check, checked_by) = (self.runs.check(), self.runs.checked_by());
+        if self.peers().eq(self.view.peers.iter().map(|(node, state)| (*node, *state)))
+            && (store_check, checked_by) == (self.view.store_check, &self.view.checked_by)
+        {
+            return;
+        }
+        let (peers, checked_by) = (self.peers().collect::<BTreeMap<NodeId, PeerState>>(), checked_by.clone());
+        let up = |(node, state): (&NodeId, &PeerState)| matches!(state, PeerState::Up { .. }).then_some(*node);
+        let up: BTreeSet<NodeId> = peers.iter().filter_map(up).collect();
+        self.publish_view(View { peers, store_check, checked_by, ..(*self.view).clone() }, effects);
+        self.time_sync.measure_now(now.time);
+        self.run_policies(now, PolicyInput::Peers(up.clone()), effects);
+        self.run_layouts(now, LayoutInput::Peers(up), effects);
     }
 
     fn run_detector(&mut self, now: Now, input: DetectorInput, effects: &mut Vec<ControlEffect>) {
@@ -403,6 +448,7 @@ impl Control {
             .min(self.layouts.deadline())
             .min(self.policies.deadline())
             .min(self.time_sync.deadline())
+            .min(self.runs.deadline())
     }
 
     /// Returns all known members, including this node.
@@ -437,9 +483,9 @@ impl Control {
 
     /// A suspected peer counts as up because it may still respond.
     fn state_of(&self, node: NodeId, state: MemberState) -> PeerState {
-        match (state, self.links.get(&node)) {
-            (MemberState::Alive | MemberState::Suspect, Some(boot_id)) => PeerState::Up { boot_id: *boot_id },
-            (MemberState::Left, Some(boot_id)) => PeerState::Leaving { boot_id: *boot_id },
+        match (state, self.runs.admitted_boot_id(node)) {
+            (MemberState::Alive | MemberState::Suspect, Some(boot_id)) => PeerState::Up { boot_id },
+            (MemberState::Left, Some(boot_id)) => PeerState::Leaving { boot_id },
             _ => PeerState::Down,
         }
     }

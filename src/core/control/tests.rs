@@ -3,10 +3,11 @@
 use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use crate::control::{
     Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, PeerState, PolicyInput,
-    PolicyReplicator,
+    PolicyReplicator, RunHistory, RunInput,
 };
 use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, MemberEvent};
 use crate::policy::Policies;
+use crate::replication::{Run, RunReport};
 use crate::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -44,7 +45,7 @@ fn control(layout: &Arc<Layout>, node: u64) -> Control {
     let state = LayoutState::new(layout.clone());
     let layouts = LayoutReplicator::new(NodeId(node), LayoutTimings::default(), state, Random::from_seed(node));
     let policies = PolicyReplicator::new(NodeId(node), Policies::default(), Random::from_seed(node));
-    Control::new(NodeId(node), layouts, policies, detector, 1)
+    Control::new(NodeId(node), layouts, policies, detector, RunHistory::default().start_run(node, 0), 1)
 }
 
 impl Pair {
@@ -107,8 +108,14 @@ impl Pair {
         }
     }
 
+    /// Connects node 1 to a process of node 2 that admits it, or disconnects it.
     fn link(&mut self, boot_id: Option<u64>) {
         self.input(ControlInput::Links(boot_id.map(|boot_id| (NodeId(2), boot_id)).into_iter().collect()));
+        if let Some(boot_id) = boot_id {
+            let sender = Run { boot_id, ..Run::default() };
+            let report = RunReport { sender, serial: 1, receiver: 1, admits: true, ..RunReport::default() };
+            self.input(ControlInput::Runs(RunInput::Report { from: NodeId(2), report }));
+        }
     }
 
     fn peer(&mut self) -> Option<PeerState> {
@@ -163,9 +170,10 @@ fn new_boot_id_of_peer_publishes_new_view() {
     pair.pass(2);
     let before = pair.views;
     pair.link(Some(10));
-    assert_eq!((pair.views, pair.peer()), (before + 1, Some(PeerState::Up { boot_id: 10 })));
+    // The new process is down until its report arrives.
+    assert_eq!((pair.views, pair.peer()), (before + 2, Some(PeerState::Up { boot_id: 10 })));
     pair.link(Some(10));
-    assert_eq!(pair.views, before + 1, "an unchanged view must not be published again");
+    assert_eq!(pair.views, before + 2, "an unchanged view must not be published again");
 }
 
 #[test]

@@ -2,11 +2,12 @@
 
 use super::cluster_time::ClusterTime;
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
+use super::runs::StoreCheck;
 use crate::base::{Mutation, NodeId, broken};
 use crate::policy::{Namespaces, Policies, parse_namespaces};
 use crate::replication::Sloppiness;
 use crate::ring::Layout;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// An immutable snapshot of peer reachability, data ownership and namespace settings.
@@ -20,6 +21,10 @@ pub struct View {
     pub peers: BTreeMap<NodeId, PeerState>,
     /// Whether this node has verified that it was not declared dead while it was down.
     pub confirmation: Confirmation,
+    /// Whether peers have confirmed that this node's disk was not rolled back.
+    pub store_check: StoreCheck,
+    /// The peers whose record of this node has been compared with its disk.
+    pub checked_by: BTreeSet<NodeId>,
     /// The settings of each key prefix.
     pub namespaces: Arc<Namespaces>,
     /// The correction of the local wall clock.
@@ -39,7 +44,7 @@ pub enum PeerState {
         /// A random id of the peer's process.
         boot_id: u64,
     },
-    /// The peer is down or disconnected. Reads skip it, and writes for it become hints.
+    /// The peer is down or disconnected, or one of the two nodes has not passed the rollback check. Reads skip it, and writes for it become hints.
     Down,
 }
 
@@ -51,6 +56,8 @@ impl View {
             layouts: Arc::clone(layouts.live()),
             peers: BTreeMap::new(),
             confirmation: layouts.confirmation(),
+            store_check: StoreCheck::initial(me, layouts.live()),
+            checked_by: BTreeSet::new(),
             namespaces: Arc::default(),
             time: ClusterTime::initial(me, layouts.live().reading()),
         }
@@ -78,13 +85,27 @@ impl View {
 
     /// Returns whether the local copy may count toward a read quorum of `required`.
     ///
-    /// A node that may have been declared dead must not serve a strict read alone. With a larger quorum, a peer takes
-    /// part and rejects a dead coordinator. With N = 1 no other copy exists that could be newer.
+    /// A node that may have been rolled back serves no strict read (rollback rule). A node that may have been declared
+    /// dead must not serve one alone. With a larger quorum, a peer takes part and rejects a dead coordinator. With
+    /// N = 1 no other copy exists that could be newer.
     pub(crate) fn trusts_own_copy(&self, required: usize, sloppiness: Sloppiness) -> bool {
-        self.confirmation == Confirmation::Confirmed
-            || required > 1
-            || self.layout().copies() == 1
-            || sloppiness == Sloppiness::Sloppy
+        let may_be_stale = self.layout().copies() == 1 || sloppiness == Sloppiness::Sloppy;
+        match self.store_check {
+            StoreCheck::Confirmed => self.confirmation == Confirmation::Confirmed || required > 1 || may_be_stale,
+            StoreCheck::Unconfirmed => may_be_stale,
+            StoreCheck::Pending | StoreCheck::RolledBack(_) => false,
+        }
+    }
+
+    /// Returns whether this node may handle data and layout messages from `peer` (rollback rule).
+    pub(crate) fn admits(&self, peer: NodeId) -> bool {
+        self.store_check == StoreCheck::Confirmed && self.checked_by.contains(&peer)
+    }
+
+    /// Returns whether the cluster may have collected the GC epoch of this node's newest layout.
+    pub(crate) fn may_have_missed_epochs(&self) -> bool {
+        matches!(self.store_check, StoreCheck::Unconfirmed | StoreCheck::RolledBack(_))
+            || self.layouts.freshness == LayoutFreshness::Unknown
     }
 
     /// Returns the boot id of a peer that can still respond.

@@ -6,10 +6,10 @@ use super::local::{LocalStore, ReadablePartitions};
 use super::rebalance::{BootstrapProgress, Transfer};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
-use crate::base::{NodeId, Now, Random, Time};
-use crate::causal::DotSet;
+use crate::base::{NodeId, Nodes, Now, Random, Time};
+use crate::causal::{Actor, DotSet};
 use crate::control::View;
-use crate::replication::{AntiEntropyMessage, Message};
+use crate::replication::{AntiEntropyMessage, Failure, Message, Outcome, ReadReply};
 use crate::ring::PartitionId;
 use crate::store::{RecordLocation, RecordOwner, Recovered};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +31,8 @@ pub struct Node {
     readable: ReadablePartitions,
     activity: ClientActivity,
     view: Arc<View>,
-    /// The last GC epoch for which an actor rotation was requested.
-    rotated_for_epoch: Option<u64>,
+    /// The last actor whose replacement was requested. Each actor has only one successor, so that none is used twice.
+    replaced_actor: Option<Actor>,
 }
 
 /// Startup parameters of a node.
@@ -115,7 +115,7 @@ impl Node {
             }
         }
         let listings = Listings::new(&mut random);
-        Self { shards, offset: 0, sharding, listings, readable, activity, view, rotated_for_epoch: None }
+        Self { shards, offset: 0, sharding, listings, readable, activity, view, replaced_actor: None }
     }
 
     /// Splits the node into one `Node` per shard, so that each can run on its own thread.
@@ -133,7 +133,7 @@ impl Node {
             readable: readable.clone(),
             activity: activity.clone(),
             view: Arc::clone(&view),
-            rotated_for_epoch: None,
+            replaced_actor: None,
             shards: vec![shard],
         };
         shards.into_iter().enumerate().map(part).collect()
@@ -155,6 +155,7 @@ impl Node {
         self.activity.record(now.time, &input);
         let sharding = self.sharding;
         match input {
+            Input::Message { from, message } if !self.view.admits(from) => effects.extend(refusal(from, &message)),
             Input::View(view) => {
                 let previous = std::mem::replace(&mut self.view, Arc::clone(&view));
                 self.broadcast(now, effects, |_| Some(Input::View(Arc::clone(&view))));
@@ -234,19 +235,15 @@ impl Node {
     /// Requests an actor of the newest GC epoch. A node acknowledges a layout only after this rotation. Once all nodes
     /// have acknowledged, no actor of an older epoch can allocate dots, and those actors can be collected.
     fn rotate_actor_if_outdated(&mut self, effects: &mut Vec<Effect>) {
-        let epoch = self.view.layouts.newest().epoch;
         if self.offset == 0
-            && self.rotated_for_epoch < Some(epoch)
-            && let Some(actor) = self.shards.first().and_then(|shard| shard.outdated_actor(epoch))
+            && let Some((current, next)) = self.shards.first().and_then(Shard::actor_replacement)
+            && self.replaced_actor.replace(current) != Some(current)
         {
-            self.rotated_for_epoch = Some(epoch);
-            effects.push(Effect::RotateActor { actor: actor.successor(epoch) });
+            effects.push(Effect::RotateActor { actor: next });
         }
     }
 
     fn on_corruption(&mut self, now: Now, effects: &mut Vec<Effect>, partitions: &BTreeSet<PartitionId>) {
-        // The actor drawn below replaces any actor requested earlier, so the epoch must be checked again.
-        self.rotated_for_epoch = None;
         let sharding = self.sharding;
         self.broadcast(now, effects, |shard| {
             Some(Input::Corrupted(
@@ -325,4 +322,16 @@ impl Node {
     pub(super) fn shard(&self, at: usize) -> &Shard {
         &self.shards[at]
     }
+}
+
+/// Returns the response to a request that the node must not handle yet, if the sender can turn to another node.
+fn refusal(from: NodeId, message: &Message) -> Option<Effect> {
+    let message = match message {
+        Message::Forward { request, .. } => {
+            Message::ForwardResponse { request: *request, outcome: Outcome::Failed(Failure::NotReady) }
+        }
+        Message::Read(read) => Message::ReadResponse { request: read.request, reply: ReadReply::NotReady },
+        _ => return None,
+    };
+    Some(Effect::Send { to: Nodes::from_slice(&[from]), message })
 }

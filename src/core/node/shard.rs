@@ -1,6 +1,6 @@
 //! The [`Shard`]: routes inputs, timers and storage completions to the components that handle them.
 
-use super::actor_gc::{ActorGc, report_large_clocks};
+use super::actor_gc::ActorGc;
 use super::anti_entropy::{AntiEntropy, Comparison, SyncKind, SyncSessions, SyncSource};
 use super::context::{
     AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, QueryId, StoreResponse, Timer,
@@ -8,11 +8,13 @@ use super::context::{
 use super::coordinator::Coordinator;
 use super::handoff::Handoff;
 use super::local::{
-    Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, RestoredClock, Update,
+    Change, Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, RestoredClock,
+    Update,
 };
 use super::rate_control::RateControl;
-use super::rebalance::{BootstrapProgress, Rebalance, TransferProgress, Transition};
+use super::rebalance::{BootstrapProgress, Rebalance, Resync, TransferProgress, Transition};
 use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
+use crate::base::limits::MAX_EPOCH;
 use crate::base::{Mutation, NodeId, Now, Time, broken};
 use crate::causal::Actor;
 use crate::control::View;
@@ -42,6 +44,7 @@ pub(super) struct Shard {
     source: SyncSource,
     rate_control: RateControl,
     rebalance: Rebalance,
+    resync: Resync,
     actor_gc: ActorGc,
 }
 
@@ -60,6 +63,7 @@ impl Shard {
             source: SyncSource::default(),
             rate_control: RateControl::default(),
             rebalance: Rebalance::default(),
+            resync: Resync::default(),
             actor_gc: ActorGc::default(),
             cx,
             store,
@@ -102,6 +106,10 @@ impl Shard {
         while let Some(timer) = self.cx.timers.due(now.time) {
             self.on_timer(timer);
         }
+        if self.resync.start(&self.cx) {
+            self.on_rollback();
+        }
+        self.resync.report(&mut self.cx, &self.store);
         self.cx.exit(effects);
     }
 
@@ -135,7 +143,7 @@ impl Shard {
             Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),
             Message::LatencyResponse { request, load } => self.rate_control.on_response(cx, from, request, load),
             // `Node` handles listings, and `Control` handles the rest.
-            Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) => {}
+            Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => {}
         }
     }
 
@@ -229,7 +237,7 @@ impl Shard {
             self.sessions.bootstrap().complete_all(&mut self.cx, &mut self.store, &self.rebalance);
             self.reset_corrupt_partitions();
             self.sessions.bootstrap_mut().track_stall(&self.cx, &self.store, &self.rebalance);
-            report_large_clocks(&mut self.cx, &self.store);
+            self.actor_gc.measure_clocks(&self.cx, &self.store);
             self.anti_entropy.query_peers(&mut self.cx, &mut self.store, &self.sessions, &self.rebalance);
         }
         let Self { cx, store, .. } = self;
@@ -266,6 +274,10 @@ impl Shard {
         self.handoff.on_commit(cx, store, commit);
         self.expiry.on_commit(commit);
         self.sessions.on_commit(cx, store);
+        if matches!((&commit.change, commit.completion), (Change::Metadata, Completion::None)) {
+            // The record may have completed the last replica.
+            self.actor_gc.check_epoch(cx, store);
+        }
         match commit.completion {
             Completion::None => {}
             Completion::Write(id) => self.coordinator.on_write_durable(cx, store, id),
@@ -363,6 +375,7 @@ impl Shard {
             // A replica without other owners only waits for the layout to be confirmed as current.
             self.sessions.bootstrap().complete_all(cx, store, &self.rebalance);
         }
+        self.actor_gc.check_epoch(cx, store);
         cx.timers.set(cx.now.time, Timer::Handoff);
     }
 
@@ -407,6 +420,21 @@ impl Shard {
         store.reset_clock(cx, partition);
     }
 
+    /// Makes all replicas bootstrap as after a restore. Their clocks still describe their data, so they are kept
+    /// (rollback rule).
+    fn on_rollback(&mut self) {
+        let Self { cx, store, .. } = self;
+        for partition in cx.owned_partitions() {
+            self.sessions.restart_bootstrap(cx, store, partition);
+            if store.replica(partition).pending_clock().is_empty() {
+                self.sessions.bootstrap_mut().start_from_empty_clock(store, partition);
+            }
+            self.rebalance.on_clock_reset(partition);
+            self.coordinator.on_clock_reset(cx, partition);
+            store.mark_restored(cx, partition);
+        }
+    }
+
     /// Aborts the sessions in which this node pulls. Peers that pull from it abort theirs when a response carries the
     /// new actor (anti-entropy commit rule).
     fn on_actor_rotated(&mut self, actor: Actor) {
@@ -425,12 +453,13 @@ impl Shard {
         }
     }
 
-    /// Returns the current actor if it must be replaced by one of GC epoch `epoch`. A provisional actor is never
-    /// collected, so it is replaced as soon as the node has learned the current epoch.
-    pub(super) fn outdated_actor(&self, epoch: u64) -> Option<Actor> {
-        let actor = self.cx.me.actor;
+    /// Returns the current actor and its successor, if the actor is in the wrong GC epoch. A node that may have missed
+    /// an epoch needs a provisional actor. That one is never collected, so it is replaced as soon as possible.
+    pub(super) fn actor_replacement(&self) -> Option<(Actor, Actor)> {
+        let (actor, view) = (self.cx.me.actor, &self.cx.view);
+        let epoch = if view.may_have_missed_epochs() { MAX_EPOCH } else { view.layouts.newest().epoch };
         let outdated = actor.epoch() < epoch || (actor.is_provisional() && self.actor_gc.knows_current_epoch());
-        (outdated && !self.store.awaits_rotation()).then_some(actor)
+        (outdated && !self.store.awaits_rotation()).then(|| (actor, actor.successor(epoch)))
     }
 
     /// Draws the actor that replaces the current one after corruption.

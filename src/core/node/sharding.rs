@@ -81,7 +81,7 @@ impl Sharding {
                 | AntiEntropyMessage::ClocksDiffer { session }
                 | AntiEntropyMessage::ClockResponse { session, .. } => self.of_id(*session),
             },
-            Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) => 0,
+            Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })
     }
 

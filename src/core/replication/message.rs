@@ -1,6 +1,6 @@
 //! The messages that nodes exchange about data. See docs/internals/replication.md.
 
-use super::{AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, TimeMessage};
+use super::{AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, TimeMessage};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, DotSet, Filled, Outline};
 use crate::ring::PartitionId;
@@ -56,6 +56,8 @@ pub enum Message {
     Layout(LayoutMessage),
     /// A message about policies, handled by the control plane.
     Policy(PolicyMessage),
+    /// A report for the rollback check, handled by the control plane.
+    Run(Box<RunReport>),
     /// A message that measures clock skew, handled by the control plane.
     Time(TimeMessage),
     /// Requests the latency of the receiver's clients, to which the sender adapts its background transfers.

@@ -13,6 +13,7 @@ mod listing_tally;
 mod message;
 mod policy_message;
 mod read_tally;
+mod run_message;
 mod time_message;
 mod write_tally;
 
@@ -33,5 +34,6 @@ pub use message::{
 };
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;
+pub use run_message::{DiskPosition, Run, RunReport};
 pub use time_message::TimeMessage;
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

@@ -12,7 +12,7 @@
 use crate::base::{Mutation, broken};
 use crate::store::cipher::intact_keys;
 use crate::store::disk::files::{put_marker, sync_directory};
-use crate::store::format::manifest::{BACKUP, Manifest, ManifestState};
+use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState};
 use crate::store::format::names::{
     check_usable, checkpoint_name, key_file_name, keys_name, manifest_name, poison_marker_name, quarantine_name,
     segment_name, segment_of, unfinished_backup_name,
@@ -177,7 +177,7 @@ fn attempt<S: Disk, T: Disk>(
     }
     // Record everything as durable, so that a truncated copy of the backup is detected as corruption instead of being
     // accepted as a torn tail.
-    Manifest { directory: BACKUP, durable: done.through, ..manifest }.replace(target)?;
+    Manifest { kind: DirectoryKind::Backup, durable: done.through, ..manifest }.replace(target)?;
     Ok(done)
 }
 

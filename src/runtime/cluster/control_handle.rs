@@ -1,13 +1,18 @@
 //! The channel from shard drivers and admin requests to the control thread.
 
-use crate::control::{ApplyError, ControlInput, TransferMode};
+use crate::control::{ApplyError, ControlInput, RunInput, TransferMode};
 use crate::policy::PolicyError;
 use crate::ring::Layout;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 /// Queue capacity, enough for several gossip rounds of a large cluster. Further peer messages are dropped.
 const MAX_WAITING_MESSAGES: usize = 256;
+
+/// Minimum interval between two wake-ups of the control thread for a new log position.
+const LOG_POSITION_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A request to the control thread.
 #[derive(Debug)]
@@ -45,6 +50,7 @@ pub(crate) struct ControlHandle {
     messages: mpsc::Sender<ControlRequest>,
     /// Unbounded because each shard reports a revision only once, so a report must not be dropped. Reports are rare.
     reports: mpsc::UnboundedSender<ControlInput>,
+    log_position: watch::Sender<u64>,
 }
 
 /// The receiving side, owned by the control thread.
@@ -52,13 +58,17 @@ pub(crate) struct ControlHandle {
 pub(crate) struct ControlInbox {
     messages: mpsc::Receiver<ControlRequest>,
     reports: mpsc::UnboundedReceiver<ControlInput>,
+    log_position: watch::Receiver<u64>,
+    next_log_position: Option<Instant>,
 }
 
 /// Creates the channel to the control thread.
 pub(crate) fn control_channel() -> (ControlHandle, ControlInbox) {
     let (to_messages, messages) = mpsc::channel(MAX_WAITING_MESSAGES);
     let (to_reports, reports) = mpsc::unbounded_channel();
-    (ControlHandle { messages: to_messages, reports: to_reports }, ControlInbox { messages, reports })
+    let (to_log_position, log_position) = watch::channel(0);
+    let handle = ControlHandle { messages: to_messages, reports: to_reports, log_position: to_log_position };
+    (handle, ControlInbox { messages, reports, log_position, next_log_position: None })
 }
 
 impl ControlHandle {
@@ -72,6 +82,11 @@ impl ControlHandle {
     pub(crate) fn report(&self, input: ControlInput) {
         // If the control thread has exited, the node is already stopping.
         let _ = self.reports.send(input);
+    }
+
+    /// Reports that the log has acknowledged the record with this sequence number.
+    pub(crate) fn appended(&self, sequence: u64) {
+        self.log_position.send_modify(|highest| *highest = sequence.max(*highest));
     }
 
     /// Pauses or resumes data transfers. Returns `None` if the control thread has exited.
@@ -104,7 +119,17 @@ impl ControlHandle {
 impl ControlInbox {
     /// Waits for the next request. Returns `None` once all senders are dropped.
     pub(crate) async fn next(&mut self) -> Option<ControlRequest> {
+        let log_position = async {
+            if let Some(at) = self.next_log_position {
+                tokio::time::sleep_until(at).await;
+                self.next_log_position = None;
+            }
+            self.log_position.changed().await.ok()?;
+            self.next_log_position = Some(Instant::now() + LOG_POSITION_INTERVAL);
+            Some(*self.log_position.borrow_and_update())
+        };
         tokio::select! {
+            Some(sequence) = log_position => Some(ControlRequest::Input(ControlInput::Runs(RunInput::Appended(sequence)))),
             Some(report) = self.reports.recv() => Some(ControlRequest::Input(report)),
             Some(message) = self.messages.recv() => Some(message),
             else => None,

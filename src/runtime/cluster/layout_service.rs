@@ -16,9 +16,16 @@ use crate::runtime::settings::Settings;
 use crate::runtime::telemetry::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use utoipa::ToSchema;
 use utoipa::openapi::{ObjectBuilder, Type};
+
+/// Interval between attempts to apply a change while a round of actor GC replaces the layout.
+const ACTOR_GC_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The replacement takes well under a second if all nodes are up. If one is down, the change would have to wait too.
+const MAX_ACTOR_GC_RETRIES: u32 = 20;
 
 /// Handles layout changes requested at this node.
 ///
@@ -261,15 +268,38 @@ impl LayoutService {
     }
 
     /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
-    /// staged.
+    /// staged. Waits for a round of actor GC that is in the way.
     pub async fn apply(&self) -> Result<u64, LayoutServiceError> {
-        let (layout, next) = self.planned()?;
-        let version = next.version;
-        unless_disk_full(self.members.clone(), self.control.apply(layout.version, next)).await?;
-        if let Err(error) = self.abort().await {
-            tracing::warn!(%error, "the applied changes are still staged; run `dunlin cluster abort`");
+        let mut retries = 0;
+        loop {
+            let (layout, next) = self.planned()?;
+            let version = next.version;
+            match unless_disk_full(self.members.clone(), self.control.apply(layout.version, next)).await {
+                Ok(()) => {
+                    if let Err(error) = self.abort().await {
+                        tracing::warn!(%error, "the applied changes are still staged; run `dunlin cluster abort`");
+                    }
+                    return Ok(version);
+                }
+                Err(LayoutServiceError::Apply(error)) if retries < MAX_ACTOR_GC_RETRIES => {
+                    if !self.wait_for_actor_gc(&error).await {
+                        return Err(error.into());
+                    }
+                    retries += 1;
+                }
+                Err(error) => return Err(error),
+            }
         }
-        Ok(version)
+    }
+
+    /// Returns whether a round of actor GC caused `error`, after giving that round time to advance.
+    async fn wait_for_actor_gc(&self, error: &ApplyError) -> bool {
+        use ApplyError::{Busy, Ending, Lost, Stale, TooManyLive};
+        if !matches!(error, Busy | Ending | Lost { .. } | Stale { .. } | TooManyLive) {
+            return false;
+        }
+        tokio::time::sleep(ACTOR_GC_RETRY_INTERVAL).await;
+        !self.members().view.layouts.newest().actors.is_empty()
     }
 
     /// Pauses or resumes the data transfers of layout changes in the whole cluster.

@@ -3,6 +3,7 @@
 //! It has its own async runtime and UDP socket, so client load cannot delay the failure detector.
 
 mod addresses;
+mod gossip_gate;
 mod member_log;
 mod skew_log;
 pub(crate) mod task;

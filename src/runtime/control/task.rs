@@ -1,9 +1,12 @@
 //! The event loop of the control thread, which drives [`Control`].
 
+use super::gossip_gate::GossipGate;
 use super::member_log::{MemberLog, name_of};
 use super::skew_log::SkewLog;
 use crate::base::NodeId;
-use crate::control::{ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput};
+use crate::control::{
+    ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput, RunInput, StoreCheck,
+};
 use crate::membership::{DetectorInput, MemberEvent, MemberTable};
 use crate::policy::{Policies, PolicyError};
 use crate::replication::Message;
@@ -13,6 +16,7 @@ use crate::runtime::cluster::control_handle::{ControlInbox, ControlRequest};
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};
 use crate::runtime::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
+use crate::runtime::data_dir::runs::save_runs_with_retry;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::runtime::transport::Transport;
@@ -30,6 +34,12 @@ pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(1);
 /// How long a restarted node waits for its peers' users and tokens before it serves under the saved ones. Running peers
 /// respond much sooner, and a majority that starts together is synchronized after three seconds.
 const SAVED_POLICIES_DELAY: Duration = Duration::from_secs(5);
+
+/// How long a node that no peer accepts waits before it gossips. Refusing a duplicate takes a peer half as long.
+const MAX_GOSSIP_DELAY: Duration = Duration::from_secs(3);
+
+const DUPLICATE_ADVICE: &str = "a copied data directory must not run alongside the original, so stop one of them. To \
+     add a node, join with an empty directory and a ticket from `dunlin cluster invite`";
 
 /// A file write in progress, if any.
 type Saving = Option<JoinHandle<Result<(), String>>>;
@@ -52,7 +62,7 @@ pub(crate) struct ControlContext {
 /// The state of the control thread.
 pub(super) struct ControlTask {
     control: Control,
-    endpoint: DetectorEndpoint,
+    endpoint: GossipGate,
     context: ControlContext,
     /// The error that requires this node to stop, if any.
     halted: Option<ServeError>,
@@ -63,6 +73,7 @@ pub(super) struct ControlTask {
     may_use_saved_policies: bool,
     saving_layouts: Saving,
     saving_policies: Saving,
+    saving_runs: Saving,
     persist_stall: PersistStall,
     /// Pending layout requests by request number.
     layout_requests: BTreeMap<u64, oneshot::Sender<Result<(), ApplyError>>>,
@@ -82,8 +93,8 @@ impl ControlTask {
         context: ControlContext,
     ) -> Self {
         Self {
+            endpoint: GossipGate::new(endpoint),
             control,
-            endpoint,
             context,
             halted: None,
             may_use_saved_policies: saved.history == PolicyHistory::Synchronized,
@@ -91,6 +102,7 @@ impl ControlTask {
             directory,
             saving_layouts: None,
             saving_policies: None,
+            saving_runs: None,
             persist_stall: watch::Sender::new(None),
             layout_requests: BTreeMap::new(),
             policy_requests: BTreeMap::new(),
@@ -106,6 +118,8 @@ impl ControlTask {
         let (mut effects, mut persist_stall) = (Vec::new(), self.persist_stall.subscribe());
         let saved_policies_due = started + SAVED_POLICIES_DELAY;
         self.begin(&mut effects);
+        let mut duplicate = self.context.transport.duplicate();
+        duplicate.mark_changed();
         loop {
             let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
@@ -125,6 +139,8 @@ impl ControlTask {
                 },
                 next = saved(&mut self.saving_layouts, ControlInput::Persisted) => next,
                 next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
+                next = saved(&mut self.saving_runs, ControlInput::Runs(RunInput::Persisted)) => next,
+                Ok(()) = duplicate.changed() => Next::Duplicate(duplicate.borrow_and_update().clone()),
                 Ok(()) = persist_stall.changed() => Next::Publish,
                 () = tokio::time::sleep_until(saved_policies_due), if self.may_use_saved_policies => Next::UseSavedPolicies,
                 // Use a new timer each time. Most deadlines belong to pings that get a response, and a stale timer
@@ -134,17 +150,15 @@ impl ControlTask {
                     Next::Input(ControlInput::Detector(DetectorInput::Tick))
                 }
             };
-            let input = match next {
-                Next::Input(input) => input,
-                Next::Request(request) => self.take(request),
-                Next::UseSavedPolicies => {
-                    self.use_saved_policies();
-                    continue;
+            match next {
+                Next::UseSavedPolicies => self.use_saved_policies(),
+                Next::Input(input) => self.handle(input, &mut effects),
+                Next::Request(request) => {
+                    let input = self.take(request);
+                    self.handle(input, &mut effects);
                 }
-                Next::Publish => {
-                    self.publish();
-                    continue;
-                }
+                Next::Publish => self.publish(),
+                Next::Duplicate(evidence) => self.on_duplicate(evidence),
                 Next::Failed(why) => {
                     // Stop handling input, because any message sent now could depend on state that was not saved.
                     self.halted = Some(ServeError::Failed(why));
@@ -153,8 +167,7 @@ impl ControlTask {
                     let _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle >= Lifecycle::Leaving).await;
                     break;
                 }
-            };
-            self.handle(input, &mut effects);
+            }
         }
         self.handle(ControlInput::Detector(DetectorInput::Leave), &mut effects);
         self.announce_leave(&mut effects).await;
@@ -163,6 +176,16 @@ impl ControlTask {
         if *self.context.lifecycle.borrow() >= Lifecycle::Leaving {
             let _ = self.context.lifecycle.wait_for(|lifecycle| *lifecycle == Lifecycle::Stopped).await;
         }
+    }
+
+    /// Stops a node that finds its identity in use while it starts. A node that is already serving continues.
+    fn on_duplicate(&mut self, evidence: Option<String>) {
+        let Some(evidence) = evidence else { return };
+        if self.control.view().store_check == StoreCheck::Confirmed {
+            return tracing::error!("{evidence}; {DUPLICATE_ADVICE}");
+        }
+        self.halted = Some(ServeError::IdentityTaken(format!("{evidence}; {DUPLICATE_ADVICE}")));
+        self.publish();
     }
 
     fn begin(&mut self, effects: &mut Vec<ControlEffect>) {
@@ -251,6 +274,9 @@ impl ControlTask {
         let now = self.context.clock.uncorrected();
         self.control.handle(now, input, effects);
         self.log.end_period(now.time);
+        if self.endpoint.is_closed() && self.may_gossip() {
+            self.endpoint.open();
+        }
         let mut needs_publish = false;
         for effect in effects.drain(..) {
             match effect {
@@ -273,6 +299,11 @@ impl ControlTask {
                     self.context.transport.send(&to, &Message::Policy(message))
                 }
                 ControlEffect::PersistPolicies(policies) => self.persist_policies(policies),
+                ControlEffect::SendRun { to, report } => self.context.transport.send(&[to], &Message::Run(report)),
+                ControlEffect::PersistRuns(history) => {
+                    self.saving_runs = Some(tokio::spawn(save_runs_with_retry(self.directory.clone(), *history)));
+                }
+                ControlEffect::RolledBack { peer } => log_rollback(peer, self.control.members()),
                 ControlEffect::Policies(policies) => {
                     tracing::info!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);
@@ -307,6 +338,13 @@ impl ControlTask {
         }
     }
 
+    /// Returns whether a peer has accepted this process, or none is going to. See [`GossipGate`].
+    fn may_gossip(&self) -> bool {
+        let is_accepted =
+            !self.context.links.borrow().is_empty() || self.control.view().store_check == StoreCheck::Confirmed;
+        self.halted.is_none() && (is_accepted || self.endpoint.age() >= MAX_GOSSIP_DELAY)
+    }
+
     fn publish(&self) {
         let (members, view) = (self.control.members().clone(), Arc::clone(self.control.view()));
         self.context.snapshots.send_replace(Arc::new(ClusterSnapshot {
@@ -338,7 +376,9 @@ enum Next {
     Publish,
     /// [`SAVED_POLICIES_DELAY`] has passed without a policy sync.
     UseSavedPolicies,
-    /// The layouts or policies could not be saved.
+    /// The transport has found another process with this node's identity, if there is a description.
+    Duplicate(Option<String>),
+    /// The layouts, policies or runs could not be saved.
     Failed(String),
 }
 
@@ -348,6 +388,15 @@ async fn saved(saving: &mut Saving, persisted: ControlInput) -> Next {
     let saved = task.await.unwrap_or_else(|error| Err(format!("cannot save the cluster state: {error}")));
     *saving = None;
     saved.map_or_else(Next::Failed, |()| Next::Input(persisted))
+}
+
+fn log_rollback(peer: NodeId, members: &MemberTable) {
+    tracing::warn!(
+        %peer,
+        name = name_of(members, peer),
+        "the data directory lacks data that this node once had, so it was rolled back, replaced or not synced before \
+         a power loss; bootstrapping all partitions from the other replicas"
+    );
 }
 
 fn log_layout(layout_event: LayoutEvent, members: &MemberTable) {
@@ -380,12 +429,9 @@ fn removed(layout_event: LayoutEvent) -> Option<ServeError> {
 
 fn fatal(event: &MemberEvent) -> Option<ServeError> {
     match event {
-        MemberEvent::IdentityLost => Some(ServeError::IdentityTaken(
-            "another process is running with this node's identity. A copied data directory must not run \
-             alongside the original, so stop one of them. To add a node, join with an empty directory and a \
-             ticket from `dunlin cluster invite`"
-                .into(),
-        )),
+        MemberEvent::IdentityLost => Some(ServeError::IdentityTaken(format!(
+            "another process is running with this node's identity; {DUPLICATE_ADVICE}"
+        ))),
         _ => None,
     }
 }

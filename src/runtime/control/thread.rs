@@ -3,7 +3,7 @@
 use super::addresses::{last_addresses, persist_addresses};
 use super::task::{ControlContext, ControlTask};
 use crate::base::Random;
-use crate::control::{Control, LayoutReplicator, PolicyReplicator};
+use crate::control::{Control, LayoutReplicator, PolicyReplicator, RunHistory};
 use crate::membership::{Detector, Identity};
 use crate::runtime::data_dir::identity::NodeIdentity;
 use crate::runtime::data_dir::policies::SavedPolicies;
@@ -25,7 +25,7 @@ impl ControlThread {
         identity: &NodeIdentity,
         me: Identity,
         tls: &TlsFiles,
-        layouts: LayoutReplicator,
+        (layouts, runs): (LayoutReplicator, RunHistory),
         shards: usize,
         context: ControlContext,
     ) -> Result<(Self, DetectorCertificates), ServeError> {
@@ -42,8 +42,8 @@ impl ControlThread {
         let nodes = identity.layout.nodes.iter().map(|node| node.id);
         let policies =
             PolicyReplicator::new(identity.node, identity.policies.clone(), entropy()).with_initial_sync(nodes);
-        let control =
-            Control::new(identity.node, layouts, policies, detector, shards).with_actor_gc(settings.cluster.actor_gc);
+        let control = Control::new(identity.node, layouts, policies, detector, runs, shards)
+            .with_actor_gc(settings.cluster.actor_gc);
         let saved = SavedPolicies { policies: identity.policies.clone(), history: identity.policy_history };
         let task = ControlTask::new(control, endpoint, directory.clone(), saved, context);
         let thread = std::thread::Builder::new()

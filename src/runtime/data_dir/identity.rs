@@ -3,6 +3,7 @@
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
+use super::runs::RUNS_FILE;
 use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
 use crate::base::{ClusterId, NodeId, WallTime};
 use crate::control::LayoutState;
@@ -51,6 +52,7 @@ pub(crate) fn is_own_file(name: &FileName) -> bool {
         ENDPOINT_SECRET_FILE,
         ADMIN_TOKEN_FILE,
         INCARNATION_FILE,
+        RUNS_FILE,
         ADDRESSES_FILE,
         SCRUB_POSITION_FILE,
         STAGED_CHANGES_FILE,

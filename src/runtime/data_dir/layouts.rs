@@ -49,17 +49,17 @@ pub(crate) fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, Serv
     Ok(Some(layouts))
 }
 
-/// Returns the layout state to start with, after accounting for state that the node may have lost.
+/// Returns the layout state for the first run in a directory, after accounting for state that the node may have lost.
 ///
 /// State may be lost if the store was restored from a backup, or is new in an existing cluster. Such a store has a
 /// provisional actor. The result is saved before the node acts on it.
-pub(crate) fn layouts_after_recovery(
+pub(super) fn layouts_after_recovery(
     directory: &Path,
     identity: &NodeIdentity,
     recovered: &Recovered,
 ) -> Result<LayoutState, ServeError> {
-    let (layouts, actor) = (identity.layouts.clone(), recovered.actor);
-    if !actor.is_provisional() || layouts.is_checked_for(actor) {
+    let layouts = identity.layouts.clone();
+    if !recovered.actor.is_provisional() {
         return Ok(layouts);
     }
     let layouts = match (recovered.outcome, identity.prior_membership) {
@@ -67,7 +67,6 @@ pub(crate) fn layouts_after_recovery(
         (OpenOutcome::New, PriorMembership::Possible) => layouts.after_loss(DiskLoss::Empty),
         _ => layouts.after_loss(DiskLoss::Restored),
     };
-    let layouts = layouts.checked_for(actor);
     save_layouts(directory, &layouts)?;
     Ok(layouts)
 }
@@ -79,11 +78,12 @@ pub(crate) async fn save_layouts_with_retry(
     layouts: LayoutState,
     stall: PersistStall,
 ) -> Result<(), String> {
-    retry_while_full(move || save_layouts(&directory, &layouts), &stall).await
+    retry_while_full("layouts", move || save_layouts(&directory, &layouts), &stall).await
 }
 
-/// Each attempt writes a new file, so that none depends on a failed fsync.
-async fn retry_while_full(
+/// `what` names the state in the log. Each attempt writes a new file, so that none depends on a failed fsync.
+pub(super) async fn retry_while_full(
+    what: &str,
     save: impl Fn() -> Result<(), ServeError> + Clone + Send + 'static,
     stall: &PersistStall,
 ) -> Result<(), String> {
@@ -92,7 +92,7 @@ async fn retry_while_full(
             Ok(()) => break,
             Err(ServeError::Exhausted(_)) if stall.borrow().is_some() => {}
             Err(ServeError::Exhausted(why)) => {
-                tracing::error!(why, "cannot save the layouts; layout changes are blocked until this node can");
+                tracing::error!(why, "cannot save the {what}; retrying until this node can");
                 stall.send_replace(Some(why));
             }
             Err(error) => return Err(error.to_string()),
@@ -100,7 +100,7 @@ async fn retry_while_full(
         tokio::time::sleep(PAUSE_WHILE_FULL).await;
     }
     if stall.send_if_modified(|why| why.take().is_some()) {
-        tracing::info!("saved the layouts; layout changes can continue");
+        tracing::info!("saved the {what}");
     }
     Ok(())
 }
@@ -130,7 +130,6 @@ fn parse(text: &str) -> Result<LayoutState, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::Actor;
 
     /// A file in the current format, which later versions must be able to read.
     const GOLDEN: &str = include_str!("../../../tests/golden/layouts-1.json");
@@ -146,11 +145,10 @@ mod tests {
 
     #[test]
     fn disk_loss_state_round_trips() {
-        let state = parse(GOLDEN).unwrap().after_loss(DiskLoss::Empty).checked_for(Actor(9));
+        let state = parse(GOLDEN).unwrap().after_loss(DiskLoss::Empty);
         let text = serialize(&state).unwrap();
         let read = parse(&text).unwrap();
         assert_eq!(read, state);
-        assert_eq!([9, 8].map(|actor| read.is_checked_for(Actor(actor))), [true, false]);
     }
 
     #[test]
@@ -169,7 +167,7 @@ mod tests {
             let tries = Arc::new(Mutex::new(vec![Ok(()), Err(failure)]));
             let left = Arc::clone(&tries);
             let (stall, watcher) = watch::channel(None);
-            let result = retry_while_full(move || tries.lock().unwrap().pop().unwrap(), &stall).await;
+            let result = retry_while_full("layouts", move || tries.lock().unwrap().pop().unwrap(), &stall).await;
             assert_eq!((watcher.has_changed().unwrap(), watcher.borrow().is_none()), (is_saved, true), "{errno}");
             assert_eq!((result.is_ok(), left.lock().unwrap().is_empty()), (is_saved, is_saved), "{errno}");
         }

@@ -1,4 +1,4 @@
-//! The files in the data directory that do not belong to the store: node identity, layouts, policies and join
+//! The files in the data directory that do not belong to the store: node identity, layouts, policies, runs and join
 //! credentials.
 //!
 //! Each file is replaced atomically, so a crash leaves either the old or the new contents.
@@ -7,6 +7,7 @@ pub(crate) mod identity;
 pub(crate) mod join_files;
 pub(crate) mod layouts;
 pub(crate) mod policies;
+pub(crate) mod runs;
 
 /// File with a bearer token that grants admin rights on this node. A new token is generated at each start.
 pub const ADMIN_TOKEN_FILE: &str = "admin-token";

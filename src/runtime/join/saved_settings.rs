@@ -65,8 +65,8 @@ impl UnsavedSettings {
         ]);
         given.extend(node.advertise_address.iter().map(|at| ("node.advertise_address", at.to_string())));
         given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
-        let gc_enabled = settings.cluster.actor_gc == crate::control::ActorGcMode::Automatic;
-        given.extend(gc_enabled.then(|| ("cluster.actor_gc", "automatic".into())));
+        let gc_disabled = settings.cluster.actor_gc == crate::control::ActorGcMode::Never;
+        given.extend(gc_disabled.then(|| ("cluster.actor_gc", "never".into())));
         write_durably(&self.directory, SETTINGS_FILE, file_with(HEADING, &given).as_bytes())?;
         for marker in [JOINING_FILE, FOUNDING_FILE] {
             // A failure is harmless, because the settings file takes precedence.

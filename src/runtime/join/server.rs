@@ -331,6 +331,8 @@ mod tests {
             namespaces: Arc::default(),
             confirmation: Confirmation::Confirmed,
             time: ClusterTime::default(),
+            store_check: crate::control::StoreCheck::Confirmed,
+            checked_by: Default::default(),
             layouts,
             peers: Default::default(),
         });

@@ -4,9 +4,7 @@ use super::error::Problem;
 use super::value::Values;
 use super::{Settings, duration_text};
 use crate::base::ClusterId;
-use crate::control::ActorGcMode;
 use crate::membership::MAX_NAME_BYTES;
-use crate::store::Durability;
 
 /// Describes valid node names, for error messages.
 pub const NAME_RULE: &str = "up to 64 letters, digits, -, _ and ., starting with a letter or digit";
@@ -22,7 +20,7 @@ pub fn is_name(text: &str) -> bool {
 
 /// Returns the problems that remain when each value is valid on its own.
 pub(super) fn check(settings: &Settings, values: &Values) -> Vec<Problem> {
-    let rules = [identity, addresses, numbers, timings, actor_gc];
+    let rules = [identity, addresses, numbers, timings];
     let found = rules.iter().flat_map(|rule| rule(settings));
     found
         .map(|(setting, text)| Problem { origin: values.origin(setting), text: format!("{setting}: {text}") })
@@ -124,13 +122,6 @@ fn timings(settings: &Settings) -> Vec<Finding> {
             (setting, format!("{} is longer than {other} = {}", duration_text(short), duration_text(long)))
         })
         .collect()
-}
-
-/// Actor GC is safe only if a node never loses writes that it has acknowledged. See docs/internals/actor-gc.md.
-fn actor_gc(settings: &Settings) -> Vec<Finding> {
-    let is_unsafe = settings.storage.durability == Durability::Os && settings.cluster.actor_gc != ActorGcMode::Never;
-    let why = "\"automatic\" requires storage.durability = \"fsync\"; with \"os\" only \"never\" is allowed";
-    is_unsafe.then(|| ("cluster.actor_gc", why.into())).into_iter().collect()
 }
 
 #[cfg(test)]

@@ -94,13 +94,12 @@ settings! {
         /// Ids of nodes that are refused even though they have a valid certificate.
         banned: Vec<NodeId> = "", Bounds::between(0, MAX_BANNED);
         "Add a node whose disk or key was compromised. Set it on all nodes and restart them one at a time."
-        /// Whether to remove retired actors (replaced disks and nodes) from clocks and context tokens once sixteen have
-        /// accumulated. Otherwise each one permanently adds about 20 bytes. Must be the same on all nodes. With
-        /// automatic, a cluster restored from backups accepts writes only after every node has returned or been
+        /// Whether to remove retired actors from clocks and context tokens once sixteen have accumulated. Every start of
+        /// a node retires one actor, which otherwise permanently adds about 20 bytes. Must be the same on all nodes.
+        /// With automatic, a cluster restored from backups accepts writes only after every node has returned or been
         /// declared dead.
-        actor_gc: ActorGcMode = "never", Bounds::NONE;
-        "Use automatic if nodes or disks are replaced often; it requires storage.durability = fsync. After \
-         switching back to never, do not restore backups from before the switch."
+        actor_gc: ActorGcMode = "automatic", Bounds::NONE;
+        "Keep the default. After switching to never, do not restore backups or snapshots from before the switch."
     }
 
     /// Defaults for requests that do not set these options.

@@ -11,8 +11,8 @@ use super::status_builder::partition_status;
 use super::supervisor::NodeSupervisor;
 use crate::base::Time;
 use crate::causal::Actor;
-use crate::control::{ControlInput, PolicyInput, View};
-use crate::node::{Effect, Input, Node};
+use crate::control::{ControlInput, PolicyInput, RunInput, View};
+use crate::node::{Effect, Input, Node, StoreResponse};
 use crate::replication::{Failure, Message, Outcome};
 use crate::runtime::cluster::snapshot::Lifecycle;
 use crate::runtime::maintenance::handle::MaintenanceRequest;
@@ -239,6 +239,9 @@ impl ShardDriver {
                 control.report(ControlInput::Bootstrapped { shard, revision, version });
             }
             Effect::Closed { shard, version } => control.report(ControlInput::Closed { shard, version }),
+            Effect::ResyncStarted { shard, rollback } => {
+                control.report(ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));
+            }
             Effect::ActorGcNeeded { .. } => control.report(ControlInput::ActorGcNeeded),
             Effect::Event(event) => self.context.metrics.count_event(event),
         }
@@ -254,6 +257,9 @@ impl ShardDriver {
     fn on_storage_event(&mut self, event: StorageEvent, inputs: &mut Vec<Input>) -> Result<(), DriverExit> {
         match event {
             StorageEvent::Flushed(FlushResponse::Completed(results)) => {
+                if let Some((_, _, StoreResponse::Appended { sequence, .. })) = results.last() {
+                    self.context.control.appended(sequence.0);
+                }
                 inputs.extend(results.into_iter().map(|(shard, id, response)| Input::Store { shard, id, response }));
             }
             StorageEvent::Flushed(FlushResponse::ActorRotated(actor)) => {
@@ -288,6 +294,7 @@ impl ShardDriver {
                 Message::Policy(message) => {
                     control.message(ControlInput::Policies(PolicyInput::Message { from, message }));
                 }
+                Message::Run(report) => control.message(ControlInput::Runs(RunInput::Report { from, report: *report })),
                 message => inputs.push(Input::Message { from, message }),
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::base::NodeId;
 use crate::causal::Actor;
-use crate::control::{LayoutFreshness, View};
+use crate::control::{LayoutFreshness, StoreCheck, View};
 use crate::membership::Member;
 use crate::node::{PartitionReport, Transfer};
 use crate::ring::{LayoutNode, PartitionId};
@@ -114,6 +114,13 @@ impl StatusBuilder {
         let needed = view.layout().copies() / 2 + 1;
         if up < needed {
             reasons.push(format!("{up} of {all} nodes are reachable, but a quorum needs {needed}"));
+        }
+        match view.store_check {
+            StoreCheck::Confirmed => {}
+            StoreCheck::Pending | StoreCheck::Unconfirmed => {
+                reasons.push("peers have not confirmed yet that the data directory is up to date".into());
+            }
+            StoreCheck::RolledBack(_) => reasons.push("the data directory was rolled back".into()),
         }
         if view.layouts.freshness == LayoutFreshness::Unknown {
             reasons.push("the disk is new or restored, and no peer has confirmed the current layout yet".into());

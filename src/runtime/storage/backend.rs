@@ -27,7 +27,7 @@ pub(crate) fn open_disk(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError
     Ok(Arc::new(disk))
 }
 
-/// Locks and recovers the store on `disk`, or creates it. If the store needs a new actor, it gets one of `actor_epoch`.
+/// Locks and recovers the store on `disk`, or creates it. The store gets a new actor of `actor_epoch`.
 pub(crate) fn open_store(
     settings: &Settings,
     disk: Arc<NodeDisk>,
@@ -37,15 +37,17 @@ pub(crate) fn open_store(
     let directory = &settings.node.data_dir;
     let encryption = encryption(&settings.storage.encryption_key_file, key_variable().as_deref())
         .map_err(|error| ServeError::Refused(error.to_string()))?;
+    let fresh_actor = Actor::from_random(actor_epoch, rand::random());
     let options = OpenOptions {
-        fresh_actor: Actor::from_random(actor_epoch, rand::random()),
+        fresh_actor,
         segment_bytes: u32::try_from(settings.storage.segment_bytes.0).unwrap_or(u32::MAX),
         durability: settings.storage.durability,
         boot: platform().boot_id(),
         initial_state: InitialState::Bootstrapping,
         codec: CodecOptions { compression, encryption },
     };
-    let opened = store::open(disk, options).map_err(|error| match error {
+    let opened = store::open(disk, options).and_then(|opened| opened.renew_actor(fresh_actor));
+    let opened = opened.map_err(|error| match error {
         OpenError::Locked => ServeError::Refused(format!(
             "{}: another process has locked this data directory; each node needs its own",
             directory.display()

@@ -7,10 +7,10 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Longer reads check the file length first, so that an oversized request does not allocate an oversized buffer.
 const PLAIN_READ_BYTES: usize = 1 << 20;
@@ -204,18 +204,6 @@ impl Disk for RealDisk {
             result => self.in_directory("lock", result.map_err(io::Error::from)),
         }
     }
-
-    /// Hashes the directory's inode and creation time, at least one of which changes on a copy or restore. Uses only
-    /// the inode if the file system has no creation time.
-    fn directory_id(&self) -> Result<u64, DiskError> {
-        let metadata = self.in_directory("stat", self.directory.metadata())?;
-        let created_at = metadata.created().ok().and_then(|created_at| created_at.duration_since(UNIX_EPOCH).ok());
-        let created_at = created_at.map_or(0, |created_at| created_at.as_nanos());
-        let mut hasher = xxhash_rust::xxh3::Xxh3::new();
-        hasher.update(&metadata.ino().to_le_bytes());
-        hasher.update(&created_at.to_le_bytes());
-        Ok(hasher.digest())
-    }
 }
 
 fn failure(operation: &'static str, file: &str, error: &io::Error) -> DiskError {
@@ -228,7 +216,7 @@ mod tests {
     use crate::causal::{Actor, Dot, DotSet};
     use crate::ring::PartitionId;
     use crate::store::{
-        Body, CodecOptions, Durability, InitialState, OpenError, OpenOptions, OpenOutcome, Record, RotationReason, open,
+        Body, CodecOptions, Durability, InitialState, OpenError, OpenOptions, OpenOutcome, Record, open,
     };
     use std::sync::Arc;
 
@@ -297,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn copied_directory_gets_a_new_actor_and_bootstraps() {
+    fn copied_directory_opens_like_the_original() {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut store = open(disk(from.path()), options(7)).unwrap();
         store.log.append(&[record(1)]).unwrap();
@@ -307,9 +295,7 @@ mod tests {
             fs::copy(entry.path(), to.path().join(entry.file_name())).unwrap();
         }
         let copy = open(disk(to.path()), options(8)).unwrap();
-        assert_eq!(copy.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Copied });
-        assert_eq!(copy.recovered.actor, Actor(8).provisional());
-        assert!(copy.recovered.tables.values().all(|table| !table.complete && table.allocated == 0));
+        assert_eq!((copy.recovered.outcome, copy.log.last_sequence().0), (OpenOutcome::SameActor, 1));
     }
 
     #[test]
@@ -342,7 +328,6 @@ mod tests {
         assert_eq!(disk.list().unwrap(), [name("b")]);
         let (free, size) = disk.free_space().unwrap();
         assert!(free > 0 && free <= size);
-        assert_eq!(disk.directory_id().unwrap(), RealDisk::open(directory.path()).unwrap().directory_id().unwrap());
     }
 
     /// Returns the offset of the first hole in a file.

@@ -104,9 +104,6 @@ mod tests {
         fn lock(&self) -> Result<(), DiskError> {
             unreachable!()
         }
-        fn directory_id(&self) -> Result<u64, DiskError> {
-            unreachable!()
-        }
     }
 
     #[test]

@@ -164,7 +164,7 @@ impl DetectorEndpoint {
         });
         let listener = Arc::clone(&network);
         let serve = move |peer, connection| Arc::clone(&listener).listen(peer, connection, sender.clone());
-        let acceptor = Acceptor::new(node, cluster, Arc::clone(&network.counters), tls.banned());
+        let acceptor = Acceptor::new(node, cluster, Purpose::Detection, Arc::clone(&network.counters), tls.banned());
         let accepting = tokio::spawn(acceptor.run(network.endpoint.listening().clone(), serve)).abort_handle();
         Ok(Self { network, packets, accepting })
     }

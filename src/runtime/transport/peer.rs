@@ -49,6 +49,8 @@ pub(crate) struct Dialler {
     pub(crate) names: PeerNames,
     pub(crate) epoch: u64,
     pub(crate) counters: Arc<Counters>,
+    /// Describes the evidence that another process has this node's identity, once there is any.
+    pub(crate) duplicate: watch::Sender<Option<String>>,
 }
 
 /// Selects the stream for a frame.
@@ -177,6 +179,11 @@ impl Peer {
             tracing::debug!(peer = %self.node, name, address, %error, "dial failed");
         }
         dialler.counters.failed_dials.add(1);
+        if matches!(error, DialError::Connection(error) if Close::Duplicate.is_cause_of(error)) {
+            dialler.report_duplicate(format!(
+                "the node at {address} is connected to another process with this node's identity"
+            ));
+        }
         dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.bulk.clear());
     }
 
@@ -221,6 +228,24 @@ impl Peer {
 }
 
 impl Dialler {
+    /// Dials an address of this node, and reports a duplicate if another process responds under its identity.
+    /// `is_own_endpoint` returns whether the connection has arrived at this process instead.
+    pub(crate) async fn look_for_duplicate(self, address: String, is_own_endpoint: impl Fn() -> bool) {
+        let dialled = self.connect(&address).await;
+        if matches!(&dialled, Err(DialError::Connection(error)) if Close::OwnIdentity.is_cause_of(error))
+            && !is_own_endpoint()
+        {
+            self.report_duplicate(format!("another process is running with this node's identity at {address}"));
+        }
+    }
+
+    /// Publishes the first evidence of a duplicate.
+    fn report_duplicate(&self, evidence: String) {
+        if self.duplicate.borrow().is_none() {
+            self.duplicate.send_replace(Some(evidence));
+        }
+    }
+
     /// Dials and waits for the hello stream, because in TLS 1.3 a rejected client certificate is reported only after
     /// the handshake.
     async fn connect(&self, address: &str) -> Result<(Connection, u64), DialError> {

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use quinn::ClientConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -61,7 +61,8 @@ pub struct Transport {
     names: PeerNames,
     links: Arc<watch::Sender<Links>>,
     banned: Arc<BTreeSet<NodeId>>,
-    join_handler: Arc<OnceLock<JoinHandler>>,
+    acceptor: Arc<Acceptor>,
+    duplicate: watch::Sender<Option<String>>,
     accepting: AbortHandle,
 }
 
@@ -116,9 +117,10 @@ impl Transport {
         );
         let stream_reader = Arc::new(stream_reader);
         let serve = move |peer, connection| Arc::clone(&stream_reader).serve(peer, connection);
-        let acceptor = Acceptor::new(node, cluster, Arc::clone(&counters), tls.banned());
-        let (banned, join_handler) = (Arc::clone(tls.banned()), Arc::clone(acceptor.join_handler()));
-        let accepting = tokio::spawn(acceptor.run(opened.endpoint.listening().clone(), serve)).abort_handle();
+        let acceptor = Acceptor::new(node, cluster, Purpose::Data, Arc::clone(&counters), tls.banned());
+        let banned = Arc::clone(tls.banned());
+        let accepting =
+            tokio::spawn(Arc::clone(&acceptor).run(opened.endpoint.listening().clone(), serve)).abort_handle();
         let transport = Self {
             endpoint: opened.endpoint,
             node,
@@ -132,7 +134,8 @@ impl Transport {
             names,
             links: Arc::new(watch::Sender::default()),
             banned,
-            join_handler,
+            acceptor,
+            duplicate: watch::Sender::new(None),
             accepting,
         };
         Ok(transport)
@@ -140,7 +143,7 @@ impl Transport {
 
     /// Sets the handler for join connections. Only the first call has an effect.
     pub(crate) fn set_join_handler(&self, join_handler: JoinHandler) {
-        let _ = self.join_handler.set(join_handler);
+        let _ = self.acceptor.join_handler().set(join_handler);
     }
 
     /// Returns the address that the socket is bound to.
@@ -212,6 +215,19 @@ impl Transport {
         self.links.subscribe()
     }
 
+    /// Returns a watch that describes the first evidence that another process has this node's identity.
+    pub(crate) fn duplicate(&self) -> watch::Receiver<Option<String>> {
+        self.duplicate.subscribe()
+    }
+
+    /// Checks in the background whether another process has this node's identity and listens on `address`. This finds
+    /// a duplicate even while no peer is running.
+    pub(crate) fn look_for_duplicate(&self, address: String) {
+        let acceptor = Arc::clone(&self.acceptor);
+        acceptor.expect_own_dial();
+        tokio::spawn(self.dialler(self.node).look_for_duplicate(address, move || !acceptor.awaits_own_dial()));
+    }
+
     /// Returns a snapshot of the endpoint's counters.
     pub fn counters(&self) -> TransportCounters {
         self.counters.snapshot()
@@ -254,6 +270,7 @@ impl Transport {
             names: self.names.clone(),
             epoch: self.epoch,
             counters: Arc::clone(&self.counters),
+            duplicate: self.duplicate.clone(),
         }
     }
 

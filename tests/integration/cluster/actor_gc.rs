@@ -49,8 +49,8 @@ fn actor_gc_shrinks_clocks_without_losing_data() {
     add_dead_actors(&cluster.home().join("a").join("data"), partition);
 
     // Start with actor GC disabled, so that the dead actors spread to both clocks.
-    let serve = |mode| ["a", "b"].map(|name| cluster.serve(name, &["--cluster-actor-gc", mode]));
-    let nodes = serve("never");
+    let serve = |flags: &[&str]| ["a", "b"].map(|name| cluster.serve(name, flags));
+    let nodes = serve(&["--cluster-actor-gc", "never"]);
     for node in &nodes {
         node.wait_ready();
     }
@@ -64,7 +64,7 @@ fn actor_gc_shrinks_clocks_without_losing_data() {
     });
     nodes.into_iter().for_each(Node::stop);
 
-    let nodes = serve("automatic");
+    let nodes = serve(&[]);
     for node in &nodes {
         node.wait_ready();
     }

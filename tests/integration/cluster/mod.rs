@@ -11,6 +11,7 @@ mod join;
 mod layout_change;
 mod limits;
 mod listing;
+mod rollback;
 mod rolling_restart;
 mod shards;
 mod startup;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Runs the standard workload. Returns a snapshot of the disk and the still open log.
 fn source() -> (SimDisk, Log<SimDisk>) {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(7)).unwrap();
     for batch in workload() {
         store.log.append(&batch).unwrap();
@@ -23,7 +23,7 @@ fn source() -> (SimDisk, Log<SimDisk>) {
 
 /// Runs a backup whose target loses power after `calls` calls. Returns the target and whether the backup finished.
 fn back_up(source: &SimDisk, calls: u64) -> (SimDisk, bool) {
-    let target = SimDisk::new(2);
+    let target = SimDisk::default();
     target.cut_power_after(calls);
     let done = back_up_between(source, &target, &[], &mut |_| Ok(Linked::No)).is_ok();
     (target, done)
@@ -33,7 +33,7 @@ fn back_up(source: &SimDisk, calls: u64) -> (SimDisk, bool) {
 fn interrupted_backup_is_refused_or_complete_and_leaves_the_source_unchanged() {
     let (source, _log) = source();
     let before = source.digest();
-    let whole = Model::read(&open(Arc::new(source.copied(1)), options(8)).unwrap());
+    let whole = Model::read(&open(Arc::new(source.copied()), options(8)).unwrap());
     let (mut refused, mut opened) = (0, 0);
     for calls in 0.. {
         let (target, done) = back_up(&source, calls);
@@ -75,7 +75,7 @@ fn interrupted_restore_can_be_repeated() {
     let restored = OpenOutcome::NewActor { reason: RotationReason::Restored };
     let (mut again, mut over) = (0, 0);
     for calls in 0.. {
-        let disk = Arc::new(target.copied(3));
+        let disk = Arc::new(target.copied());
         disk.cut_power_after(calls);
         let cut_short = open(disk.clone(), options(9)).is_err();
         for fate in crashes(disk.unsynced().min(12)) {
@@ -140,7 +140,7 @@ fn assert_has_all_of(source: &Opened<SimDisk>, restored: &Opened<SimDisk>, calls
 
 #[test]
 fn backup_uses_the_readable_copy_of_the_data_keys() {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), encrypted(options(ACTOR), &[1], 0x81)).unwrap();
     workload().iter().for_each(|batch| drop(store.log.append(batch).unwrap()));
     let keys = disk.contents("keys").unwrap();
@@ -152,6 +152,6 @@ fn backup_uses_the_readable_copy_of_the_data_keys() {
         disk.clear_read_errors();
     }
     [0, keys.len() / 2].iter().for_each(|at| disk.make_unreadable("keys", *at));
-    let refused = back_up_between(&*disk, &SimDisk::new(3), &[], &mut |_| Ok(Linked::No)).err();
+    let refused = back_up_between(&*disk, &SimDisk::default(), &[], &mut |_| Ok(Linked::No)).err();
     assert_eq!(refused, Some(OpenError::CorruptKeys.into()));
 }

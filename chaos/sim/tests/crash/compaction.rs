@@ -34,7 +34,7 @@ fn overwrites() -> Vec<Vec<Record>> {
 /// Runs the workload with `compaction_steps` after each batch, until the power cut. Also returns the number of
 /// completed compactions.
 fn run(calls: u64, options: OpenOptions, compaction_steps: usize, schedule: JobSchedule) -> (Run, usize) {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     disk.cut_power_after(calls);
     let (mut acknowledged, mut tried, mut finished, mut retired) = (0, 0, false, 0);
     if let Ok(mut harness) = StoreHarness::open(&disk, options) {
@@ -126,7 +126,7 @@ pub(crate) fn crash_during_recovery_of_a_compacted_log_keeps_acknowledged_writes
 
 /// Builds a store from `batches`.
 fn written(batches: &[Vec<Record>]) -> (Arc<SimDisk>, StoreHarness, Vec<Record>) {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut harness = StoreHarness::open(&disk, options(ACTOR)).unwrap();
     for batch in batches {
         harness.append(batch).unwrap();

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Builds a store over two sessions and several segments. Returns it with its records and their locations.
 fn written(clean: bool) -> (Arc<SimDisk>, Vec<Record>, Vec<RecordLocation>) {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let (mut records, mut locations) = (Vec::new(), Vec::new());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     for (at, batch) in workload().into_iter().enumerate() {
@@ -141,7 +141,7 @@ pub(crate) fn every_flipped_byte_of_a_crashed_store_is_detected_or_harmless() {
 
 #[test]
 pub(crate) fn every_flipped_byte_of_a_record_fails_the_read() {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let batch = &workload()[8];
     for (record, (location, _)) in batch.iter().zip(store.log.append(batch).unwrap()) {
@@ -231,7 +231,7 @@ pub(crate) fn recovery_rejects_a_misdirected_write() {
 
 #[test]
 pub(crate) fn reader_rejects_a_misdirected_write() {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let batch = [put(0, "one", dot(ACTOR, 1), 60), put(0, "two", dot(ACTOR, 2), 60)];
     let locations = store.log.append(&batch).unwrap();
@@ -248,7 +248,7 @@ pub(crate) fn reader_rejects_a_misdirected_write() {
 #[test]
 pub(crate) fn nothing_is_acknowledged_after_a_failed_sync() {
     for nth in 0..40 {
-        let disk = Arc::new(SimDisk::new(1));
+        let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
         disk.fail_sync(nth);
         let mut acknowledged = Vec::new();
@@ -271,7 +271,7 @@ pub(crate) fn nothing_is_acknowledged_after_a_failed_sync() {
 #[test]
 pub(crate) fn failed_sync_or_write_makes_recovery_reset_the_clocks() {
     for (nth, fail) in (0..40).flat_map(|nth| [(nth, true), (nth, false)]) {
-        let disk = Arc::new(SimDisk::new(1));
+        let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
         if fail {
             disk.fail_sync(nth)
@@ -302,7 +302,7 @@ pub(crate) fn failed_sync_or_write_makes_recovery_reset_the_clocks() {
 pub(crate) fn failed_directory_operation_keeps_acknowledged_writes() {
     let mut poisoned = 0;
     for (nth, fate) in (0..40).flat_map(|nth| [(nth, CrashOutcome::Kept), (nth, CrashOutcome::Dropped)]) {
-        let disk = Arc::new(SimDisk::new(1));
+        let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
         disk.fail_directory_call(nth);
         let (mut acknowledged, mut failed) = (Vec::new(), false);
@@ -328,22 +328,10 @@ pub(crate) fn failed_directory_operation_keeps_acknowledged_writes() {
 }
 
 #[test]
-pub(crate) fn copied_directory_resets_its_clocks() {
+fn copied_directory_keeps_its_data_and_clocks() {
     let (disk, records, _) = written(true);
-    check_corrupt(&Arc::new(disk.copied(2)), &records, "copy");
-    let store = open(Arc::new(disk.copied(2)), options(70)).unwrap();
-    assert_eq!(store.recovered.outcome, OpenOutcome::NewActor { reason: RotationReason::Copied });
-    let full = Model::of(&records);
-    let model = Model::read(&store);
-    assert_eq!(model.hints, full.hints);
-    for (id, partition) in &model.partitions {
-        // Tombstones may reappear, because the reduced clock no longer covers their residual contexts.
-        let mut objects = partition.objects.clone();
-        objects.retain(|_, object| !object.versions.is_empty());
-        let mut expected = full.partitions[id].objects.clone();
-        expected.retain(|_, object| !object.versions.is_empty());
-        assert_eq!(objects, expected);
-    }
+    let store = open(Arc::new(disk.copied()), options(70)).unwrap();
+    assert_eq!((store.recovered.outcome, Model::read(&store)), (OpenOutcome::SameActor, Model::of(&records)));
 }
 
 /// Flips one bit of a record.
@@ -457,7 +445,7 @@ fn record_is_readable_when_the_following_sector_is_not() {
 fn original_that_replaces_its_corrupt_copy_is_made_durable() {
     let corruptions: [fn(&SimDisk, &str); 2] = [|disk, name| assert!(disk.flip_bit(name, 100, 0)), SimDisk::lose_file];
     for corrupt in corruptions {
-        let disk = Arc::new(SimDisk::new(1));
+        let disk = Arc::new(SimDisk::default());
         let unsynced = OpenOptions { durability: Durability::Os, ..options(ACTOR) };
         let records = [put(0, "a", dot(ACTOR, 1), 50), put(0, "b", dot(ACTOR, 2), 50)];
         open(disk.clone(), unsynced).unwrap().log.append(&records).unwrap();
@@ -530,7 +518,7 @@ fn copies_from_an_interrupted_recovery_are_not_assumed_durable() {
 /// Builds a store whose first segment holds `records`. The second holds recovery's copies of them, one of them corrupt,
 /// followed by a durable marker.
 fn with_corrupt_copy(records: &[Record], corrupt: usize) -> Arc<SimDisk> {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let locations = open(disk.clone(), options(ACTOR)).unwrap().log.append(records).unwrap();
     disk.end_process();
     let nothing = Record { partition: PartitionId(0), body: Body::Join { dots: DotSet::EMPTY } };

@@ -70,11 +70,6 @@ fn detects_ignore_drop_record() {
 }
 
 #[test]
-fn detects_reuse_actor() {
-    assert_detected(Mutation::ReuseActor, corruption::copied_directory_resets_its_clocks);
-}
-
-#[test]
 fn detects_keep_clock_after_corruption() {
     assert_detected(Mutation::KeepClockAfterCorruption, corruption::every_lost_file_is_detected);
 }

@@ -25,7 +25,7 @@ impl Run {
 }
 
 pub(crate) fn run(calls: u64, options: OpenOptions, schedule: JobSchedule) -> Run {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     disk.cut_power_after(calls);
     let (mut acknowledged, mut tried, mut finished) = (0, 0, false);
     if let Ok(mut store) = open(disk.clone(), options) {
@@ -200,7 +200,7 @@ pub(crate) fn records_recovered_from_the_page_cache_are_made_durable() {
 
 #[test]
 pub(crate) fn reboot_without_fsync_replaces_the_actor() {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let lazy = OpenOptions { durability: Durability::Os, ..options(ACTOR) };
     let mut store = open(disk.clone(), lazy.clone()).unwrap();
     store.log.append(&workload()[0]).unwrap();
@@ -215,7 +215,7 @@ pub(crate) fn reboot_without_fsync_replaces_the_actor() {
 
 #[test]
 pub(crate) fn full_disk_rejects_whole_batches_until_space_is_freed() {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let (mut taken, mut refused): (Vec<Record>, u32) = (Vec::new(), 0);
     for (at, batch) in workload().into_iter().enumerate() {
@@ -253,7 +253,7 @@ pub(crate) fn full_disk_rejects_whole_batches_until_space_is_freed() {
 #[test]
 pub(crate) fn failed_rollover_does_not_truncate_the_active_segment() {
     for spare in [0, 4112] {
-        let disk = Arc::new(SimDisk::new(1));
+        let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
         let mut records = vec![put(0, "first", crate::crash::model::dot(ACTOR, 1), 100)];
         store.log.append(&records).unwrap();
@@ -273,7 +273,7 @@ pub(crate) fn failed_rollover_does_not_truncate_the_active_segment() {
 
 #[test]
 pub(crate) fn clean_restart_does_not_need_sealed_objects() {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let records: Vec<Record> = (1..40)
         .map(|n| put(n as u32 % 3, &format!("key {}", n % 17), crate::crash::model::dot(ACTOR, n), 700))
@@ -300,7 +300,7 @@ pub(crate) fn clean_restart_does_not_need_sealed_objects() {
 pub(crate) fn full_disk_postpones_sealing() {
     let mut postponed = 0;
     for spare in (0..4000).step_by(40) {
-        let disk = Arc::new(SimDisk::new(1));
+        let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
         let records: Vec<Record> =
             (1..9).map(|n| put(0, &format!("key {n}"), crate::crash::model::dot(ACTOR, n), 1000)).collect();

@@ -113,8 +113,8 @@ fn compare(store: &Opened<SimDisk>, history: &mut History, seed: u64, session: u
 
 /// Backs up `disk`. Returns `None` if the backup fails.
 fn back_up(disk: &SimDisk) -> Option<Arc<SimDisk>> {
-    let target = SimDisk::new(0);
-    back_up_between(disk, &target, &[], &mut |_| Ok(Linked::No)).ok().map(|_| Arc::new(target.copied(77)))
+    let target = SimDisk::default();
+    back_up_between(disk, &target, &[], &mut |_| Ok(Linked::No)).ok().map(|_| Arc::new(target.copied()))
 }
 
 /// Checks that a restored backup equals a prefix of the history that includes all acknowledged records.
@@ -140,7 +140,7 @@ fn compare_restored(backup: &Arc<SimDisk>, history: &History, seed: u64, session
 fn restarts_lose_no_acknowledged_write_and_reuse_no_dot() {
     let (mut compactions, mut backups) = (0, 0);
     for seed in 0..SEEDS {
-        let (disk, mut random) = (Arc::new(SimDisk::new(1)), Random::from_seed(seed));
+        let (disk, mut random) = (Arc::new(SimDisk::default()), Random::from_seed(seed));
         let mut history = History::default();
         for session in 0..SESSIONS {
             run_session(&disk, &mut random, &mut history, session, seed);
@@ -173,7 +173,7 @@ fn restarts_lose_no_acknowledged_write_and_reuse_no_dot() {
 #[test]
 fn same_seed_gives_same_disk() {
     let run = || {
-        let (disk, mut random) = (Arc::new(SimDisk::new(1)), Random::from_seed(3));
+        let (disk, mut random) = (Arc::new(SimDisk::default()), Random::from_seed(3));
         let mut history = History::default();
         disk.record();
         for session in 0..3 {

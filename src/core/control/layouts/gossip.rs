@@ -9,7 +9,7 @@ use super::effect::LayoutEvent;
 use super::freshness::{Confirmation, FreshnessCheck};
 use super::input::{LayoutInput, LayoutTimings};
 use super::live::LiveLayouts;
-use super::state::{LayoutFreshness, LayoutState};
+use super::state::{DiskLoss, LayoutFreshness, LayoutState};
 use super::update::{self, Membership};
 use crate::base::{NodeId, Time};
 use crate::replication::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate};
@@ -92,6 +92,13 @@ impl Gossip {
     /// Ends the wait for a peer with current layouts if its deadline has passed.
     pub(super) fn check_freshness(&self, cx: &mut Context<'_>) {
         self.freshness.run_due(cx);
+    }
+
+    /// Marks the layouts as outdated until a peer confirms them, as after a restore.
+    pub(super) fn on_rollback(&mut self, cx: &mut Context<'_>) {
+        let loss = cx.state().lost.map_or(DiskLoss::Restored, |lost| lost.loss);
+        *cx.state_mut() = cx.state().clone().after_loss(loss);
+        self.freshness = FreshnessCheck::default();
     }
 
     /// Sends the periodic digest to a random peer if it is due.

@@ -62,6 +62,8 @@ pub enum LayoutInput {
     },
     /// The complete set of peers that are up. May include this node.
     Peers(BTreeSet<NodeId>),
+    /// The disk was rolled back, so the layouts may be outdated and votes may be lost.
+    RolledBack,
     /// The deadline has passed.
     Tick,
 }

@@ -3,7 +3,6 @@
 use super::live::{MAX_LIVE_LAYOUTS, TransferMode, active_members, members};
 use super::trackers::Trackers;
 use crate::base::{NodeId, WallTime};
-use crate::causal::Actor;
 use crate::paxos::Acceptor;
 use crate::replication::LayoutTracker;
 use crate::ring::{Layout, MAX_NODES};
@@ -32,9 +31,6 @@ pub struct LayoutState {
     /// Set after disk loss, until the lost state has been recovered from peers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost: Option<LostState>,
-    /// The store actor for which the disk loss check last ran.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    checked_actor: Option<Actor>,
 }
 
 /// Recovery progress after disk loss.
@@ -76,8 +72,6 @@ struct Unchecked {
     transfer_stamp: u64,
     #[serde(default)]
     lost: Option<LostState>,
-    #[serde(default)]
-    checked_actor: Option<Actor>,
 }
 
 /// Why a deserialized layout state is invalid.
@@ -108,7 +102,6 @@ impl LayoutState {
             acceptor: Acceptor::default(),
             transfer_stamp: 0,
             lost: None,
-            checked_actor: None,
         }
     }
 
@@ -120,16 +113,6 @@ impl LayoutState {
         }
         self.acceptor.discard_promise();
         Self { lost: Some(LostState { loss, freshness: LayoutFreshness::Unknown }), ..self }
-    }
-
-    /// Returns whether the disk loss check has already run for a store with this actor.
-    pub fn is_checked_for(&self, actor: Actor) -> bool {
-        self.checked_actor == Some(actor)
-    }
-
-    /// Records that the disk loss check has run for a store with this actor.
-    pub fn checked_for(self, actor: Actor) -> Self {
-        Self { checked_actor: Some(actor), ..self }
     }
 
     /// Returns whether state lost with a disk has yet to be recovered from peers.
@@ -323,7 +306,7 @@ pub(super) fn follows(before: &Layout, after: &Layout) -> bool {
 impl TryFrom<Unchecked> for LayoutState {
     type Error = LayoutStateError;
     fn try_from(read: Unchecked) -> Result<Self, LayoutStateError> {
-        let Unchecked { versions, ending, reading, trackers, acceptor, transfer_stamp, lost, checked_actor } = read;
-        LayoutState { versions, ending, reading, trackers, acceptor, transfer_stamp, lost, checked_actor }.check()
+        let Unchecked { versions, ending, reading, trackers, acceptor, transfer_stamp, lost } = read;
+        LayoutState { versions, ending, reading, trackers, acceptor, transfer_stamp, lost }.check()
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct ActorGc {
     agreed_before: BTreeMap<PartitionId, Owners>,
     residuals: ResidualPush,
     epoch: EpochEstimate,
+    /// Whether some clock had many dead actors when the clocks were last measured.
+    is_needed: bool,
 }
 
 /// Owners with their actor, boot id and number of clock resets. If any of these changes, the owner may have lost data.
@@ -73,6 +75,23 @@ impl ActorGc {
             self.collect_agreed(cx, store, epoch, agreeing, &before);
             self.query_owners(cx, store, epoch);
         }
+        self.check_epoch(cx, store);
+        if self.is_needed {
+            cx.push(Effect::ActorGcNeeded { shard: cx.me.shard });
+        }
+    }
+
+    /// Checks whether some clock has many entries that the next collection would remove. Must be called after the
+    /// clocks have changed.
+    pub(crate) fn measure_clocks(&mut self, cx: &Context, store: &LocalStore) {
+        let (members, epoch) = (cx.view.layouts.members().len(), cx.view.layouts.newest().epoch);
+        let collectable =
+            |replica: &Replica| replica.table().clock.iter().filter(|(actor, _)| actor.epoch() <= epoch).count();
+        self.is_needed = store.replicas().any(|(_, replica)| collectable(replica) >= members + MAX_DEAD_ENTRIES);
+    }
+
+    /// Updates [`ActorGc::knows_current_epoch`].
+    pub(crate) fn check_epoch(&mut self, cx: &Context, store: &LocalStore) {
         self.epoch.update(cx, store);
     }
 
@@ -205,16 +224,6 @@ impl ActorGc {
     /// Returns whether a node with a provisional actor has confirmed the cluster's current GC epoch.
     pub(crate) fn knows_current_epoch(&self) -> bool {
         self.epoch.is_confirmed()
-    }
-}
-
-/// Requests a GC epoch if some clock has many entries that the next collection would remove.
-pub(crate) fn report_large_clocks(cx: &mut Context, store: &LocalStore) {
-    let (members, epoch) = (cx.view.layouts.members().len(), cx.view.layouts.newest().epoch);
-    let collectable =
-        |replica: &Replica| replica.table().clock.iter().filter(|(actor, _)| actor.epoch() <= epoch).count();
-    if store.replicas().any(|(_, replica)| collectable(replica) >= members + MAX_DEAD_ENTRIES) {
-        cx.push(Effect::ActorGcNeeded { shard: cx.me.shard });
     }
 }
 

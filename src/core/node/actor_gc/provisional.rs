@@ -1,9 +1,10 @@
 //! Decides when a node with a provisional actor has learned the current GC epoch.
 //!
-//! A restored or wiped node cannot tell which epochs have been collected. It therefore allocates dots under a
+//! A restored, wiped or isolated node cannot tell which epochs have been collected. It therefore allocates dots under a
 //! provisional actor, which is never collected, and rotates to a regular one once it has caught up (unique-dot rule).
 
 use crate::causal::{Actor, DotSet};
+use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::LocalStore;
 
@@ -24,15 +25,15 @@ impl EpochEstimate {
         self.highest_seen = self.highest_seen.max(Some(epoch.max(clock.gc_watermark())));
     }
 
-    /// Confirms the local layout's epoch once all owned partitions are readable, all nodes use the newest layout, and
-    /// no peer has shown a higher epoch. A collection requires every node to rotate, so any one peer would reveal it.
+    /// Confirms the local layout's epoch once peers have checked the disk, all owned partitions are readable, all nodes
+    /// use the newest layout, and no peer has shown a higher epoch.
     pub(super) fn update(&mut self, cx: &Context, store: &LocalStore) {
-        if !cx.me.actor.is_provisional() {
+        let (view, layouts) = (&cx.view, &cx.view.layouts);
+        if !cx.me.actor.is_provisional() || view.store_check != StoreCheck::Confirmed || view.may_have_missed_epochs() {
+            self.confirmed = false;
             return;
         }
-        let layouts = &cx.view.layouts;
-        let is_alone = layouts.active_members().into_iter().all(|node| node == cx.me.node);
-        let is_newest = self.highest_seen.map_or(is_alone, |seen| seen <= layouts.newest().epoch);
+        let is_newest = self.highest_seen.is_none_or(|seen| seen <= layouts.newest().epoch);
         let mut owned = layouts.newest().partitioning.all().filter(|partition| cx.is_replica(*partition));
         self.confirmed =
             is_newest && layouts.is_settled() && owned.all(|partition| store.readable().contains(partition));

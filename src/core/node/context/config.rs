@@ -53,7 +53,7 @@ impl Default for NodeConfig {
             page_objects: 128,
             recent_dots: 128,
             cached_versions: 128,
-            actor_gc: ActorGcMode::Never,
+            actor_gc: ActorGcMode::Automatic,
             max_transfer_rate: None,
             max_unmeasured_cost: 1 << 20,
             hint_bytes: 256 << 20,

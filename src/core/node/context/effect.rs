@@ -85,6 +85,14 @@ pub enum Effect {
         /// The version of the actor GC layout.
         version: u64,
     },
+    /// Reports that all of the shard's replicas are durably marked as bootstrapping (rollback rule). Sent once per
+    /// rollback.
+    ResyncStarted {
+        /// The reporting shard.
+        shard: usize,
+        /// The number in [`crate::control::StoreCheck::RolledBack`].
+        rollback: u32,
+    },
     /// Reports that a partition clock is large enough to justify actor GC. Repeated while that holds.
     ActorGcNeeded {
         /// The reporting shard.
@@ -150,7 +158,7 @@ pub enum NodeEvent {
     ActorRotated,
     /// The node started deleting a key's expired versions (expiry rule).
     VersionExpired,
-    /// A partition's clock was reset after corruption, a restore or a change of ownership.
+    /// A partition's clock was reset after corruption, a restore, a rollback or a change of ownership.
     PartitionReset,
     /// Client latency rose above its target, so the rate of bootstrap, anti-entropy and hinted handoff was lowered.
     TransfersBackedOff,

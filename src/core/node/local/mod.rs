@@ -32,7 +32,7 @@ pub(crate) use restore_fence::RestoredClock;
 use crate::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{Actor, Dot, DotSet, bytes_of_all};
-use crate::control::LayoutFreshness;
+use crate::control::{LayoutFreshness, StoreCheck};
 use crate::node::context::{Context, DiskSpace, Effect, NodeEvent};
 use crate::replication::{ClockReport, WriteId};
 use crate::ring::{Layout, PartitionId};
@@ -347,7 +347,10 @@ impl LocalStore {
             cx.me.actor.epoch() >= layouts.newest().epoch || layouts.acknowledged >= layouts.oldest().version;
         // After a disk loss the layout may be outdated, and the partition may have moved to other nodes.
         let ownership_is_known = layouts.freshness == LayoutFreshness::Current || !cx.is_replica(partition);
-        !self.awaits_rotation && epoch_is_live && ownership_is_known && self.accepts_writes(cx, partition)
+        // After a rollback the actor's epoch may have been collected already (rollback rule).
+        let is_checked = cx.view.store_check == StoreCheck::Confirmed
+            || (cx.view.store_check == StoreCheck::Unconfirmed && cx.me.actor.is_provisional());
+        !self.awaits_rotation && epoch_is_live && ownership_is_known && is_checked && self.accepts_writes(cx, partition)
     }
 
     /// Allocates the next dot. Dots of failed appends are first recorded as aborted (failed-append rule).
@@ -468,6 +471,22 @@ impl LocalStore {
     pub(crate) fn reset_clock(&mut self, cx: &mut Context, partition: PartitionId) {
         self.restore_fence.lift(partition);
         self.append(cx, partition, Body::Reset { clock: DotSet::EMPTY }, Completion::None);
+    }
+
+    /// Gives a partition the state that it has after a restore: it keeps its clock, bootstraps and is fenced.
+    pub(crate) fn mark_restored(&mut self, cx: &mut Context, partition: PartitionId) {
+        let replica = self.replicas.get_or_create(partition);
+        // The clock of a corrupt replica is about to be cleared.
+        if replica.is_corrupt() {
+            return;
+        }
+        let (clock, is_complete) = (replica.pending_clock().clone(), replica.is_complete() || replica.is_completing());
+        if !clock.is_empty() {
+            self.restore_fence.raise(partition);
+        }
+        if is_complete {
+            self.append(cx, partition, Body::Reset { clock }, Completion::None);
+        }
     }
 
     /// Compares a peer's clock with the local one, if the local one may come from a backup.

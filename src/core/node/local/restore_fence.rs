@@ -46,8 +46,12 @@ impl RestoreFence {
 
     pub(super) fn recover(&mut self, partition: PartitionId, table: &PartitionTable) {
         if self.restored && !table.complete {
-            self.partitions.insert(partition, Checks::default());
+            self.raise(partition);
         }
+    }
+
+    pub(super) fn raise(&mut self, partition: PartitionId) {
+        self.partitions.insert(partition, Checks::default());
     }
 
     /// Removes the fence from a partition whose clock is being reset.

@@ -11,10 +11,12 @@
 
 mod bootstrap;
 mod progress;
+mod resync;
 mod transfer;
 
 pub(crate) use bootstrap::{Bootstrap, BootstrapStep, SourceState, is_bootstrap_paused};
 pub use progress::{BootstrapProgress, Volume};
+pub(crate) use resync::Resync;
 pub(crate) use transfer::TransferProgress;
 pub use transfer::{Transfer, TransferError};
 

@@ -2,7 +2,7 @@
 
 use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
 use crate::causal::Actor;
-use crate::control::{ClusterTime, Confirmation, LiveLayouts, View};
+use crate::control::{ClusterTime, Confirmation, LiveLayouts, StoreCheck, View};
 use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions};
 use crate::replication::{ListMessage, Message};
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
@@ -29,6 +29,8 @@ fn parts() -> Vec<Node> {
         time: ClusterTime::default(),
         layouts: Arc::new(LiveLayouts::single(Arc::new(layout))),
         peers: BTreeMap::new(),
+        store_check: StoreCheck::Confirmed,
+        checked_by: [1, 2].map(NodeId).into(),
     });
     let recovered = Recovered::empty(Actor(1));
     let options = NodeOptions { node: NodeId(1), boot_id: 1, shards: SHARDS, seed: 1, config: NodeConfig::default() };

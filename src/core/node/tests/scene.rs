@@ -2,7 +2,7 @@
 
 use crate::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use crate::causal::{Actor, DotSet, entry_hash};
-use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, PeerState, View};
+use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
 };
@@ -64,6 +64,9 @@ struct TestNode {
     bootstrapped: Vec<u64>,
     closed: Vec<u64>,
     gc_requests: usize,
+    store_check: StoreCheck,
+    /// The rollbacks that the node has reported as handled.
+    resyncs: Vec<u32>,
     down: Vec<NodeId>,
     /// The node's live layouts, if they differ from the scene's first layout.
     layouts: Option<Arc<LiveLayouts>>,
@@ -155,6 +158,7 @@ impl Scene {
         let down = self.nodes.get(&id).map(|test_node| test_node.down.clone()).unwrap_or_default();
         let layouts = self.nodes.get(&id).and_then(|test_node| test_node.layouts.clone());
         let view = self.view(id, &down);
+        let view_check = view.store_check;
         let test_node = TestNode {
             node: Node::new(options, view, recovered),
             log,
@@ -169,6 +173,8 @@ impl Scene {
             rotations: Vec::new(),
             closed: Vec::new(),
             gc_requests: 0,
+            store_check: view_check,
+            resyncs: Vec::new(),
             events: Vec::new(),
             drained: Vec::new(),
             bootstrapped: Vec::new(),
@@ -237,6 +243,8 @@ impl Scene {
             peers: peers.map(|id| (id, state(&id))).collect(),
             confirmation: Confirmation::Confirmed,
             time: ClusterTime::default(),
+            store_check: self.nodes.get(&me).map_or(StoreCheck::Confirmed, |test_node| test_node.store_check),
+            checked_by: self.layout.nodes.iter().map(|node| node.id).collect(),
         })
     }
 
@@ -261,6 +269,17 @@ impl Scene {
     /// Returns the layout versions that the node has reported as bootstrapped.
     pub(super) fn bootstrapped(&mut self, id: NodeId) -> Vec<u64> {
         self.test_node(id).bootstrapped.clone()
+    }
+
+    /// Gives a node a new result of the rollback check.
+    pub(super) fn set_store_check(&mut self, id: NodeId, check: StoreCheck) {
+        self.test_node(id).store_check = check;
+        self.publish_view(id);
+    }
+
+    /// Returns the rollbacks that the node has reported as handled.
+    pub(super) fn resyncs(&mut self, id: NodeId) -> Vec<u32> {
+        self.test_node(id).resyncs.clone()
     }
 
     /// Returns the primaries in preference order.
@@ -335,6 +354,7 @@ impl Scene {
             Effect::Read { shard, id, place, .. } => test_node.reads.push_back((shard, id, place)),
             Effect::RotateActor { actor } => test_node.rotations.push(actor),
             Effect::Closed { version, .. } => test_node.closed.push(version),
+            Effect::ResyncStarted { rollback, .. } => test_node.resyncs.push(rollback),
             Effect::ActorGcNeeded { .. } => test_node.gc_requests += 1,
             Effect::List { id, query, partitions } => test_node.lists.push_back((id, query, partitions)),
             Effect::Resume { .. } => test_node.resumed += 1,

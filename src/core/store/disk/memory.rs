@@ -145,8 +145,4 @@ impl Disk for MemoryDisk {
     fn lock(&self) -> Result<(), DiskError> {
         Ok(())
     }
-
-    fn directory_id(&self) -> Result<u64, DiskError> {
-        Ok(1)
-    }
 }

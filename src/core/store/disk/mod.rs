@@ -98,8 +98,6 @@ pub trait Disk {
     fn free_space(&self) -> Result<(u64, u64), DiskError>;
     /// Locks the directory until this value is dropped. Fails with `Locked` if another process holds the lock.
     fn lock(&self) -> Result<(), DiskError>;
-    /// Returns a stable id that distinguishes this directory from its copies, derived from its inode and creation time.
-    fn directory_id(&self) -> Result<u64, DiskError>;
 }
 
 impl fmt::Display for FileName {

@@ -16,8 +16,14 @@ const FORMAT: u32 = 1;
 /// Size limit for a manifest. Enough for 250,000 sealed segments or a million ranges of lost records.
 const MAX_MANIFEST_BYTES: usize = 16 << 20;
 
-/// The directory id stored in the manifest of a backup.
-pub(crate) const BACKUP: u64 = 0;
+/// What a directory is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DirectoryKind {
+    /// The data directory of a node.
+    Live,
+    /// A backup that no node has opened yet.
+    Backup,
+}
 
 /// The point at which an append is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,8 +56,7 @@ pub(crate) enum Shutdown {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     pub(crate) actor: Actor,
-    /// The [`Disk::directory_id`] of the data directory, or [`BACKUP`].
-    pub(crate) directory: u64,
+    pub(crate) kind: DirectoryKind,
     /// Hash of the kernel boot id when the store was last opened.
     pub(crate) boot: u64,
     pub(crate) shutdown: Shutdown,
@@ -131,7 +136,7 @@ mod tests {
     fn manifest() -> Manifest {
         Manifest {
             actor: Actor(1 << 63),
-            directory: 5,
+            kind: DirectoryKind::Live,
             boot: 6,
             shutdown: Shutdown::Clean,
             initial_state: InitialState::Complete,

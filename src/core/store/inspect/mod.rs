@@ -182,7 +182,7 @@ fn inspect_once<D: Disk>(
         ManifestState::Known(manifest) => (Some(manifest), manifest.boot),
         _ => (None, 0),
     };
-    let plan = RecoveryPlan::new(&dir_scan, (disk.directory_id()?, boot), VerifyLevel::Minimal);
+    let plan = RecoveryPlan::new(&dir_scan, boot, VerifyLevel::Minimal);
     let manifest = known.map(|manifest| InspectedManifest {
         actor: manifest.actor,
         durability: manifest.durability,

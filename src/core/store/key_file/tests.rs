@@ -444,9 +444,6 @@ impl Disk for FailingDisk {
     fn lock(&self) -> Result<(), DiskError> {
         self.disk.lock()
     }
-    fn directory_id(&self) -> Result<u64, DiskError> {
-        self.disk.directory_id()
-    }
 }
 
 fn failing(kind: DiskErrorKind) -> Arc<FailingDisk> {

@@ -91,6 +91,11 @@ impl<D: Disk> Log<D> {
         self.manifest.update(self.directory.disk(), self.writer.last(), |next| next.shutdown = Shutdown::Clean)
     }
 
+    /// Returns the sequence number of the last record, or 0 if the log has never had one.
+    pub fn last_sequence(&self) -> Sequence {
+        self.writer.last()
+    }
+
     /// Returns the actor under which dots are allocated.
     pub fn actor(&self) -> Actor {
         self.manifest.current().actor

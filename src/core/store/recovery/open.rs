@@ -5,11 +5,12 @@ use super::error::RecoveryError;
 use super::plan::{RecoveryPlan, Trust, VerifyLevel};
 use super::recovered::{OpenOutcome, Recovered};
 use super::replay::Recovery;
+use crate::base::{Mutation, broken};
 use crate::causal::Actor;
 use crate::store::cipher::DataKeys;
 use crate::store::codec::Codec;
-use crate::store::format::manifest::{Manifest, ManifestState, Shutdown};
-use crate::store::{CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
+use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
+use crate::store::{AppendError, CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
 use std::sync::Arc;
 
 /// Default segment size. 256 segments hold 16 GiB, and losing one to corruption affects little data.
@@ -44,13 +45,29 @@ pub struct Opened<D: Disk> {
     pub recovered: Recovered,
 }
 
+impl<D: Disk> Opened<D> {
+    /// Durably switches to the unused actor `fresh`, unless recovery has already taken a new one.
+    ///
+    /// A node must call this before it allocates a dot. An intact directory may be an old snapshot, and its actor may
+    /// have allocated more dots since (unique-dot rule).
+    pub fn renew_actor(mut self, fresh: Actor) -> Result<Self, OpenError> {
+        if self.recovered.outcome != OpenOutcome::SameActor || broken(Mutation::KeepActorAtStart) {
+            return Ok(self);
+        }
+        self.recovered.actor = if self.recovered.actor.is_provisional() { fresh.provisional() } else { fresh };
+        self.log.rotate_actor(self.recovered.actor).map_err(AppendError::into_disk_error)?;
+        self.recovered.tables.values_mut().for_each(|table| table.allocated = 0);
+        Ok(self)
+    }
+}
+
 /// Locks the directory and recovers its state. Everything returned is durable.
 pub fn open<D: Disk>(disk: Arc<D>, options: OpenOptions) -> Result<Opened<D>, OpenError> {
     disk.lock().map_err(|error| match error.kind {
         DiskErrorKind::Locked => OpenError::Locked,
         _ => error.into(),
     })?;
-    let attempts = Attempts { directory: disk.directory_id()?, disk, options };
+    let attempts = Attempts { disk, options };
     let mut level = VerifyLevel::Minimal;
     loop {
         match attempts.attempt(level) {
@@ -65,8 +82,6 @@ pub fn open<D: Disk>(disk: Arc<D>, options: OpenOptions) -> Result<Opened<D>, Op
 struct Attempts<D: Disk> {
     disk: Arc<D>,
     options: OpenOptions,
-    /// The current [`Disk::directory_id`].
-    directory: u64,
 }
 
 impl<D: Disk> Attempts<D> {
@@ -76,14 +91,14 @@ impl<D: Disk> Attempts<D> {
         let CodecOptions { compression, encryption } = &self.options.codec;
         let keys = DataKeys::open(&*self.disk, encryption.as_ref(), &dir_scan.data_keys())?;
         let codec = Arc::new(Codec::new(compression.clone(), keys));
-        let plan = RecoveryPlan::new(&dir_scan, (self.directory, self.options.boot), level);
-        let manifest = next_manifest(&self.options, self.directory, &dir_scan, &plan);
+        let plan = RecoveryPlan::new(&dir_scan, self.options.boot, level);
+        let manifest = next_manifest(&self.options, &dir_scan, &plan);
         Recovery::begin(self.disk.clone(), &self.options, manifest, dir_scan, plan, level, &codec)?.run()
     }
 }
 
 /// Builds the manifest that the opened store will use.
-fn next_manifest(options: &OpenOptions, directory: u64, dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Manifest {
+fn next_manifest(options: &OpenOptions, dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Manifest {
     let known = match &dir_scan.manifest {
         ManifestState::Known(manifest) => Some(&**manifest),
         _ => None,
@@ -101,12 +116,12 @@ fn next_manifest(options: &OpenOptions, directory: u64, dir_scan: &DirectoryScan
     };
     let actor = match (plan.outcome, known) {
         (OpenOutcome::SameActor, Some(manifest)) => manifest.actor,
-        (outcome, known) if is_gc_epoch_current(outcome, initial_state, known, directory) => options.fresh_actor,
+        (outcome, known) if is_gc_epoch_current(outcome, initial_state, known) => options.fresh_actor,
         _ => options.fresh_actor.provisional(),
     };
     Manifest {
         actor,
-        directory,
+        kind: DirectoryKind::Live,
         boot: options.boot,
         shutdown: Shutdown::Open,
         initial_state,
@@ -119,18 +134,13 @@ fn next_manifest(options: &OpenOptions, directory: u64, dir_scan: &DirectoryScan
 }
 
 /// Returns whether the actor GC epoch that the caller found on disk is current. It may be stale for a node that joins
-/// an existing cluster, for a backup or other copy, and for a store whose actor is still provisional.
-fn is_gc_epoch_current(
-    outcome: OpenOutcome,
-    initial_state: InitialState,
-    known: Option<&Manifest>,
-    directory: u64,
-) -> bool {
+/// an existing cluster, for a backup, and for a store whose actor is still provisional.
+fn is_gc_epoch_current(outcome: OpenOutcome, initial_state: InitialState, known: Option<&Manifest>) -> bool {
     match outcome {
         OpenOutcome::New => initial_state == InitialState::Complete,
         OpenOutcome::SameActor => true,
         OpenOutcome::NewActor { .. } => {
-            known.is_some_and(|manifest| manifest.directory == directory && !manifest.actor.is_provisional())
+            known.is_some_and(|manifest| manifest.kind == DirectoryKind::Live && !manifest.actor.is_provisional())
         }
     }
 }
@@ -245,6 +255,19 @@ mod tests {
         drop(log);
         let recovered = opened(10, 3).recovered;
         assert_eq!((recovered.outcome, recovered.actor), (lost, Actor(10)));
+    }
+
+    #[test]
+    fn renewed_actor_is_durable_and_starts_new_counters() {
+        let disk = Arc::new(MemoryDisk::default());
+        let mut log = open(disk.clone(), options(7)).unwrap().log;
+        log.append(&[put("a", 1, 1)]).unwrap();
+        log.close().unwrap();
+        let renewed = open(disk.clone(), options(8)).unwrap().renew_actor(Actor(8)).unwrap().recovered;
+        for recovered in [renewed, open(disk, options(9)).unwrap().recovered] {
+            let table = &recovered.tables[&PartitionId(0)];
+            assert_eq!((recovered.actor, table.allocated, table.complete), (Actor(8), 0, true));
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::directory_scan::{DirectoryScan, FoundSegment, SegmentDefect};
 use super::recovered::{OpenOutcome, RotationReason};
 use crate::base::{Mutation, broken};
 use crate::causal::Intervals;
-use crate::store::format::manifest::{BACKUP, Manifest, ManifestState, Shutdown};
+use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
 use crate::store::format::sealed::{SealedLog, SealedSegment};
 use crate::store::segment::header::SEGMENT_HEADER_BYTES;
 use crate::store::segment::scan::{FrameRef, Span};
@@ -31,11 +31,11 @@ pub(crate) struct RecoveryPlan {
 }
 
 impl RecoveryPlan {
-    /// Makes a plan from a directory scan. `now` holds the current directory id and boot id.
+    /// Makes a plan from a directory scan. `boot` is the hash of the current kernel boot id.
     ///
     /// Sequence numbers after the sealed segments are contiguous. A gap at or below the highest durable marker is
     /// corruption. The first gap above the marker is a torn tail, and the log ends there.
-    pub(crate) fn new(dir_scan: &DirectoryScan, now: (u64, u64), level: VerifyLevel) -> RecoveryPlan {
+    pub(crate) fn new(dir_scan: &DirectoryScan, boot: u64, level: VerifyLevel) -> RecoveryPlan {
         let manifest = usable_manifest(dir_scan);
         let sealed = dir_scan.sealed.as_ref().map(|(sealed, _)| sealed.clone()).unwrap_or_default();
         let frames = valid_frames(dir_scan, manifest, sealed.through);
@@ -68,7 +68,7 @@ impl RecoveryPlan {
         };
         let minimum = if level == VerifyLevel::ResetClocks { Condition::Corrupt } else { Condition::Intact };
         let condition = plan.check_sealed(dir_scan).max(plan.check_tail(dir_scan, manifest)).max(minimum);
-        plan.outcome = outcome(dir_scan, manifest, now, condition.max(Condition::of_missing(&missing)));
+        plan.outcome = outcome(dir_scan, manifest, boot, condition.max(Condition::of_missing(&missing)));
         plan
     }
 
@@ -245,25 +245,17 @@ fn durable(dir_scan: &DirectoryScan, manifest: Option<&Manifest>) -> Sequence {
     markers.chain(manifest.map(|manifest| manifest.durable)).max().unwrap_or_default()
 }
 
-fn outcome(
-    dir_scan: &DirectoryScan,
-    manifest: Option<&Manifest>,
-    now: (u64, u64),
-    condition: Condition,
-) -> OpenOutcome {
+fn outcome(dir_scan: &DirectoryScan, manifest: Option<&Manifest>, boot: u64, condition: Condition) -> OpenOutcome {
     let new_actor = |reason| OpenOutcome::NewActor { reason };
     if matches!(dir_scan.manifest, ManifestState::Absent) && !dir_scan.had_log {
         return OpenOutcome::New;
     }
-    let (directory, boot) = now;
     let Some(manifest) = manifest else { return new_actor(RotationReason::ManifestLost) };
     let unsynced = manifest.durability == Durability::Os && manifest.shutdown == Shutdown::Open;
     if dir_scan.poisoned {
         new_actor(RotationReason::Poisoned)
-    } else if manifest.directory == BACKUP {
+    } else if manifest.kind == DirectoryKind::Backup {
         new_actor(if condition == Condition::Corrupt { RotationReason::Corruption } else { RotationReason::Restored })
-    } else if manifest.directory != directory && !broken(Mutation::ReuseActor) {
-        new_actor(RotationReason::Copied)
     } else if condition == Condition::Corrupt {
         new_actor(RotationReason::Corruption)
     } else if unsynced && manifest.boot != boot {

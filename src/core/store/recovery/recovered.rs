@@ -38,13 +38,21 @@ impl Recovered {
 pub enum OpenOutcome {
     /// The directory held no store.
     New,
-    /// All counters were recovered with certainty, so the actor is kept.
+    /// All counters were recovered with certainty, so recovery keeps the actor. A node still replaces it with
+    /// [`crate::store::Opened::renew_actor`].
     SameActor,
     /// Some allocated dots may have been lost, so the store uses a new actor.
     NewActor {
         /// The reason why dots may have been lost.
         reason: RotationReason,
     },
+}
+
+impl OpenOutcome {
+    /// Returns whether the machine restarted while acknowledged records were not synced yet.
+    pub fn may_have_lost_unsynced_records(self) -> bool {
+        self == OpenOutcome::NewActor { reason: RotationReason::MachineRestart }
+    }
 }
 
 /// The reason why recovery gave an existing store a new actor.
@@ -55,8 +63,6 @@ pub enum RotationReason {
     Corruption,
     /// A write or sync failed in the last process, or an earlier repair was interrupted. All clocks are reset.
     Poisoned,
-    /// The directory is a file-level copy of another one. All clocks are reset.
-    Copied,
     /// The directory is a backup. Its clocks and data are consistent but old, so the clocks are kept and all partitions
     /// bootstrap.
     Restored,

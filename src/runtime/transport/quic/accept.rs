@@ -2,8 +2,10 @@
 
 use super::close::Close;
 use super::counters::Counters;
-use super::endpoint::JOIN_PROTOCOL;
-use super::limits::{HANDSHAKE_TIMEOUT, MAX_HANDSHAKES, RETRY_FROM_HANDSHAKES};
+use super::endpoint::{JOIN_PROTOCOL, Purpose};
+use super::limits::{
+    DUPLICATE_CHECK_INTERVAL, DUPLICATE_CHECK_TIME, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES, RETRY_FROM_HANDSHAKES,
+};
 use super::slots::Slots;
 use crate::base::{ClusterId, NodeId};
 use crate::membership::MAX_MEMBERS;
@@ -14,6 +16,7 @@ use rustls::pki_types::CertificateDer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -22,10 +25,13 @@ use tokio::time::timeout;
 pub(crate) struct Acceptor {
     node: NodeId,
     cluster: ClusterId,
+    purpose: Purpose,
+    /// Set while this process dials its own address and the connection has not arrived.
+    awaits_own_dial: AtomicBool,
     counters: Arc<Counters>,
     handshakes: Slots,
     /// The current connection of each peer, for at most [`MAX_MEMBERS`] peers. A new connection from a peer replaces
-    /// its old one.
+    /// its old one, unless it comes from a duplicate of a running process.
     newest: Mutex<BTreeMap<NodeId, Connection>>,
     banned: Arc<BTreeSet<NodeId>>,
     /// The handler for join connections. Without one they are refused.
@@ -39,18 +45,32 @@ pub(crate) type JoinHandler = Box<dyn Fn(Connection) -> Pin<Box<dyn Future<Outpu
 enum Admitted {
     Peer(NodeId, Connection),
     Joining(Connection),
+    /// A host name or seed list can resolve to the node itself.
+    OwnIdentity(Connection),
 }
 
 impl Acceptor {
     pub(crate) fn new(
         node: NodeId,
         cluster: ClusterId,
+        purpose: Purpose,
         counters: Arc<Counters>,
         banned: &Arc<BTreeSet<NodeId>>,
     ) -> Arc<Self> {
         let handshakes = Slots::new(MAX_HANDSHAKES);
         let (banned, join_handler) = (Arc::clone(banned), Arc::default());
-        Arc::new(Self { node, cluster, counters, handshakes, newest: Mutex::default(), banned, join_handler })
+        let (awaits_own_dial, newest) = (AtomicBool::new(false), Mutex::default());
+        Arc::new(Self { node, cluster, purpose, awaits_own_dial, counters, handshakes, newest, banned, join_handler })
+    }
+
+    /// Announces that this process is about to dial its own address.
+    pub(crate) fn expect_own_dial(&self) {
+        self.awaits_own_dial.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether the connection announced by [`Self::expect_own_dial`] has not arrived.
+    pub(crate) fn awaits_own_dial(&self) -> bool {
+        self.awaits_own_dial.load(Ordering::SeqCst)
     }
 
     /// Returns the slot for the join handler.
@@ -83,6 +103,12 @@ impl Acceptor {
                         acceptor.forget(peer, &connection);
                     }
                     Some(Admitted::Joining(connection)) => acceptor.serve_join(connection).await,
+                    Some(Admitted::OwnIdentity(connection)) => {
+                        if !acceptor.awaits_own_dial.swap(false, Ordering::SeqCst) {
+                            acceptor.counters.refused.add(1);
+                        }
+                        Close::OwnIdentity.close(&connection);
+                    }
                     None => acceptor.counters.refused.add(1),
                 }
             });
@@ -111,10 +137,7 @@ impl Acceptor {
         }
         let peer = peer_of(&connection, self.cluster);
         if peer == Some(self.node) {
-            // A host name or seed list can resolve to the node itself.
-            tracing::debug!(%from, "refused a connection from this node itself");
-            Close::Refused.close(&connection);
-            return None;
+            return Some(Admitted::OwnIdentity(connection));
         }
         let Some(peer) = peer else {
             tracing::warn!(%from, "refused a connection: the certificate does not name a node of this cluster");
@@ -124,6 +147,11 @@ impl Acceptor {
         if self.banned.contains(&peer) {
             tracing::debug!(%from, %peer, "refused a connection from a banned node");
             Close::Banned.close(&connection);
+            return None;
+        }
+        if self.is_connected_elsewhere(peer, &connection).await {
+            tracing::warn!(%from, %peer, "refused a second process with the identity of a running node");
+            Close::Duplicate.close(&connection);
             return None;
         }
         let mut newest = self.lock();
@@ -136,6 +164,27 @@ impl Acceptor {
         }
         drop(newest);
         Some(Admitted::Peer(peer, connection))
+    }
+
+    /// Returns whether a process at another address has the identity `peer` and still responds. Only data connections
+    /// have the keep-alives that show this.
+    async fn is_connected_elsewhere(&self, peer: NodeId, new: &Connection) -> bool {
+        let older = self.lock().get(&peer).filter(|older| older.remote_address() != new.remote_address()).cloned();
+        let Some(older) = older.filter(|_| self.purpose == Purpose::Data) else { return false };
+        let received = || {
+            let frames = older.stats().frame_rx;
+            frames.acks + frames.ping + frames.stream
+        };
+        let watch = async {
+            // Skip the last packets of a process that has just stopped or closed the connection.
+            tokio::time::sleep(DUPLICATE_CHECK_INTERVAL).await;
+            let before = received();
+            while older.close_reason().is_none() && received() == before {
+                tokio::time::sleep(DUPLICATE_CHECK_INTERVAL).await;
+            }
+            older.close_reason().is_none()
+        };
+        timeout(DUPLICATE_CHECK_TIME, watch).await.unwrap_or(false)
     }
 
     fn forget(&self, peer: NodeId, connection: &Connection) {

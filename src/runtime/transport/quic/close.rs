@@ -1,6 +1,6 @@
 //! The reasons for closing a connection that are sent to the peer.
 
-use quinn::{Connection, VarInt};
+use quinn::{Connection, ConnectionError, VarInt};
 
 /// An application close reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,10 @@ pub(crate) enum Close {
     Idle,
     /// The peer is listed in `cluster.banned`.
     Banned,
+    /// Another process with the peer's identity is connected.
+    Duplicate,
+    /// The dialing side has the identity of the accepting side.
+    OwnIdentity,
 }
 
 impl Close {
@@ -32,6 +36,8 @@ impl Close {
             Close::Redialling => 4,
             Close::Idle => 5,
             Close::Banned => 6,
+            Close::Duplicate => 7,
+            Close::OwnIdentity => 8,
         })
     }
 
@@ -45,7 +51,14 @@ impl Close {
             Close::Redialling => b"redialling",
             Close::Idle => b"idle",
             Close::Banned => b"banned",
+            Close::Duplicate => b"duplicate",
+            Close::OwnIdentity => b"own identity",
         }
+    }
+
+    /// Returns whether the peer closed a connection with this reason.
+    pub(crate) fn is_cause_of(self, error: &ConnectionError) -> bool {
+        matches!(error, ConnectionError::ApplicationClosed(close) if close.error_code == self.code())
     }
 
     /// Closes `connection` with this reason.

@@ -87,6 +87,13 @@ pub const DETECTOR_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Keep-alive interval of data connections.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
+/// How long a peer's connection may stay silent before a connection from another address replaces it. It exceeds the
+/// keep-alive interval, and ends before the new connection's dialer stops waiting for the hello.
+pub const DUPLICATE_CHECK_TIME: Duration = Duration::from_millis(1500);
+
+/// Interval at which the older connection is checked for signs of life during [`DUPLICATE_CHECK_TIME`].
+pub const DUPLICATE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
 /// After this long without an acknowledgement, the path is considered interrupted rather than congested. It exceeds any
 /// round-trip time on Earth.
 pub const TRICKLE_AFTER: Duration = Duration::from_millis(300);

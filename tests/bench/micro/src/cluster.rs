@@ -2,7 +2,7 @@
 
 use super::placement::layout;
 use dunlin::base::{NodeId, Now, Time, WallTime};
-use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, View};
+use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin::replication::{Command, Outcome};
 use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
@@ -50,6 +50,8 @@ impl Cluster {
                     namespaces: Arc::default(),
                     confirmation: Confirmation::Confirmed,
                     time: ClusterTime::default(),
+                    store_check: StoreCheck::Confirmed,
+                    checked_by: layout.nodes.iter().map(|node| node.id).collect(),
                     layouts: Arc::new(LiveLayouts::single(Arc::clone(&layout))),
                     peers,
                 })),
@@ -104,6 +106,7 @@ impl Cluster {
                 | Effect::Drained { .. }
                 | Effect::Bootstrapped { .. }
                 | Effect::Closed { .. }
+                | Effect::ResyncStarted { .. }
                 | Effect::ActorGcNeeded { .. }
                 | Effect::Event(_) => {}
             }

@@ -7,7 +7,7 @@ use crate::support::messages::{key, layouts, messages};
 use crate::support::pieces::{joined, pieces};
 use dunlin::base::{NodeId, Now, Time, WallTime};
 use dunlin::causal::Actor;
-use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, View};
+use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin::replication::{Command, Condition, Message, NewContent, Operation, Options, Quorum};
 use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
@@ -78,6 +78,8 @@ impl TestNode {
                 namespaces: Arc::default(),
                 confirmation: Confirmation::Confirmed,
                 time: ClusterTime::default(),
+                store_check: StoreCheck::Confirmed,
+                checked_by: (0..10).map(NodeId).collect(),
                 layouts,
                 peers,
             }),

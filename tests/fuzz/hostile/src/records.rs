@@ -50,10 +50,10 @@ fn check(bytes: &[u8]) {
 
 /// Returns a disk with one segment that contains `frames`, with corrected checksums.
 fn directory(frames: &[u8]) -> Arc<SimDisk> {
-    let disk = SimDisk::new(1);
+    let disk = SimDisk::default();
     let file = disk.create(&FileName(format!("segment-{SEGMENT:08x}.log"))).unwrap();
     disk.write_at(&file, 0, &[header(), with_checksums(frames)].concat()).unwrap();
-    Arc::new(disk.copied(1))
+    Arc::new(disk.copied())
 }
 
 fn header() -> Vec<u8> {
@@ -93,7 +93,7 @@ fn checksum(offset: usize, frame: &[u8]) -> u32 {
 
 /// Returns the segments of a real store, with every kind of record, compressed and uncompressed.
 fn seeds() -> Vec<(String, Vec<u8>)> {
-    let disk = Arc::new(SimDisk::new(1));
+    let disk = Arc::new(SimDisk::default());
     let mut log = open(disk.clone(), model::options(model::ACTOR)).map_err(|error| error.to_string()).unwrap().log;
     for batch in model::workload() {
         log.append(&batch).unwrap();

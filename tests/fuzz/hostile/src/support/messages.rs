@@ -8,8 +8,8 @@ use dunlin::replication::{
     AntiEntropyMessage, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command, Condition,
     Eligibility, Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
     ListMessage, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest, PullResponse,
-    PulledObject, ReadReply, ReadRequest, ReadResult, Refusal, ReplicaCall, ReplicateRequest, RequestId, StoreReply,
-    VoterCoverage, Want, WriteId, WriteResult,
+    PulledObject, ReadReply, ReadRequest, ReadResult, Refusal, ReplicaCall, ReplicateRequest, RequestId, Run,
+    RunReport, StoreReply, VoterCoverage, Want, WriteId, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
@@ -121,6 +121,8 @@ pub(crate) fn messages() -> Vec<Message> {
         ]
         .map(Message::Policy),
     );
+    let report = RunReport { recorded: Some(Run::default()), unreachable: vec![NodeId(3)], ..RunReport::default() };
+    messages.push(Message::Run(Box::new(report)));
     messages
 }
 

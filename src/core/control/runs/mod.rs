@@ -1,0 +1,14 @@
+//! Detects that this node's disk was rolled back, copied or provisioned again (rollback rule).
+//!
+//! A disk cannot tell that it is old, so peers record how far it has advanced. [`RunHistory`] is the durable state, and
+//! `RunTracker` exchanges it with the peers. See docs/internals/rollback.md.
+
+mod history;
+mod tracker;
+
+#[cfg(test)]
+mod tests;
+
+pub use history::RunHistory;
+pub(super) use tracker::{RunEffect, RunTracker};
+pub use tracker::{RunInput, StoreCheck};

@@ -1,0 +1,269 @@
+//! Tests of three trackers connected by a network without delay.
+
+use super::history::MAX_ENDED_RUNS;
+use super::tracker::REPORT_TIMEOUT;
+use super::{RunEffect, RunHistory, RunInput, RunTracker, StoreCheck};
+use crate::base::{ClusterId, NodeId, Time};
+use crate::control::{LayoutFreshness, LiveLayouts};
+use crate::replication::{Run, RunReport};
+use crate::ring::{Layout, LayoutNode, Partitioning};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+const A: NodeId = NodeId(1);
+const B: NodeId = NodeId(2);
+const C: NodeId = NodeId(3);
+const STEP: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Default)]
+struct Disk {
+    history: RunHistory,
+    log: u64,
+}
+
+struct Cluster {
+    layouts: LiveLayouts,
+    disks: BTreeMap<NodeId, Disk>,
+    running: BTreeMap<NodeId, (u64, RunTracker)>,
+    now: Time,
+    boots: u64,
+    /// The nodes that have detected a rollback, once per detection.
+    detected: Vec<NodeId>,
+}
+
+impl Cluster {
+    /// Creates a cluster in which no node has run yet.
+    fn stopped() -> Self {
+        let node = |id: NodeId| LayoutNode {
+            id,
+            name: id.to_string(),
+            zone: String::new(),
+            capacity: 1,
+            address: format!("{id}:1"),
+            membership_address: format!("{id}:2"),
+        };
+        let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 3, [A, B, C].map(node).into());
+        let single = LiveLayouts::single(Arc::new(layout.unwrap()));
+        // The tracker waits for this mark after a rollback, and ignores it otherwise.
+        let layouts = LiveLayouts { freshness: LayoutFreshness::Unknown, ..single };
+        let disks = [A, B, C].map(|node| (node, Disk::default())).into();
+        Self { layouts, disks, running: BTreeMap::new(), now: Time(1), boots: 0, detected: Vec::new() }
+    }
+
+    fn new() -> Self {
+        let mut cluster = Self::stopped();
+        [A, B, C].into_iter().for_each(|node| cluster.start(node));
+        cluster
+    }
+
+    fn start(&mut self, node: NodeId) {
+        self.boots += 1;
+        let disk = self.disks.get_mut(&node).unwrap();
+        disk.history = disk.history.clone().start_run(self.boots, disk.log);
+        self.running.insert(node, (self.boots, RunTracker::new(node, disk.history.clone(), 1)));
+        self.connect();
+    }
+
+    fn kill(&mut self, node: NodeId) {
+        self.running.remove(&node);
+        self.connect();
+    }
+
+    fn connect(&mut self) {
+        let all: BTreeMap<NodeId, u64> = self.running.iter().map(|(node, (boot_id, _))| (*node, *boot_id)).collect();
+        for node in all.keys() {
+            let mut links = all.clone();
+            links.remove(node);
+            self.input(*node, RunInput::Links(links));
+        }
+    }
+
+    fn input(&mut self, node: NodeId, input: RunInput) {
+        let mut queue = VecDeque::from([(node, input)]);
+        while let Some((node, input)) = queue.pop_front() {
+            let Some((_, tracker)) = self.running.get_mut(&node) else { continue };
+            for effect in tracker.handle(self.now, input, &self.layouts) {
+                match effect {
+                    RunEffect::Send(to, report) => queue.push_back((to, RunInput::Report { from: node, report })),
+                    RunEffect::Persist(history) => {
+                        self.disks.get_mut(&node).unwrap().history = history;
+                        queue.push_back((node, RunInput::Persisted));
+                    }
+                    RunEffect::RolledBack(_) => self.detected.push(node),
+                }
+            }
+        }
+    }
+
+    fn pass(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        while self.now < end {
+            self.now = self.now + STEP;
+            [A, B, C].into_iter().for_each(|node| self.input(node, RunInput::Tick));
+        }
+    }
+
+    fn append(&mut self, node: NodeId) {
+        self.disks.get_mut(&node).unwrap().log += 1;
+        self.input(node, RunInput::Appended(self.disks[&node].log));
+        self.pass(Duration::from_secs(1));
+    }
+
+    fn roll_back(&mut self, node: NodeId, snapshot: Disk) {
+        self.kill(node);
+        self.disks.insert(node, snapshot);
+        self.start(node);
+    }
+
+    fn check(&self, node: NodeId) -> StoreCheck {
+        self.running[&node].1.check()
+    }
+
+    fn exchange_data(&self, node: NodeId, peer: NodeId) -> bool {
+        [(node, peer), (peer, node)].iter().all(|(at, of)| self.running[at].1.admitted_boot_id(*of).is_some())
+    }
+}
+
+#[test]
+fn new_cluster_and_ordinary_restarts_are_confirmed_without_waiting() {
+    let mut cluster = Cluster::new();
+    for node in [A, B, C, A] {
+        assert!(cluster.exchange_data(A, B) && cluster.exchange_data(B, C) && cluster.exchange_data(A, C));
+        cluster.append(node);
+        cluster.kill(node);
+        cluster.start(node);
+    }
+    assert_eq!(cluster.detected, []);
+    cluster.pass(Duration::from_secs(1));
+    assert!(cluster.running.values().all(|(_, tracker)| tracker.deadline() == Time::NEVER), "an idle node must sleep");
+}
+
+#[test]
+fn rollback_within_one_run_is_detected_after_all_peers_have_restarted() {
+    let mut cluster = Cluster::new();
+    let snapshot = cluster.disks[&A].clone();
+    cluster.append(A);
+    [A, B, C].into_iter().for_each(|node| cluster.kill(node));
+    [B, C].into_iter().for_each(|node| cluster.start(node));
+    cluster.roll_back(A, snapshot);
+    assert_eq!((cluster.check(A), &cluster.detected[..]), (StoreCheck::RolledBack(1), &[A][..]));
+    assert!(!cluster.exchange_data(A, B));
+
+    // A crash before the replicas are marked must not hide the rollback.
+    cluster.kill(A);
+    cluster.start(A);
+    assert_eq!(cluster.check(A), StoreCheck::RolledBack(1));
+    cluster.input(A, RunInput::ResyncStarted { shard: 0, rollback: 1 });
+    assert!(cluster.exchange_data(A, B) && cluster.exchange_data(A, C));
+    cluster.kill(A);
+    cluster.start(A);
+    assert_eq!((cluster.check(A), &cluster.detected[..]), (StoreCheck::Confirmed, &[A, A][..]));
+}
+
+#[test]
+fn lost_layout_state_is_detected_although_the_log_is_unchanged() {
+    let mut cluster = Cluster::new();
+    let snapshot = cluster.disks[&A].clone();
+    cluster.input(A, RunInput::LayoutsSaved);
+    cluster.roll_back(A, snapshot);
+    assert_eq!(cluster.detected, [A]);
+}
+
+#[test]
+fn writes_of_an_isolated_node_do_not_hide_its_rollback() {
+    let mut cluster = Cluster::new();
+    let snapshot = cluster.disks[&A].clone();
+    cluster.append(A);
+    [B, C].into_iter().for_each(|node| cluster.kill(node));
+    cluster.roll_back(A, snapshot);
+    assert_eq!(cluster.check(A), StoreCheck::Pending);
+    cluster.pass(REPORT_TIMEOUT);
+    assert_eq!(cluster.check(A), StoreCheck::Unconfirmed);
+    (0..3).for_each(|_| cluster.append(A));
+    cluster.kill(A);
+    cluster.start(A);
+    cluster.start(B);
+    assert_eq!(cluster.detected, [A]);
+}
+
+#[test]
+fn node_waits_for_the_only_peer_that_saw_its_last_run() {
+    let mut cluster = Cluster::stopped();
+    [A, C].into_iter().for_each(|node| cluster.start(node));
+    cluster.pass(REPORT_TIMEOUT);
+    cluster.kill(C);
+    cluster.roll_back(A, Disk::default());
+    cluster.pass(2 * REPORT_TIMEOUT);
+    cluster.start(B);
+    cluster.pass(REPORT_TIMEOUT / 2);
+    assert_eq!([A, B].map(|node| cluster.check(node)), [StoreCheck::Unconfirmed, StoreCheck::Pending]);
+    cluster.start(C);
+    assert_eq!((cluster.check(A), &cluster.detected[..]), (StoreCheck::RolledBack(1), &[A][..]));
+}
+
+#[test]
+fn peer_that_returns_late_still_reveals_the_rollback() {
+    let mut cluster = Cluster::new();
+    cluster.kill(B);
+    let snapshot = cluster.disks[&A].clone();
+    cluster.append(A);
+    cluster.kill(C);
+    cluster.roll_back(A, snapshot);
+    cluster.start(B);
+    cluster.pass(REPORT_TIMEOUT);
+    assert!(cluster.exchange_data(A, B));
+    cluster.start(C);
+    assert_eq!(cluster.check(A), StoreCheck::RolledBack(1));
+    assert!(!cluster.exchange_data(A, B) && !cluster.exchange_data(A, C));
+}
+
+#[test]
+fn restarts_do_not_wait_for_a_member_that_is_known_to_be_down() {
+    let mut cluster = Cluster::new();
+    cluster.kill(C);
+    for _ in 0..MAX_ENDED_RUNS + 2 {
+        cluster.kill(A);
+        cluster.start(A);
+        assert!(cluster.exchange_data(A, B));
+    }
+    cluster.start(C);
+    assert!(cluster.exchange_data(A, C) && cluster.detected.is_empty());
+}
+
+#[test]
+fn outdated_peer_does_not_make_a_healthy_node_resynchronize() {
+    let mut cluster = Cluster::new();
+    let snapshot = cluster.disks[&B].clone();
+    cluster.kill(A);
+    cluster.start(A);
+    cluster.roll_back(A, Disk::default());
+    cluster.input(A, RunInput::ResyncStarted { shard: 0, rollback: 1 });
+    cluster.append(B);
+    cluster.roll_back(B, snapshot);
+    assert_eq!((cluster.check(A), &cluster.detected[..]), (StoreCheck::Confirmed, &[A, B][..]));
+}
+
+#[test]
+fn reports_from_or_for_another_process_are_ignored() {
+    let mut cluster = Cluster::new();
+    let (a, b) = (cluster.running[&A].0, cluster.running[&B].0);
+    let lost = Some(Run { number: 9, boot_id: 99, ..Run::default() });
+    for (boot_id, receiver, expected) in [(77, a, 0), (b, 77, 0), (b, a, 1)] {
+        let sender = Run { boot_id, ..Run::default() };
+        let report = RunReport { sender, receiver, serial: 1000, recorded: lost, ..RunReport::default() };
+        cluster.input(A, RunInput::Report { from: B, report });
+        assert_eq!(cluster.detected.len(), expected);
+    }
+}
+
+#[test]
+fn suspect_disk_resynchronizes_once_it_reaches_a_peer() {
+    let mut cluster = Cluster::new();
+    [B, C].into_iter().for_each(|node| cluster.kill(node));
+    let disk = cluster.disks[&A].clone();
+    cluster.roll_back(A, Disk { history: disk.history.assume_lost_records(), ..disk });
+    assert_eq!(cluster.detected, []);
+    cluster.start(B);
+    assert_eq!(cluster.detected, [A]);
+}
