@@ -26,7 +26,7 @@ RUN install --directory --owner 65532 --group 65532 /data
 COPY --from=binary /dunlin /usr/local/bin/dunlin
 USER 65532:65532
 ENV DUNLIN_NODE_DATA_DIR=/data \
-    DUNLIN_NODE_HTTP_ADDRESS=0.0.0.0:8101 \
+    DUNLIN_NODE_HTTP_ADDRESS=[::]:8101 \
     DUNLIN_NODE_PEER_ADDRESS=0.0.0.0:7400
 VOLUME /data
 # HTTP, peer data and membership.

@@ -117,8 +117,12 @@ spec:
             - {name: DUNLIN_NODE_ADVERTISE_ADDRESS, value: "$(DUNLIN_NODE_NAME).dunlin:7400"}
             - {name: DUNLIN_NODE_DATA_DIR, value: /data/node}
             - {name: DUNLIN_TLS_ALLOW_INSECURE_HTTP, value: "true"}
+            - {name: DUNLIN_NODE_HTTP_ADDRESS, value: "[::]:8101"}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
             # The names by which clients may reach the nodes until a user or token exists.
-            - {name: DUNLIN_NODE_ALLOWED_HOSTS, value: "dunlin-http,*.svc,*.svc.cluster.local"}
+            - {name: DUNLIN_NODE_ALLOWED_HOSTS, value: "dunlin-http,dunlin-http.$(POD_NAMESPACE),*.svc,*.svc.cluster.local"}
             - {name: DUNLIN_LOG_FORMAT, value: json}
           ports:
             - {name: http, containerPort: 8101}
