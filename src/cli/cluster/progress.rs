@@ -71,8 +71,8 @@ impl Progress {
         let percent = self.received.values().sum::<u64>().checked_div(self.received.len() as u64).unwrap_or(0);
         let percent = if report.nodes.iter().all(|node| node.synced >= self.version) { 100 } else { percent };
         let seconds_left = statuses.values().filter_map(|status| status.pointer("/bootstrap/seconds_left")?.as_u64());
-        let left = seconds_left.max().map(|seconds| format!(", about {} left", rounded_time(seconds)));
-        format!("{} {}{}", self.bar(percent.min(99)), self.phase(report), left.unwrap_or_default())
+        let left = seconds_left.max().map(|seconds| format!("about {} left; ", rounded_time(seconds)));
+        format!("{} {}{}", self.bar(percent.min(99)), left.unwrap_or_default(), self.phase(report))
     }
 
     fn bar(&self, percent: u64) -> String {
