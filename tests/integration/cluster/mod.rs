@@ -1,7 +1,6 @@
 //! Tests that start real node processes.
 
 mod actor_gc;
-mod address_change;
 mod backup;
 mod bench;
 mod certificates;

@@ -1,5 +1,6 @@
 //! Tests of how a node copes with its operating system and network.
 
+mod address_change;
 mod descriptors;
 mod ipv6;
 mod platform;
