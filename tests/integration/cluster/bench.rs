@@ -2,6 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::dunlin;
+use dunlin::runtime::platform::PORTABLE_VARIABLE;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Output;
@@ -33,7 +34,9 @@ fn mixed_workload_is_measured_verified_and_reported() {
         assert!(stage["operations"][operation]["count"].as_u64().unwrap() > 0, "{operation}: {stderr}");
     }
     assert_eq!(stage["failed"], 0, "{stage}");
-    assert_eq!(result["load"]["watched_nodes"], 1);
+    // The portable fallbacks cannot find the process of a node.
+    let finds_nodes = cfg!(target_os = "linux") && std::env::var_os(PORTABLE_VARIABLE).is_none();
+    assert_eq!(result["load"]["watched_nodes"], u64::from(finds_nodes));
     assert!(result["verification"]["keys"].as_u64().unwrap() >= 50);
     assert_eq!(result["verification"]["wrong"], 0, "{result}");
     assert!(std::fs::read_to_string(&html).unwrap().contains("<svg"));
