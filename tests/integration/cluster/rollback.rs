@@ -76,7 +76,7 @@ fn assert_readable(node: &Node, keys: Range<usize>, quorum: &str) {
     }
 }
 
-/// Waits until the node has durably recorded that `peer` has a log of at least `records` records.
+/// Waits until the node has durably recorded that the node with the decimal id `peer` has a log of at least `records` records.
 fn wait_until_recorded(cluster: &Cluster, name: &str, peer: &str, records: usize) {
     wait_for("the position of the peer to be recorded", || {
         let runs: serde_json::Value =
@@ -110,7 +110,7 @@ fn node_rolled_back_to_an_earlier_run_loses_no_write() {
 fn rollback_within_one_run_is_detected_after_the_node_has_served_alone() {
     let (cluster, snapshot) = (init(), tempfile::tempdir().unwrap());
     let [a, b, c] = start(&cluster, NAMES);
-    let id = b.id_of("a");
+    let id = u64::from_str_radix(&b.id_of("a"), 16).unwrap().to_string();
     write(&a, group(0), "all", &[]);
     let before = contexts(&a, group(2));
     drop(c);
