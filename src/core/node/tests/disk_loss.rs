@@ -78,8 +78,8 @@ fn rollback_is_reported_only_once_the_replica_is_durably_bootstrapping() {
     scene.flush(a);
     assert!(scene.resyncs(a).is_empty(), "the actor is not provisional yet");
     scene.complete_rotations(a);
-    let replayed = scene.replayed(a);
-    assert_eq!((scene.resyncs(a), replayed.complete, replayed.clock), (vec![1], false, clock));
+    let durable = scene.report(a);
+    assert_eq!((scene.resyncs(a), durable.complete, durable.clock), (vec![1], false, clock));
     scene.set_store_check(a, StoreCheck::Confirmed);
     (0..3).for_each(|_| scene.anti_entropy());
     assert!(scene.is_complete(a));
