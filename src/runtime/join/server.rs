@@ -217,7 +217,10 @@ impl JoinServer {
         }
         if invitation.is_expired(now) {
             let since = now.saturating_sub(invitation.expires);
-            return refused(format!("this ticket expired {since} s ago; get a new one with `dunlin cluster invite`"));
+            return refused(format!(
+                "this ticket expired {since} s ago; get a new one with `dunlin cluster invite` (with --dir, check the \
+                 clock of the machine that runs it)"
+            ));
         }
         Ok(())
     }
