@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
+use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
 use dunlin::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};
 use dunlin::runtime::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
 use dunlin::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
@@ -170,7 +170,7 @@ fn with_value(number: u64, bytes: usize) -> Message {
         metadata: Vec::new(),
         written_at: HybridTime::default(),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     };
     let dot = Dot { actor: Actor(1), counter: 1 };
     Message::Replicate(ReplicateRequest {

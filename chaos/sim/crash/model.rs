@@ -2,7 +2,7 @@
 
 use crate::SimDisk;
 use dunlin_core::base::{HybridTime, Key, NodeId};
-use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
+use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
     Body, CodecOptions, Durability, Encryption, HintBody, InitialState, OpenOptions, Opened, PartitionTable, Record,
@@ -48,7 +48,7 @@ fn content(dot: Dot, bytes: usize) -> Content {
         metadata: vec![],
         written_at: HybridTime(1),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::checkers::ReplicaState;
 use crate::machine::{AppendResult, BootOptions, DiskFaults, Machine, Process};
 use dunlin_core::base::{HybridTime, Key, NodeId, Now, Random, Time};
-use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, entry_hash};
+use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, WriteMode, entry_hash};
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{
@@ -364,7 +364,7 @@ impl Toy {
             metadata: Vec::new(),
             written_at: HybridTime::default(),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         });
         let live: DotSet = content.iter().map(|_| dot).collect();
         let content = content.map(Arc::new);

@@ -75,7 +75,13 @@ impl KeyWriter<'_> {
             // No sibling has this id, so the response is a 404 whose context covers no value.
             let absent = self.send(|| Request::head(key).query("sibling", "none")).await?;
             let context = absent.context().ok_or_else(|| refused(&absent))?;
-            succeeded(&self.send(|| put(key, sibling).context(context)).await?)?;
+            // Equal values remain separate siblings only if their writes are conditional.
+            let has_equal = live.iter().filter(|other| other.value == sibling.value).count() > 1;
+            let write = || {
+                let request = put(key, sibling).context(context);
+                if has_equal { request.header(IF_MATCH, "*") } else { request }
+            };
+            succeeded(&self.send(write).await?)?;
         }
         if live.len() > MAX_SIBLINGS {
             let all = live.len();

@@ -23,8 +23,38 @@ pub struct Content {
     pub written_at: HybridTime,
     /// The absolute expiry time, fixed when the version is written (expiry rule).
     pub expires_at: Option<WallTime>,
-    /// Whether the write had neither a context nor a condition. Readers may resolve a race between plain writes.
-    pub plain: bool,
+    /// How the version was written.
+    pub mode: WriteMode,
+}
+
+/// How a version was written, which decides how readers treat its siblings. Ordered from least to most strict.
+///
+/// Serialized as `true`, `false` or nil, which takes one byte instead of the name of the variant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "Option<bool>", into = "Option<bool>")]
+pub enum WriteMode {
+    /// Neither a context nor a condition. Readers may resolve a race between plain writes.
+    Plain,
+    /// A context, but no condition. Readers merge the version with equal ones, so that a retry causes no conflict.
+    WithContext,
+    /// A condition. Readers never merge the version, because equal values may be two increments or two lock holders.
+    Conditional,
+}
+
+impl From<Option<bool>> for WriteMode {
+    fn from(encoded: Option<bool>) -> WriteMode {
+        match encoded {
+            Some(true) => WriteMode::Plain,
+            Some(false) => WriteMode::WithContext,
+            None => WriteMode::Conditional,
+        }
+    }
+}
+
+impl From<WriteMode> for Option<bool> {
+    fn from(mode: WriteMode) -> Option<bool> {
+        (mode != WriteMode::Conditional).then_some(mode == WriteMode::Plain)
+    }
 }
 
 /// One live version of a key. The content is reference-counted because it is cloned often. With `C = ()`, only the dot

@@ -2,7 +2,7 @@
 
 use super::{Explain, Explanation};
 use crate::base::{HybridTime, Key, NodeId, WallTime};
-use crate::causal::{DotSet, Filled, bytes_of};
+use crate::causal::{DotSet, Filled, WriteMode, bytes_of};
 use crate::policy::{Namespace, Quorum};
 use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
@@ -89,6 +89,15 @@ pub enum Condition {
 }
 
 impl Condition {
+    /// Returns the mode of a write that has this condition and the context `seen`.
+    pub fn write_mode(&self, seen: Option<&DotSet>) -> WriteMode {
+        match (self, seen) {
+            (Condition::Always, None) => WriteMode::Plain,
+            (Condition::Always, Some(_)) => WriteMode::WithContext,
+            _ => WriteMode::Conditional,
+        }
+    }
+
     /// Returns whether the condition holds. A key whose versions have all expired counts as absent, even before they
     /// are removed.
     pub fn holds(&self, visible: &Filled, wall: WallTime) -> bool {

@@ -2,7 +2,7 @@
 
 use super::{KnownState, ReadReply};
 use crate::base::{HybridTime, NodeId, NodeMap};
-use crate::causal::{Content, DotSet, Filled, Outline, Version};
+use crate::causal::{Content, DotSet, Filled, Outline, Version, WriteMode};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -105,7 +105,7 @@ fn without_values(outline: Outline) -> Filled {
         metadata: Vec::new(),
         written_at: HybridTime::default(),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     });
     let versions = outline.versions.iter().map(|v| Version { dot: v.dot, content: Arc::clone(&nothing) }).collect();
     Filled { versions, context: outline.context }

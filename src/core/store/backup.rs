@@ -328,7 +328,7 @@ fn or_vanished(error: DiskError, name: &FileName) -> Interrupted {
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key};
-    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, Versions};
+    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, Versions, WriteMode};
     use crate::ring::PartitionId;
     use crate::store::{
         Body, CodecOptions, CompactionOptions, Durability, InitialState, Log, MemoryDisk, OpenOptions, OpenOutcome,
@@ -362,7 +362,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(1),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let versions =
             if counter.is_multiple_of(7) { Versions::new() } else { [Version { dot, content: content.into() }].into() };

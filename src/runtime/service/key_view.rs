@@ -1,25 +1,25 @@
 //! The client-visible state of a key, and the context tokens for it.
 
 use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
+use crate::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version, WriteMode};
 use crate::policy::{Conflicts, Namespace};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// One value as a client sees it. Plain writes with equal value, content type and metadata are merged into one sibling;
-/// they typically result from a retry. Other equal versions stay apart, because they may be two increments of a counter
-/// or two holders of a lock.
+/// One value as a client sees it. Versions with equal value, content type and metadata are merged into one sibling;
+/// they typically result from a retry. Conditional writes are never merged, because they may be two increments of a
+/// counter or two holders of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sibling {
     /// The dot of the newest merged version. It is the id of the sibling.
     pub dot: Dot,
-    /// The content of the newest merged version, with the latest expiry time of all of them.
+    /// The content of the newest merged version, with the latest expiry time and the strictest mode of all of them.
     pub content: Arc<Content>,
     /// The dots of all merged versions.
     pub dots: SmallVec<[Dot; 1]>,
 }
 
-/// The state of a key with expired versions hidden and equal plain writes merged.
+/// The state of a key with expired versions hidden and equal versions merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyView {
     /// The siblings, newest first.
@@ -45,7 +45,7 @@ impl KeyView {
         let visible = values.len();
         values.sort_by(|one, other| one.identity().cmp(&other.identity()));
         values.dedup_by(|next, kept| {
-            let same = next.content.plain && next.identity() == kept.identity();
+            let same = !next.is_conditional() && next.identity() == kept.identity();
             if same {
                 *kept = kept.clone().merge(next.clone());
             }
@@ -53,7 +53,7 @@ impl KeyView {
         });
         values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
         let newest_wins = match namespace.conflicts.unwrap_or_default() {
-            Conflicts::Auto => values.iter().all(|sibling| sibling.content.plain),
+            Conflicts::Auto => values.iter().all(|sibling| sibling.content.mode == WriteMode::Plain),
             Conflicts::Siblings => false,
             Conflicts::Newest => true,
         };
@@ -86,9 +86,13 @@ impl Sibling {
         self.dots.iter().any(|dot| dot.to_string() == id)
     }
 
+    fn is_conditional(&self) -> bool {
+        self.content.mode == WriteMode::Conditional
+    }
+
     /// Returns the fields that decide whether two versions are merged.
     fn identity(&self) -> (bool, &[u8], &str, &[(String, String)]) {
-        (self.content.plain, &self.content.value, &self.content.content_type, &self.content.metadata)
+        (self.is_conditional(), &self.content.value, &self.content.content_type, &self.content.metadata)
     }
 
     fn recency(&self) -> (HybridTime, Dot) {
@@ -98,7 +102,9 @@ impl Sibling {
     fn merge(self, other: Sibling) -> Sibling {
         let (mut newer, older) = if self.recency() >= other.recency() { (self, other) } else { (other, self) };
         let expires_at = newer.content.expires_at.zip(older.content.expires_at).map(|(a, b)| a.max(b));
-        Arc::make_mut(&mut newer.content).expires_at = expires_at;
+        let content = Arc::make_mut(&mut newer.content);
+        content.expires_at = expires_at;
+        content.mode = content.mode.max(older.content.mode);
         newer.dots.extend(older.dots);
         newer
     }
@@ -120,7 +126,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime::from_wall(WallTime(counter)),
             expires_at: expires_ms.map(WallTime),
-            plain: true,
+            mode: WriteMode::Plain,
         };
         Version { dot: dot(counter), content: content.into() }
     }
@@ -137,12 +143,20 @@ mod tests {
     }
 
     #[test]
-    fn equal_plain_writes_are_merged_and_all_are_covered() {
+    fn equal_versions_are_merged_and_all_are_covered() {
         let view = view(vec![version(1, "a", Some(500)), version(2, "b", None), version(3, "a", Some(400))]);
         let merged: Vec<_> = view.values.iter().map(|sibling| (sibling.dot, sibling.dots.len())).collect();
         assert_eq!(merged, [(dot(3), 2), (dot(2), 1)]);
         assert_eq!(view.values[0].content.expires_at, Some(WallTime(500)));
         assert_eq!(covered(&view, &view.values), (1..10).map(dot).collect());
+    }
+
+    #[test]
+    fn merged_sibling_is_plain_only_if_all_its_versions_are() {
+        let mut oldest = version(1, "a", None);
+        Arc::make_mut(&mut oldest.content).mode = WriteMode::WithContext;
+        let view = view(vec![oldest, version(2, "a", None), version(3, "b", None)]);
+        assert_eq!((view.values.len(), view.newest_wins), (2, false));
     }
 
     #[test]

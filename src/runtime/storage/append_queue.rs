@@ -53,7 +53,7 @@ impl AppendQueue {
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key};
-    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
+    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
     use crate::ring::PartitionId;
     use crate::store::{Body, Record};
     use std::sync::mpsc::{Receiver, channel};
@@ -66,7 +66,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime(1),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), allocated: Some(id) };

@@ -301,7 +301,7 @@ pub(crate) fn value_bytes(record: &Record) -> usize {
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key};
-    use crate::causal::{Content, Dot, DotSet, Object, Version};
+    use crate::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
     use crate::ring::PartitionId;
     use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -317,7 +317,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime(1),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let key = Key::new(format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))).unwrap();
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };

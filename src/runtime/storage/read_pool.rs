@@ -139,7 +139,7 @@ fn response(read: Result<Record, ReadError>) -> StoreResponse {
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key, WallTime};
-    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
+    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
     use crate::ring::PartitionId;
     use crate::store::{Body, CodecOptions, Durability, InitialState, Log, OpenOptions, Sequence, open};
     use std::collections::BTreeMap;
@@ -180,7 +180,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime::from_wall(WallTime(1)),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body =

@@ -164,7 +164,7 @@ fn content_bytes(record: &Record) -> usize {
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key};
-    use crate::causal::{Actor, Content, Dot, Object, Version};
+    use crate::causal::{Actor, Content, Dot, Object, Version, WriteMode};
     use crate::ring::PartitionId;
 
     fn location(number: u32) -> RecordLocation {
@@ -239,7 +239,7 @@ mod tests {
                 metadata: vec![],
                 written_at: HybridTime(1),
                 expires_at: None,
-                plain: false,
+                mode: WriteMode::WithContext,
             };
             let dot = Dot { actor: Actor(1), counter: 1 };
             let object = Object { versions: [Version { dot, content: content.into() }].into(), ..Object::default() };

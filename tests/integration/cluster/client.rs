@@ -58,7 +58,7 @@ fn no_request_fails_when_a_node_is_killed() {
         for (writer, last) in written.into_iter().enumerate() {
             for (key, value) in last.unwrap().into_iter().enumerate() {
                 let read = retrying.get(format!("{writer}/{key}").as_bytes()).await.unwrap();
-                // A retried write may leave a sibling with the previous value.
+                // A retried write may leave a sibling with the same or the previous value.
                 assert!(read.siblings.iter().any(|sibling| sibling.value == value), "{writer}/{key}: {read:?}");
             }
         }

@@ -70,3 +70,15 @@ fn import_reports_each_line_that_it_cannot_write_and_writes_the_others() {
         assert_eq!(node.send(Request::get(key.as_bytes())).body, "1", "{key}");
     }
 }
+
+#[test]
+fn import_reproduces_a_conflict_between_equal_values() {
+    let (cluster, node) = single_node(&[]);
+    let siblings = ["MQ==", "MQ==", "MQ==", "MA=="].map(|value| json!({"value_b64": value}));
+    let file = path(&cluster, "export");
+    fs::write(&file, json!({"key": "k", "siblings": siblings}).to_string()).unwrap();
+    succeeds(&["import", &file, "--url", &node.url()]);
+    let conflict = node.send(Request::get(b"k"));
+    assert_eq!(conflict.status, 409);
+    assert_eq!(conflict.json().unwrap()["siblings"].as_array().unwrap().len(), 4);
+}

@@ -2,7 +2,7 @@
 
 use dunlin::base::{HybridTime, Key, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
-use dunlin::replication::{Command, Condition, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
+use dunlin::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
 use dunlin::runtime::auth::Authenticator;
 use dunlin::runtime::cluster::clock::ClusterClock;
 use dunlin::runtime::http::{HttpLimits, HttpState};
@@ -95,9 +95,9 @@ impl FakeCore {
         let created = state.versions.is_empty();
         let expires_at = content.as_ref().and_then(|content| content.ttl_ms).map(|ttl_ms| WallTime(now.0 + ttl_ms));
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
-        let plain = seen.is_none() && condition == Condition::Always;
+        let mode = condition.write_mode(seen.as_ref());
         let content = content.map(|NewContent { value, content_type, metadata, .. }| {
-            Arc::new(Content { value, content_type, metadata, written_at, expires_at, plain })
+            Arc::new(Content { value, content_type, metadata, written_at, expires_at, mode })
         });
         let mut context = seen.unwrap_or_else(|| state.context.clone());
         *state = std::mem::take(state).update(&context, dot, content);

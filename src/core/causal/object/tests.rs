@@ -37,7 +37,7 @@ fn content(value: u8) -> Arc<Content> {
         metadata: Vec::new(),
         written_at: HybridTime(0),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     })
 }
 

@@ -253,11 +253,8 @@ impl Write {
     fn take_content(&mut self, written_at: HybridTime, wall: WallTime) -> Option<Arc<Content>> {
         let NewContent { value, content_type, metadata, ttl_ms } = self.content.take()?;
         let expires_at = ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)));
-        Some(Arc::new(Content { value, content_type, metadata, written_at, expires_at, plain: self.is_plain() }))
-    }
-
-    fn is_plain(&self) -> bool {
-        self.seen.is_none() && self.condition == Condition::Always
+        let mode = self.condition.write_mode(self.seen.as_ref());
+        Some(Arc::new(Content { value, content_type, metadata, written_at, expires_at, mode }))
     }
 
     /// Checks that the local store can take the write now.

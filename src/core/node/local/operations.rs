@@ -200,7 +200,7 @@ impl Base {
 mod tests {
     use super::*;
     use crate::base::HybridTime;
-    use crate::causal::{Actor, Content, Version};
+    use crate::causal::{Actor, Content, Version, WriteMode};
 
     /// A delete's residual context may contain actors of any epoch.
     #[test]
@@ -214,7 +214,7 @@ mod tests {
                 metadata: Vec::new(),
                 written_at: HybridTime(0),
                 expires_at: None,
-                plain: false,
+                mode: WriteMode::WithContext,
             };
             let mut context = DotSet::from_gc_watermark(2);
             context.insert(new);

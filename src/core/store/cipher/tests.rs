@@ -1,6 +1,6 @@
 use super::{Encryption, SecretKey};
 use crate::base::{HybridTime, Key, NodeId};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
 use crate::ring::PartitionId;
 use crate::store::format::names::{keys_name, segment_name};
 use crate::store::segment::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
@@ -47,7 +47,7 @@ fn version(counter: u64) -> Version {
         metadata: vec![],
         written_at: HybridTime(0),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     };
     Version { dot: Dot { actor: Actor(7), counter }, content: content.into() }
 }

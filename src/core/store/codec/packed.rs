@@ -2,7 +2,7 @@
 
 use crate::base::varint::{put_varint, take_bytes, take_u64, take_varint};
 use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
+use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
 use crate::ring::PartitionId;
 use crate::store::{Body, Record};
 use bytes::Bytes;
@@ -19,6 +19,8 @@ const TYPED: u8 = 2;
 const EXPIRES: u8 = 4;
 /// Flag: the version comes from a plain write.
 const PLAIN: u8 = 8;
+/// Flag: the version comes from a conditional write. Without this flag or [`PLAIN`], the write had only a context.
+const CONDITIONAL: u8 = 16;
 
 /// Part of the on-disk format. It must not change, even if the HTTP default does.
 const DEFAULT_TYPE: &str = "application/octet-stream";
@@ -54,7 +56,7 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
         return None;
     };
     let [Version { dot, content }] = versions.as_slice() else { return None };
-    let Content { value, content_type, metadata, written_at, expires_at, plain } = &**content;
+    let Content { value, content_type, metadata, written_at, expires_at, mode } = &**content;
     let is_one_write = *dots == DotSet::from(*dot) && allocated.is_none_or(|allocated| allocated == dot.counter);
     if !is_one_write || !residual.is_empty() || !metadata.is_empty() {
         return None;
@@ -63,7 +65,11 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
     let flags = allocated.map_or(0, |_| ALLOCATED)
         | content_type.map_or(0, |_| TYPED)
         | expires_at.map_or(0, |_| EXPIRES)
-        | if *plain { PLAIN } else { 0 };
+        | match mode {
+            WriteMode::Plain => PLAIN,
+            WriteMode::WithContext => 0,
+            WriteMode::Conditional => CONDITIONAL,
+        };
     let mut out = Vec::with_capacity(MAX_OTHER_BYTES + key.as_bytes().len() + content.bytes());
     out.extend_from_slice(&[MARK, flags]);
     put_varint(&mut out, record.partition.0.into());
@@ -90,9 +96,12 @@ pub(super) fn is_packed(bytes: &[u8]) -> bool {
 pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let rest = &mut bytes;
     let &[MARK, flags] = take_bytes(rest, 2)? else { return None };
-    if flags & !(ALLOCATED | TYPED | EXPIRES | PLAIN) != 0 {
-        return None;
-    }
+    let mode = match flags & !(ALLOCATED | TYPED | EXPIRES) {
+        PLAIN => WriteMode::Plain,
+        0 => WriteMode::WithContext,
+        CONDITIONAL => WriteMode::Conditional,
+        _ => return None,
+    };
     let partition = PartitionId(take_varint(rest)?.try_into().ok()?);
     let key = Key::new(take_counted(rest)?).ok()?;
     let dot = Dot { actor: Actor(take_u64(rest)?), counter: take_varint(rest)? };
@@ -100,8 +109,7 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let content_type = if flags & TYPED == 0 { DEFAULT_TYPE } else { str::from_utf8(take_counted(rest)?).ok()? };
     let expires_at = if flags & EXPIRES == 0 { None } else { Some(WallTime(take_varint(rest)?)) };
     let (value, content_type) = (Bytes::copy_from_slice(rest), content_type.to_owned());
-    let plain = flags & PLAIN != 0;
-    let content = Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at, plain });
+    let content = Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at, mode });
     let object = Object { versions: [Version { dot, content }].into(), residual: DotSet::EMPTY };
     let allocated = (flags & ALLOCATED != 0).then_some(dot.counter);
     Some(Record { partition, body: Body::Object { key, object, dots: dot.into(), allocated } })
@@ -136,7 +144,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(9),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let mut object =
             Object { versions: [Version { dot: DOT, content: content.into() }].into(), ..Object::default() };
@@ -178,6 +186,15 @@ mod tests {
     fn truncated_input_and_unknown_flags_are_rejected() {
         assert!((0..USUAL.len() - 1).all(|length| unpack(&USUAL[..length]).is_none()));
         assert_eq!(unpack(&[&[MARK, 0x80], &USUAL[2..]].concat()), None);
+        assert_eq!(unpack(&[&[MARK, PLAIN | CONDITIONAL], &USUAL[2..]].concat()), None);
+    }
+
+    #[test]
+    fn write_mode_takes_one_byte_in_records_that_are_not_packed() {
+        for mode in [WriteMode::Plain, WriteMode::WithContext, WriteMode::Conditional] {
+            let bytes = rmp_serde::to_vec(&mode).unwrap();
+            assert_eq!((bytes.len(), rmp_serde::from_slice::<WriteMode>(&bytes).unwrap()), (1, mode));
+        }
     }
 
     proptest! {
@@ -186,12 +203,12 @@ mod tests {
             value in vec(any::<u8>(), 0..300),
             content_type in ".{0,200}|application/octet-stream",
             expires_at: Option<u64>,
-            plain: bool,
+            mode in proptest::sample::select(vec![WriteMode::Plain, WriteMode::WithContext, WriteMode::Conditional]),
             own in proptest::option::of(Just(DOT.counter)),
         ) {
             let record = record(|object, _, allocated| {
                 let content = content(object);
-                (content.value, content.content_type, content.plain) = (value.into(), content_type, plain);
+                (content.value, content.content_type, content.mode) = (value.into(), content_type, mode);
                 (content.expires_at, *allocated) = (expires_at.map(WallTime), own);
             });
             prop_assert_eq!(PackedRecord::of(&record).unwrap().record(), record);

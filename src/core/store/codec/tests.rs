@@ -1,7 +1,7 @@
 use super::block::decompress;
 use super::*;
 use crate::base::HybridTime;
-use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
+use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
 use crate::ring::PartitionId;
 use crate::store::Body;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn put(key: &str, value: Vec<u8>) -> Record {
         metadata: vec![],
         written_at: HybridTime(1),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     };
     let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
     let key = Key::new(key).unwrap();

@@ -1,7 +1,7 @@
 use super::output::MAX_SYNC_BYTES;
 use super::{Compaction, CompactionError, CompactionOptions, Progress, RecordRef};
 use crate::base::{HybridTime, Key, NodeId};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
 use crate::ring::PartitionId;
 use crate::store::format::names::{key_file_name, segment_name, unfinished_name};
 use crate::store::{
@@ -35,7 +35,7 @@ fn version(counter: u64) -> Version {
         metadata: vec![],
         written_at: HybridTime(0),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     };
     Version { dot: dot(counter), content: content.into() }
 }

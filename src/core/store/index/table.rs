@@ -248,7 +248,7 @@ impl PartitionTable {
 mod tests {
     use super::*;
     use crate::base::HybridTime;
-    use crate::causal::{Content, Version, Versions};
+    use crate::causal::{Content, Version, Versions, WriteMode};
     use crate::ring::PartitionId;
 
     fn dot(actor: u64, counter: u64) -> Dot {
@@ -274,7 +274,7 @@ mod tests {
             metadata: Vec::new(),
             written_at: HybridTime::default(),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         });
         let versions: Versions = live.into_iter().map(|dot| Version { dot, content: content.clone() }).collect();
         let dots = versions.iter().map(|version| version.dot).collect();

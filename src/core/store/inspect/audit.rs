@@ -418,7 +418,7 @@ fn is_first(newest: &mut Option<(Key, BTreeSet<PartitionId>)>, entry: &KeyEntry)
 mod tests {
     use super::*;
     use crate::base::{HybridTime, NodeId};
-    use crate::causal::{Content, DotSet, Filled, Object, Version, Versions};
+    use crate::causal::{Content, DotSet, Filled, Object, Version, Versions, WriteMode};
     use crate::store::format::checkpoint::Checkpoint;
     use crate::store::format::manifest::{Manifest, ManifestState};
     use crate::store::format::names::quarantine_name;
@@ -441,7 +441,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(1),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let versions = if counter.is_multiple_of(7) {
             Versions::new()

@@ -1,6 +1,6 @@
 use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, PageEnd};
 use crate::base::{HybridTime, Key, NodeId, Random};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, Versions};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, Versions, WriteMode};
 use crate::ring::PartitionId;
 use crate::store::{
     Body, CodecOptions, CompactionOptions, Durability, HintBody, InitialState, MemoryDisk, OpenOptions, Opened,
@@ -32,7 +32,7 @@ fn version(counter: u64, bytes: usize) -> Version {
         metadata: vec![],
         written_at: HybridTime(0),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     };
     Version { dot: Dot { actor: Actor(7), counter }, content: content.into() }
 }

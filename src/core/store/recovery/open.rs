@@ -149,7 +149,7 @@ fn is_gc_epoch_current(outcome: OpenOutcome, initial_state: InitialState, known:
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key};
-    use crate::causal::{Content, Dot, DotSet, Object, Version};
+    use crate::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
     use crate::ring::PartitionId;
     use crate::store::format::names::{key_file_name, poison_marker_name, segment_name};
     use crate::store::format::sealed::SealedLog;
@@ -179,7 +179,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(0),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let dots = (superseded..=counter).map(|counter| Dot { actor: Actor(7), counter }).collect();

@@ -255,7 +255,7 @@ impl<D: Disk> SegmentScrub<D> {
 mod tests {
     use super::*;
     use crate::base::{HybridTime, Key};
-    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version};
+    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
     use crate::ring::PartitionId;
     use crate::store::format::names::{key_file_name, verify_marker_name};
     use crate::store::{
@@ -291,7 +291,7 @@ mod tests {
             metadata: vec![],
             written_at: HybridTime(0),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let versions = value.map(|value| Version { dot, content: content(value).into() }).into_iter().collect();
         let object = Object { versions, residual: DotSet::EMPTY };

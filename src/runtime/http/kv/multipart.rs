@@ -53,7 +53,7 @@ fn boundary(siblings: &[&Sibling], seed: u64) -> String {
 pub(super) mod tests {
     use super::*;
     use crate::base::{HybridTime, WallTime};
-    use crate::causal::{Actor, Content, Dot};
+    use crate::causal::{Actor, Content, Dot, WriteMode};
 
     pub(crate) fn sibling(counter: u64, value: &[u8]) -> Sibling {
         let dot = Dot { actor: Actor(1), counter };
@@ -63,7 +63,7 @@ pub(super) mod tests {
             metadata: vec![("color".into(), "red".into())],
             written_at: HybridTime::from_wall(WallTime(0)),
             expires_at: Some(WallTime(1000)),
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         Sibling { dot, content: content.into(), dots: [dot].into() }
     }

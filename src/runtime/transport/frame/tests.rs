@@ -1,6 +1,6 @@
 use super::*;
 use crate::base::{HybridTime, Key, NodeId};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Version};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
 use crate::replication::{ReplicateRequest, RequestId, WriteId};
 
 fn replicate(value: &[u8]) -> Message {
@@ -10,7 +10,7 @@ fn replicate(value: &[u8]) -> Message {
         metadata: Vec::new(),
         written_at: HybridTime::default(),
         expires_at: None,
-        plain: false,
+        mode: WriteMode::WithContext,
     };
     Message::Replicate(ReplicateRequest {
         request: Some(RequestId::Write(WriteId(7))),

@@ -1,7 +1,7 @@
 //! Sample data that matches the default load of `dunlin bench`: 16-byte keys, 100-byte values and three replicas.
 
 use dunlin::base::{HybridTime, Key};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version};
+use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
 use dunlin::replication::NewContent;
 use dunlin::ring::{PartitionId, Partitioning};
 use dunlin::store::{Body, Record};
@@ -57,8 +57,14 @@ pub(crate) fn clock_with_gaps(written: u64) -> DotSet {
 /// Returns a live version with the sample value.
 pub(crate) fn version(dot: Dot) -> Version {
     let NewContent { value, content_type, metadata, .. } = new_content();
-    let content =
-        Content { value, content_type, metadata, written_at: HybridTime(1 << 40), expires_at: None, plain: false };
+    let content = Content {
+        value,
+        content_type,
+        metadata,
+        written_at: HybridTime(1 << 40),
+        expires_at: None,
+        mode: WriteMode::WithContext,
+    };
     Version { dot, content: content.into() }
 }
 

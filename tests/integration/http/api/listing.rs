@@ -3,7 +3,7 @@
 use super::fixture::{Api, header, with_api};
 use crate::support::fake_core::FakeCore;
 use dunlin::base::{HybridTime, Key, WallTime};
-use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version};
+use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode};
 use dunlin::client::{Method, Request, Response};
 use dunlin::replication::{Failure, Outcome};
 use dunlin::store::{KeyPage, PageEnd};
@@ -20,7 +20,7 @@ fn store(core: &mut FakeCore, key: &[u8], values: &[&[u8]]) {
             metadata: vec![("colour".into(), "red".into())],
             written_at: HybridTime::from_wall(WallTime(counter * 1000)),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         }),
     };
     let versions: Vec<Version> = (1..).zip(values).map(version).collect();

@@ -1,6 +1,7 @@
 //! The representations of concurrent values.
 
 use super::fixture::*;
+use dunlin::causal::WriteMode;
 use dunlin::client::{Method, Request};
 use dunlin::runtime::http::MAX_CONFLICT_BYTES;
 use serde_json::json;
@@ -92,9 +93,24 @@ fn truncated_sibling_is_marked_and_not_covered() {
 }
 
 #[test]
-fn equal_values_written_with_a_context_are_a_conflict() {
+fn equal_siblings_are_merged() {
     with_api(async |api| {
         api.make_siblings("/kv/k", &["same", "same"]).await;
+        let one = api.get("/kv/k").await;
+        assert_eq!((one.status.as_u16(), &one.body[..]), (200, &b"same"[..]));
+        api.send(Request::put(b"k", "new").context(one.context().unwrap())).await;
+        assert_eq!(&api.get("/kv/k").await.body[..], b"new");
+    });
+}
+
+#[test]
+fn equal_values_of_conditional_writes_are_a_conflict() {
+    with_api(async |api| {
+        let absent = api.get("/kv/k").await;
+        for condition in ["if-none-match", "if-match"] {
+            let write = Request::put(b"k", "same").context(absent.context().unwrap()).header(header(condition), "*");
+            assert!(api.send(write).await.status.is_success());
+        }
         let conflict = api.get("/kv/k").await;
         assert_eq!(status_and_code(&conflict), problem(409, "siblings"));
         assert_eq!(conflict.json().unwrap()["siblings"].as_array().unwrap().len(), 2);
@@ -105,7 +121,7 @@ fn equal_values_written_with_a_context_are_a_conflict() {
 async fn race_plain_writes(api: &Api, values: &[&str]) {
     api.make_siblings("/kv/k", values).await;
     for object in api.core.lock().unwrap().objects.values_mut() {
-        object.versions.iter_mut().for_each(|version| Arc::make_mut(&mut version.content).plain = true);
+        object.versions.iter_mut().for_each(|version| Arc::make_mut(&mut version.content).mode = WriteMode::Plain);
     }
 }
 
@@ -148,7 +164,7 @@ fn one_write_with_a_context_among_plain_writes_is_a_conflict() {
         let conflict = api.get("/kv/k").await;
         assert_eq!(
             (conflict.status.as_u16(), conflict.json().unwrap()["siblings"].as_array().unwrap().len()),
-            (409, 3)
+            (409, 2)
         );
         assert_eq!(api.get("/kv?values=true").await.json().unwrap()["items"][0].get("value"), None);
     });

@@ -2,7 +2,7 @@
 
 use super::fixture::*;
 use dunlin::base::{HybridTime, Key, NodeId, WallTime};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled};
+use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{
     CallKind, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall, Sloppiness,
@@ -157,7 +157,7 @@ fn expired_value_is_hidden_and_live_value_reports_its_expiry() {
             metadata: Vec::new(),
             written_at: HybridTime::from_wall(WallTime(1)),
             expires_at: Some(WallTime(2)),
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let dot = Dot { actor: Actor(9), counter: 1 };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));

@@ -1,8 +1,8 @@
-//! Racing conditional writes have one winner, and plain writes are marked as such.
+//! Racing conditional writes have one winner, and versions record how they were written.
 
 use crate::base::NodeId;
 use crate::base::limits::MAX_SIBLINGS;
-use crate::causal::{DotSet, live_hash};
+use crate::causal::{DotSet, WriteMode, live_hash};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
 use crate::replication::{Command, Condition, Failure, Message, Outcome, Quorum};
@@ -105,18 +105,18 @@ fn overloaded_first_primary_is_not_bypassed() {
 }
 
 #[test]
-fn only_a_write_without_context_and_condition_is_plain() {
+fn version_records_the_mode_of_its_write() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
     scene.run(a, put("plain", "1"));
     scene.run(a, put("context", "1").with_context(&DotSet::EMPTY));
     scene.run(a, put("condition", "1").only_if(Condition::Absent));
     scene.restart(a);
-    let is_plain = ["plain", "context", "condition"].map(|key| {
+    let modes = ["plain", "context", "condition"].map(|key| {
         let Outcome::Read(read) = scene.run(a, get(key).with(|o| o.r = Quorum::Count(1))) else { panic!() };
-        read.state.versions[0].content.plain
+        read.state.versions[0].content.mode
     });
-    assert_eq!(is_plain, [true, false, false]);
+    assert_eq!(modes, [WriteMode::Plain, WriteMode::WithContext, WriteMode::Conditional]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 use crate::base::limits::MAX_OBJECT_BYTES;
 use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode};
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
 use crate::node::{DiskSpace, Input, NodeEvent};
 use crate::replication::{
@@ -481,7 +481,7 @@ fn oversized_merge_is_refused_without_affecting_other_keys() {
             metadata: Vec::new(),
             written_at: HybridTime::default(),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));
         let message = Message::Replicate(ReplicateRequest {

@@ -3,7 +3,7 @@
 use crate::data::{Values, key_of};
 use crate::engine::{Committer, Durable, Engine};
 use dunlin::base::{HybridTime, Key};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Object, Version, entry_hash};
+use dunlin::causal::{Actor, Content, Dot, DotSet, Object, Version, entry_hash, WriteMode};
 use dunlin::ring::{PartitionId, Partitioning};
 use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::runtime::storage::log_jobs::LogJobs;
@@ -121,7 +121,7 @@ impl Engine for Dunlin {
             metadata: Vec::new(),
             written_at: HybridTime(number << 16),
             expires_at: None,
-            plain: false,
+            mode: WriteMode::WithContext,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body = Body::Object { key, object, dots: DotSet::from(dot), allocated: Some(dot.counter) };

@@ -1,7 +1,7 @@
 //! Samples of every kind of peer message about data, layouts and policies.
 
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId, WallTime};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version};
+use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
 use dunlin::paxos::Ballot;
 use dunlin::policy::Policies;
 use dunlin::replication::{
@@ -36,7 +36,7 @@ fn state() -> Filled {
         metadata: vec![("a".into(), "b".into())],
         written_at: HybridTime(1 << 40),
         expires_at: Some(WallTime(1 << 41)),
-        plain: false,
+        mode: WriteMode::WithContext,
     };
     Filled { versions: [Version { dot: dot(1, 5), content: content.into() }].into(), context: dots() }
 }
