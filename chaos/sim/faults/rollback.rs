@@ -20,7 +20,7 @@ const ATTEMPTS: f64 = 0.3;
 const ROLLBACKS: f64 = 0.8;
 
 /// Share of the remaining attempts that leave the directory which the node had before its first start.
-const FIRST_DAY_DIRECTORIES: f64 = 0.1;
+const FIRST_DAY_DIRECTORIES: f64 = 0.3;
 
 /// Share of these faults in which all other nodes crash too, so that only their durable records remain.
 const CLUSTER_CRASHES: f64 = 0.3;
@@ -81,6 +81,10 @@ fn maybe_revert(world: &mut World, node: usize, random: &mut Random) {
     } else {
         world.nodes.provision_again(node);
         world.cx.count("rollback: to the first-day directory");
+    }
+    // Peers discard their records of a node that leaves the cluster.
+    if is_certain && world.cx.config().layout_changes.is_none() {
+        world.nodes[node].metadata.require_rollback_detection();
     }
     if random.chance(CLUSTER_CRASHES) {
         (0..world.nodes.len()).for_each(|peer| world.crash(peer));

@@ -23,6 +23,8 @@ pub(crate) struct Metadata {
     acknowledged_policies: BTreeMap<String, PolicyVersion>,
     incarnation: u64,
     runs: RunHistory,
+    /// Set while every peer has evidence of a rollback that the node has not reported yet.
+    must_detect_rollback: bool,
     backup: Option<(LayoutState, Policies)>,
     snapshot: Option<Snapshot>,
 }
@@ -47,6 +49,7 @@ impl Metadata {
             acknowledged_policies: BTreeMap::new(),
             incarnation: 0,
             runs: RunHistory::default(),
+            must_detect_rollback: false,
             backup: None,
             snapshot: None,
         }
@@ -66,6 +69,18 @@ impl Metadata {
 
     pub(crate) fn set_runs(&mut self, runs: RunHistory) {
         self.runs = runs;
+    }
+
+    pub(crate) fn require_rollback_detection(&mut self) {
+        self.must_detect_rollback = true;
+    }
+
+    pub(crate) fn note_rollback_detected(&mut self) {
+        self.must_detect_rollback = false;
+    }
+
+    pub(crate) fn must_detect_rollback(&self) -> bool {
+        self.must_detect_rollback
     }
 
     pub(crate) fn was_rolled_back(&self) -> bool {
@@ -144,7 +159,7 @@ impl Metadata {
     }
 
     fn replace(&mut self, layouts: LayoutState, policies: Policies) {
-        self.runs = RunHistory::default();
+        (self.runs, self.must_detect_rollback) = (RunHistory::default(), false);
         (self.layouts, self.policies) = (layouts, policies);
         self.rolled_back = true;
         // An acknowledged policy that had not reached another node is lost with the disk.

@@ -1,6 +1,8 @@
 //! Starts and stops processes, and routes their inputs and effects.
 
-use super::control_monitor::{ControlMonitor, Removal, check_rollback, count_change, count_member_event};
+use super::control_monitor::{
+    ControlMonitor, Removal, check_confirmation, check_rollback, count_change, count_member_event,
+};
 use super::network::Network;
 use super::transport::Transport;
 use crate::checkers::Property;
@@ -449,6 +451,7 @@ impl World {
             ControlEffect::PersistRuns(history) => nodes[node].after_io(cx, ProcessEvent::RunsDurable(history)),
             ControlEffect::RolledBack { .. } => check_rollback(cx, nodes, node),
             ControlEffect::View(view) => {
+                check_confirmation(cx, &nodes[node], &view);
                 cx.record(node, "view", bit_mask(nodes.iter().map(|peer| view.is_up(peer.id()))), 0);
                 self.feed(node, Input::View(view));
             }

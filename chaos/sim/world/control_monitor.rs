@@ -4,7 +4,7 @@ use crate::checkers::{KnownLayouts, Property};
 use crate::engine::Context;
 use crate::node::{Death, Nodes, SimNode};
 use dunlin_core::base::NodeId;
-use dunlin_core::control::{ApplyError, LayoutEvent, LayoutState};
+use dunlin_core::control::{ApplyError, LayoutEvent, LayoutState, StoreCheck, View};
 use dunlin_core::membership::MemberEvent;
 use dunlin_core::store::Durability;
 use std::collections::BTreeSet;
@@ -87,10 +87,19 @@ impl ControlMonitor {
 }
 
 /// Checks that a node which reports a rollback can have lost records. A false report would cost a full bootstrap.
-pub(super) fn check_rollback(cx: &mut Context, nodes: &Nodes, node: usize) {
+pub(super) fn check_rollback(cx: &mut Context, nodes: &mut Nodes, node: usize) {
     cx.count("rollback: detected");
+    nodes[node].metadata.note_rollback_detected();
     if nodes.disk_losses() == 0 && cx.config().durability == Durability::Fsync {
         cx.fail(Property::ValidEffects, format!("node {node} reported a rollback, but no disk has lost data"));
+    }
+}
+
+/// Checks that a node does not count toward strict reads after a rollback of which every peer has evidence. Clients
+/// would rarely notice, because anti-entropy repairs the few keys of a run within a second.
+pub(super) fn check_confirmation(cx: &mut Context, node: &SimNode, view: &View) {
+    if view.store_check == StoreCheck::Confirmed && node.metadata.must_detect_rollback() {
+        cx.fail(Property::ReadYourWrites, format!("node {} was confirmed although it was rolled back", node.index()));
     }
 }
 
