@@ -1,6 +1,6 @@
 //! The durable record of this node's runs, and of the latest run of each peer.
 
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::replication::{DiskPosition, Run};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -49,7 +49,6 @@ impl RunHistory {
         recorded.boot_id == self.current.boot_id
             || recorded.number < self.checked_from
             || self.ended.iter().any(has_reached)
-            || broken(Mutation::IgnoreRollback)
     }
 
     /// Returns the latest run that `peer` has reported.

@@ -1,7 +1,7 @@
 //! Exchanges runs with the peers, and decides whether this node's disk may be trusted.
 
 use super::history::RunHistory;
-use crate::base::{NodeId, Time};
+use crate::base::{Mutation, NodeId, Time, broken};
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -321,7 +321,7 @@ impl RunTracker {
             self.record_peer(now, from, report.sender);
         }
         let lost = report.recorded.filter(|recorded| !self.history.contains(recorded));
-        if lost.is_some() || self.history.is_suspect() {
+        if (lost.is_some() || self.history.is_suspect()) && !broken(Mutation::IgnoreRollback) {
             if self.rollback.is_none() {
                 self.rollbacks += 1;
                 effects.push(RunEffect::RolledBack(from));
