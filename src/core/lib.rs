@@ -10,10 +10,11 @@
 //! |---|---|
 //! | 0 | [`base`] |
 //! | 1 | [`causal`], [`paxos`], [`ring`], [`policy`] |
-//! | 2 | [`store`], [`membership`] |
-//! | 3 | [`replication`] |
-//! | 4 | [`control`] |
-//! | 5 | [`node`] |
+//! | 2 | [`register`], [`membership`] |
+//! | 3 | [`store`] |
+//! | 4 | [`replication`] |
+//! | 5 | [`control`] |
+//! | 6 | [`node`] |
 
 pub mod base;
 pub mod causal;
@@ -22,6 +23,7 @@ pub mod membership;
 pub mod node;
 pub mod paxos;
 pub mod policy;
+pub mod register;
 pub mod replication;
 pub mod ring;
 pub mod store;

@@ -8,6 +8,7 @@ mod cluster;
 mod history;
 mod quorum;
 mod responses;
+mod serializability;
 mod violation;
 
 pub use availability::check_available;
@@ -21,4 +22,5 @@ pub use history::{
 };
 pub use quorum::{check_durable, check_quorum};
 pub use responses::{InFlightRequests, RequestStatus};
+pub use serializability::{ObservedTransaction, StrongHistory, ValueId, check_serializable};
 pub use violation::{Property, Violation};

@@ -51,6 +51,10 @@ pub enum Part {
     ActorGc,
     /// Policy changes.
     PolicyChanges,
+    /// Strong keys, including transactions.
+    Strong,
+    /// Transactions on strong keys.
+    Transactions,
     /// Compaction and the log's background jobs.
     Compaction,
     /// Scrubbing of sealed segments.
@@ -85,6 +89,8 @@ impl Part {
             Part::Deaths,
             Part::ActorGc,
             Part::PolicyChanges,
+            Part::Strong,
+            Part::Transactions,
             Part::Compaction,
             Part::Scrub,
             Part::Listings,
@@ -110,6 +116,8 @@ impl Part {
             Part::Deaths => config.deaths = false,
             Part::ActorGc => (config.actor_gc_requests, config.actor_gc) = (None, ActorGcMode::Never),
             Part::PolicyChanges => config.policy_changes = None,
+            Part::Strong => config.strong = None,
+            Part::Transactions => config.strong.iter_mut().for_each(|strong| strong.transactions = 0.0),
             Part::Compaction => config.compaction = None,
             Part::Scrub => config.scrub = None,
             Part::Listings => config.listings = 0.0,

@@ -108,6 +108,19 @@ pub enum Survivors {
     Quorum,
 }
 
+/// The clients that use strong keys, in addition to the other clients.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct StrongWorkload {
+    /// The number of strong keys.
+    pub keys: usize,
+    /// The number of clients.
+    pub clients: usize,
+    /// The total number of requests.
+    pub operations: usize,
+    /// Share of the jobs that are transactions.
+    pub transactions: f64,
+}
+
 /// The safety phase ends after this time even if the clients have not finished.
 const MAX_SAFETY_PHASE: Duration = Duration::from_secs(600);
 
@@ -186,6 +199,8 @@ pub struct RunConfig {
     pub deaths: bool,
     /// The mean time between two policy changes, or `None` if there are none.
     pub policy_changes: Option<Duration>,
+    /// The clients of strong keys, or `None` if no key is strong.
+    pub strong: Option<StrongWorkload>,
     /// The largest replication factor that a layout change may set. It equals `replicas` if the factor is fixed.
     pub max_replicas: usize,
     /// The number of nodes in the first layout. The others start as spares without partitions.
@@ -223,6 +238,7 @@ impl RunConfig {
             layout_changes: None,
             actor_gc_requests: None,
             deaths: false,
+            strong: None,
             policy_changes: None,
             faults: BTreeSet::new(),
             hint_bytes: NodeConfig::default().hint_bytes,
@@ -269,6 +285,7 @@ impl RunConfig {
             actor_gc_requests: None,
             actor_gc: ActorGcMode::Never,
             deaths: false,
+            strong: None,
             policy_changes: None,
             max_replicas: replicas,
             initial_nodes: nodes,
@@ -291,6 +308,7 @@ impl RunConfig {
         config.draw_large_values(&mut fork.fork());
         config.draw_hint_bytes(&mut fork.fork());
         config.draw_node_config(&mut fork.fork());
+        config.draw_strong(&mut fork.fork());
         config
     }
 
@@ -408,6 +426,20 @@ impl RunConfig {
         }
     }
 
+    /// Adds strong keys to half of the runs that can change their layout and that sync their writes.
+    fn draw_strong(&mut self, random: &mut Random) {
+        if self.detection == Detection::Real && self.durability == Durability::Fsync && random.chance(0.5) {
+            self.strong = Some(StrongWorkload {
+                keys: pick(random, &[1, 2, 3, 4]),
+                clients: pick(random, &[1, 2, 3, 5]),
+                operations: self.operations,
+                transactions: pick(random, &[0.0, 0.2, 0.7]),
+            });
+            // Creating the namespace is a layout change, which waits for every node.
+            self.survivors = Survivors::All;
+        }
+    }
+
     /// Returns whether layout changes may change the replication factor.
     pub fn changes_replicas(&self) -> bool {
         self.max_replicas > self.replicas
@@ -426,6 +458,7 @@ impl RunConfig {
             recent_dots: self.recent_dots,
             actor_gc: self.actor_gc,
             hint_bytes: self.hint_bytes,
+            durability: self.durability,
             ..NodeConfig::default()
         };
         if self.page_objects <= 2 {

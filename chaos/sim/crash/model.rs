@@ -226,7 +226,7 @@ impl Model {
                 self.hints.retain(|_, targets| !targets.is_empty());
             }
             Body::Complete => partition.bootstrapping = false,
-            Body::Reset { .. } => {}
+            Body::Reset { .. } | Body::Vote(_) => {}
             Body::Drop => {
                 (partition.objects, partition.clock) = Default::default();
                 partition.bootstrapping = true;

@@ -30,6 +30,7 @@ pub(crate) enum Stream {
     Layout,
     ActorGc,
     Survivors,
+    Strong,
 }
 
 /// The configuration, clock, event queue and random streams of a run, and everything it records.
@@ -39,7 +40,7 @@ pub(crate) struct Context {
     events: EventQueue,
     random: Random,
     /// Indexed by [`Stream`].
-    streams: [Random; 6],
+    streams: [Random; 7],
     trace: Trace,
     counters: Counters,
     violations: Vec<Violation>,

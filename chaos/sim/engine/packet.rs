@@ -3,6 +3,7 @@
 use crate::config::Encoding;
 use dunlin_core::replication::{
     AntiEntropyMessage, ListMessage, Message, PullRequest, PullResponse, ReadRequest, ReplicateRequest, RequestId,
+    StrongMessage,
 };
 use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64;
@@ -82,6 +83,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         }
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
+        Message::Strong(StrongMessage::Request(id, _) | StrongMessage::Response(id, _)) => [*id, 0, 0, 0],
         Message::Layout(message) => [hash_of_numbers(message), 0, 0, 0],
         Message::Run(report) => [report.serial, report.sender.position.log, u64::from(report.admits), 0],
         Message::Policy(message) => [hash_of_numbers(message), 0, 0, 0],

@@ -59,6 +59,7 @@ fn is_healthy(node: &SimNode) -> bool {
     let layout = view.layout();
     let mut owned = layout.partitioning.all().filter(|partition| layout.is_primary(*partition, node.id()));
     node.arming() == Arming::Safe
+        && process.has_all_votes()
         && owned.all(|partition| process.replica_state(partition).is_some_and(|replica| replica.complete))
 }
 

@@ -96,7 +96,7 @@ pub(crate) fn restore_cluster(world: &mut World) {
     }
     (0..world.nodes.len()).for_each(|node| world.kill(node));
     world.cx.events().cancel(|event| matches!(event, Event::Deliver { .. } | Event::Gossip { .. }));
-    world.clients.workload_mut().forget_tokens();
+    world.clients.on_cluster_restore();
     world.monitor.forget_layouts();
     for node in 0..world.nodes.len() {
         world.nodes[node].restore();

@@ -12,6 +12,7 @@ mod policies;
 mod process;
 mod rollback;
 mod scheduler;
+mod strong;
 mod survivors;
 
 pub(crate) use actor_gc::ActorGcOperator;
@@ -19,3 +20,4 @@ pub(crate) use disk_loss::restore_cluster;
 pub(crate) use layouts::LayoutOperator;
 pub(crate) use policies::PolicyOperator;
 pub(crate) use scheduler::FaultScheduler;
+pub(crate) use strong::StrongOperator;

@@ -65,7 +65,7 @@ fn maybe_revert(world: &mut World, node: usize, random: &mut Random) {
     let config = world.cx.config();
     if is_certain {
         world.record_disk_loss();
-    } else if config.layout_changes.is_none() && config.actor_gc_requests.is_none() {
+    } else if config.layout_changes.is_none() && config.actor_gc_requests.is_none() && config.strong.is_none() {
         // Reads may be stale, but no write may be lost that another replica has.
         world.nodes.count_disk_losses(1);
         world.clients.oracle_mut().forget_unsynced(world.cx.now());

@@ -453,6 +453,7 @@ impl Process for DunlinProcess {
             data_hash: report.data_hash,
             residual_contexts: report.residual_contexts,
             keys: report.keys,
+            register_entries: report.register_entries,
             gc_watermark: report.clock.gc_watermark(),
             // Provisional actors, whose epoch is unknown, are never collected.
             actors: report.clock.iter().filter(|(actor, _)| actor.epoch() < MAX_EPOCH).count(),
@@ -464,6 +465,10 @@ impl Process for DunlinProcess {
     }
 
     fn is_complete(&mut self) -> bool {
-        self.node.status().bootstrapping.is_empty()
+        self.node.status().bootstrapping.is_empty() && self.has_all_votes()
+    }
+
+    fn has_all_votes(&self) -> bool {
+        self.node.missing_votes() == 0
     }
 }

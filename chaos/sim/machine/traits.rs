@@ -203,7 +203,11 @@ pub trait Process {
     fn clock(&self, _partition: PartitionId) -> DotSet {
         DotSet::EMPTY
     }
-    /// Returns whether no partition is bootstrapping.
+    /// Returns whether the node votes on the strong keys of all its partitions.
+    fn has_all_votes(&self) -> bool {
+        true
+    }
+    /// Returns whether no partition is bootstrapping or lacks a vote.
     fn is_complete(&mut self) -> bool;
 }
 

@@ -30,7 +30,7 @@ pub(super) fn check(world: &mut World) -> Vec<Violation> {
     let mut violations = check_converged(&partitions, &hints, residual);
     violations.extend(check_views(nodes.views(), &missing));
     violations.extend(nodes.iter().filter_map(unfinished_store_check));
-    if config.layout_changes.is_some() || config.actor_gc_requests.is_some() {
+    if config.layout_changes.is_some() || config.actor_gc_requests.is_some() || config.strong.is_some() {
         violations.extend(unfinished_changes(nodes));
     }
     if config.actor_gc_requests.is_some() {

@@ -112,3 +112,24 @@ fn write(simulation: &mut Simulation, key: usize, node: usize) -> Option<Outcome
     while !simulation.world.clients.is_idle() && simulation.step(until) {}
     simulation.world.clients.take_response(request)
 }
+
+/// Checks that every living node reads every strong key, that a transaction commits, and that the whole history of the
+/// strong keys is strictly serializable.
+pub(super) fn check_strong_keys(simulation: &mut Simulation) {
+    let (living, keys) = (simulation.world.nodes.living(), simulation.world.clients.strong_keys());
+    let reads = living.iter().flat_map(|node| keys.clone().map(|key| (*node, Some(key))));
+    for (node, key) in reads.chain(living.first().map(|node| (*node, None))) {
+        let World { cx, nodes, clients, .. } = &mut simulation.world;
+        let request = clients.send_final_strong(cx, &nodes[node], key);
+        let until = simulation.now() + MAX_WAIT;
+        while !simulation.world.clients.is_idle() && simulation.step(until) {}
+        // A process notices an earlier power loss only at its next append, and exits without a response.
+        if let Some(Outcome::Failed(failure)) = simulation.world.clients.take_response(request) {
+            let detail = format!("the final request for the strong key {key:?} at node {node} failed: {failure:?}");
+            simulation.world.cx.fail(Property::Availability, detail);
+            break;
+        }
+    }
+    let World { cx, clients, .. } = &mut simulation.world;
+    cx.report(clients.check_strong());
+}

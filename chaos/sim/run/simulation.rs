@@ -2,9 +2,10 @@
 
 use super::report::Report;
 use super::{convergence, final_reads};
+use crate::checkers::{Property, Violation};
 use crate::config::{Detection, Reduction, RunConfig, Survivors};
 use crate::engine::{Event, NO_NODE, Verbosity};
-use crate::faults::{ActorGcOperator, FaultScheduler, LayoutOperator, PolicyOperator};
+use crate::faults::{ActorGcOperator, FaultScheduler, LayoutOperator, PolicyOperator, StrongOperator};
 use crate::machine::Build;
 use crate::node::SimNode;
 use crate::workload::Clients;
@@ -52,14 +53,16 @@ pub(crate) struct Simulation {
     layouts: Option<LayoutOperator>,
     policies: Option<PolicyOperator>,
     actor_gc: Option<ActorGcOperator>,
+    strong: Option<StrongOperator>,
 }
 
 impl Simulation {
     pub(crate) fn new(config: RunConfig, random: Random, build: Build<'_>, verbosity: Verbosity) -> Self {
         let (layouts, policies, actor_gc) =
             (LayoutOperator::new(&config), PolicyOperator::new(&config), ActorGcOperator::new(&config));
+        let strong = StrongOperator::new(&config);
         let mut world = World::new(config, random, build, verbosity);
-        Self { faults: FaultScheduler::new(&mut world.cx), world, layouts, policies, actor_gc }
+        Self { faults: FaultScheduler::new(&mut world.cx), world, layouts, policies, actor_gc, strong }
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -101,6 +104,7 @@ impl Simulation {
                 world.detect(node);
                 world.check_space(node);
                 self.layouts.iter().for_each(|operator| operator.inspect(world, node));
+                self.strong.iter_mut().for_each(|operator| operator.inspect(world, node));
                 self.schedule_poll(node);
             }
             Event::Client { client } => world.clients.send_next(&mut world.cx, &world.nodes, client),
@@ -144,7 +148,8 @@ impl Simulation {
         if self.world.cx.config().detection == Detection::Real {
             self.run_for(STARTUP_TIME);
         }
-        (0..self.world.cx.config().clients).for_each(|client| Clients::schedule_next(&mut self.world.cx, client));
+        let clients = self.world.cx.config().clients + self.world.cx.config().strong.map_or(0, |strong| strong.clients);
+        (0..clients).for_each(|client| Clients::schedule_next(&mut self.world.cx, client));
     }
 
     /// Runs with faults until the clients have finished. Returns the virtual time that this took.
@@ -152,7 +157,7 @@ impl Simulation {
         self.start();
         let start = self.now();
         let end = start + self.world.cx.config().max_safety_phase;
-        let is_done = |clients: &Clients| clients.workload().is_exhausted() && clients.is_idle();
+        let is_done = |clients: &Clients| clients.is_exhausted() && clients.is_idle();
         while !is_done(&self.world.clients) && self.now() < end && !self.has_failed() {
             self.run_for(CHECK_INTERVAL.min(end.since(self.now())));
         }
@@ -175,6 +180,9 @@ impl Simulation {
         if !self.has_failed() && self.world.cx.config().survivors == Survivors::Quorum {
             final_reads::check_writable(self);
         }
+        if !self.has_failed() && self.strong.is_some() {
+            final_reads::check_strong_keys(self);
+        }
     }
 
     fn converge(&mut self) {
@@ -185,7 +193,11 @@ impl Simulation {
             if self.has_failed() {
                 return;
             }
-            let violations = convergence::check(&mut self.world);
+            let mut violations = convergence::check(&mut self.world);
+            if self.strong.as_ref().is_some_and(|operator| !operator.is_finished(&self.world)) {
+                let detail = "the strong namespace was not created, or its recovery has not started".into();
+                violations.push(Violation::new(Property::SafeMembershipChanges, detail));
+            }
             // A node executes a late write even if its client has given up.
             let is_quiet = self.world.transport.last_late_write() + LATE_WRITE_TIME < self.now();
             if violations.is_empty() && self.world.clients.is_idle() && is_quiet {

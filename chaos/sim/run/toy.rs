@@ -500,7 +500,8 @@ mod tests {
 
     fn supported_features() -> Reduction {
         let lost = [Fault::DiskLoss, Fault::Corruption, Fault::SyncError].map(Part::Fault);
-        let without = [Part::Listings, Part::LayoutChanges, Part::ActorGc].into_iter().chain(lost).collect();
+        let without =
+            [Part::Listings, Part::LayoutChanges, Part::ActorGc, Part::Strong].into_iter().chain(lost).collect();
         Reduction { without, ..Reduction::default() }
     }
 

@@ -3,12 +3,16 @@
 use super::copies::DurableCopies;
 use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
-use crate::checkers::{InFlightRequests, RequestStatus, check_durable};
+use super::strong::StrongClients;
+use super::strong_keys::STRONG_PREFIX;
+use crate::checkers::{InFlightRequests, RequestStatus, Violation, check_durable};
+use crate::config::RunConfig;
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
 use crate::oracle::Oracle;
-use dunlin_core::base::{Key, Time};
+use dunlin_core::base::{Key, Random, Time};
 use dunlin_core::causal::DotSet;
+use dunlin_core::control::View;
 use dunlin_core::node::Input;
 use dunlin_core::replication::{Command, Outcome};
 use dunlin_core::ring::{PartitionId, Partitioning};
@@ -28,6 +32,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The clients of a run and their requests in flight.
 pub(crate) struct Clients {
     workload: Workload,
+    /// The clients of strong keys. Their indices follow those of the other clients.
+    strong: Option<StrongClients>,
+    cluster_restores: usize,
     partitioning: Partitioning,
     in_flight: InFlightRequests,
     copies: DurableCopies,
@@ -37,9 +44,11 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn new(workload: Workload, partitioning: Partitioning) -> Self {
+    pub(crate) fn new(config: &RunConfig, workload: Workload, partitioning: Partitioning, random: Random) -> Self {
         Self {
             workload,
+            strong: StrongClients::new(config, random),
+            cluster_restores: 0,
             partitioning,
             in_flight: InFlightRequests::default(),
             copies: DurableCopies::default(),
@@ -77,13 +86,62 @@ impl Clients {
 
     /// Sends the next random request of `client` to a random running node.
     pub(crate) fn send_next(&mut self, cx: &mut Context, nodes: &Nodes, client: usize) {
-        if self.has_ended(cx) {
+        let strong = self.strong.as_ref().filter(|_| client >= cx.config().clients);
+        if strong.map_or(self.workload.is_exhausted(), StrongClients::is_exhausted) || cx.phase() == Phase::Liveness {
             return;
+        }
+        let has_namespace = |(_, view): (usize, &View)| view.layouts.newest().strong_generation().is_some();
+        if strong.is_some() && !nodes.views().all(has_namespace) {
+            return cx.after(RETRY_DELAY, Event::Client { client });
         }
         let running: Vec<&SimNode> = nodes.iter().filter(|node| node.is_running()).collect();
         let Some(node) = cx.random().pick(&running) else { return cx.after(RETRY_DELAY, Event::Client { client }) };
         let request = self.next_request();
-        let (timeout_ms, input) = match self.workload.next(client, request, cx.now()) {
+        let next = match self.strong.as_mut().filter(|_| client >= cx.config().clients) {
+            Some(strong) => strong.next(client, request, cx.now()),
+            None => self.workload.next(client, request, cx.now()),
+        };
+        self.send_request(cx, node, request, next);
+    }
+
+    /// Sends a final read of a strong key, or a transaction on all of them. Returns the request's id.
+    pub(crate) fn send_final_strong(&mut self, cx: &mut Context, node: &SimNode, key: Option<usize>) -> u64 {
+        let request = self.next_request();
+        if let Some(next) = self.strong.as_mut().map(|strong| strong.final_request(key, HARNESS, request, cx.now())) {
+            self.send_request(cx, node, request, next);
+        }
+        request
+    }
+
+    /// Returns the indices of the strong keys in use.
+    pub(crate) fn strong_keys(&self) -> std::ops::Range<usize> {
+        self.strong.as_ref().map_or(0..0, StrongClients::keys_in_use)
+    }
+
+    /// Checks the history of the strong keys.
+    pub(crate) fn check_strong(&mut self) -> Vec<Violation> {
+        self.strong.as_mut().map(StrongClients::check).unwrap_or_default()
+    }
+
+    /// Returns whether all clients have sent their last request.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.workload.is_exhausted() && self.strong.as_ref().is_none_or(StrongClients::is_exhausted)
+    }
+
+    /// Makes clients forget their tokens and switch to new strong keys.
+    pub(crate) fn on_cluster_restore(&mut self) {
+        self.cluster_restores += 1;
+        self.workload.forget_tokens();
+        self.strong.iter_mut().for_each(StrongClients::on_cluster_restore);
+    }
+
+    pub(crate) fn cluster_restores(&self) -> usize {
+        self.cluster_restores
+    }
+
+    fn send_request(&mut self, cx: &mut Context, node: &SimNode, request: u64, next: ClientRequest) {
+        let (timeout_ms, input) = match next {
+            ClientRequest::Strong(command) => (command.timeout_ms, Input::Strong { request, command: command.into() }),
             ClientRequest::Command(command) => (command.options.timeout_ms, Input::Command { request, command }),
             ClientRequest::List(command) => (command.options.timeout_ms, Input::List { request, command }),
         };
@@ -127,11 +185,22 @@ impl Clients {
     }
 
     /// Checks a response from `node` and schedules the client's next request.
-    pub(crate) fn receive(&mut self, cx: &mut Context, nodes: &Nodes, node: usize, request: u64, outcome: Outcome) {
+    pub(crate) fn receive(&mut self, cx: &mut Context, nodes: &Nodes, node: usize, request: u64, mut outcome: Outcome) {
         cx.record(node, outcome_name(&outcome), request, 0);
         cx.count(&format!("response: {}", outcome_name(&outcome)));
         if let Some(violation) = self.in_flight.responded(request, node) {
             return cx.report([violation]);
+        }
+        if let Some(strong) = self.strong.as_mut().filter(|strong| strong.owns(request)) {
+            cx.count(&format!("strong: {}", outcome_name(&outcome)));
+            match strong.on_outcome(request, Some(&outcome), cx.now()) {
+                Some(HARNESS) | None => _ = self.responses.insert(request, outcome),
+                Some(client) => Self::schedule_next(cx, client),
+            }
+            return;
+        }
+        if let Outcome::Listed(page) = &mut outcome {
+            page.keys.retain(|key| !key.as_bytes().starts_with(STRONG_PREFIX.as_bytes()));
         }
         if let (Outcome::Written(written), Some(key)) = (&outcome, self.workload.key_of(request)) {
             let durable_on = self.copies.count(self.partitioning.of(key), &written.live);
@@ -168,7 +237,10 @@ impl Clients {
     /// Abandons the requests at a node whose process has exited. Their clients continue with new requests.
     pub(crate) fn node_stopped(&mut self, cx: &mut Context, node: usize) {
         for request in self.in_flight.abandon_all(node) {
-            if let Some(client) = self.workload.abandoned(request, cx.now()) {
+            let strong = self.strong.as_mut().and_then(|strong| strong.on_outcome(request, None, cx.now()));
+            if let Some(client) =
+                strong.or_else(|| self.workload.abandoned(request, cx.now())).filter(|client| *client != HARNESS)
+            {
                 Self::schedule_next(cx, client);
             }
         }

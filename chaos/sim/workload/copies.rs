@@ -1,6 +1,6 @@
 //! Tracks the nodes that have a durable record of each write, in order to verify acknowledgements.
 
-use dunlin_core::causal::{Dot, DotSet};
+use dunlin_core::causal::{Actor, Dot, DotSet};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Body, Record};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,14 +28,14 @@ impl DurableCopies {
             }
             _ => return,
         };
-        for dot in dots.dots().chain(versions.iter().map(|version| version.dot)) {
+        for dot in eventual(dots).dots().chain(versions.iter().map(|version| version.dot)) {
             self.hold(node, record.partition, dot);
         }
     }
 
     /// Records that recovery on `node` found these dots, which are durable from now on.
     pub(super) fn recovered(&mut self, node: usize, partition: PartitionId, dots: &DotSet) {
-        for dot in dots.dots() {
+        for dot in eventual(dots).dots() {
             self.hold(node, partition, dot);
         }
     }
@@ -67,10 +67,14 @@ impl DurableCopies {
     }
 }
 
+/// Removes the revisions of strong keys, of which there are trillions after a forced recovery.
+pub(super) fn eventual(dots: &DotSet) -> DotSet {
+    dots.clone().without_actor(Actor::STRONG)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::causal::Actor;
 
     #[test]
     fn node_is_counted_once() {

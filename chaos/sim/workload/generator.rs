@@ -1,6 +1,7 @@
 //! Generates requests, records them in the oracle, and checks each response against the history.
 
 use super::causal_history::{CausalHistory, Learned, Link, Replicated};
+use super::copies::eventual;
 use super::pages::{PageRequest, Pages};
 use crate::checkers::{
     ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available, check_dots,
@@ -79,6 +80,7 @@ pub(super) enum ClientRequest {
     Command(Command),
     /// A listing of one page of keys.
     List(ListCommand),
+    Strong(dunlin_core::replication::StrongCommand),
 }
 
 /// The state of all clients and the history of their requests.
@@ -354,9 +356,9 @@ impl Workload {
         match outcome {
             Outcome::Read(result) => violations.extend(self.check_read(&pending, &result, now)),
             Outcome::Written(result) => violations.extend(self.check_write(&pending, result, now, on_disks)),
-            Outcome::Listed(_) | Outcome::Explained(..) => violations.push(Violation {
+            Outcome::Listed(_) | Outcome::Explained(..) | Outcome::Strong(_) => violations.push(Violation {
                 property: Property::AccurateErrors,
-                detail: "the response to a single-key request is a page of keys".into(),
+                detail: "the response to a single-key request has the wrong kind".into(),
             }),
             Outcome::PreconditionFailed { .. } => self.end(&pending, WriteStatus::NotWritten, now),
             Outcome::Failed(failure) if failure.nothing_written() => self.end(&pending, WriteStatus::NotWritten, now),
@@ -401,7 +403,7 @@ impl Workload {
         for version in state.versions.iter().filter(|version| covers(dots, version.dot)) {
             let write = write_of(&version.content.value).filter(|write| self.oracle.contains(*write));
             if let Some(write) = write.filter(|write| self.oracle.past(*write).is_none()) {
-                let sent = Replicated { live: state.live_dots(), context: state.context.clone() };
+                let sent = Replicated { live: state.live_dots(), context: eventual(&state.context) };
                 self.causal.replicated(self.oracle.write(write).key, write, version.dot, sent);
             }
         }
@@ -562,7 +564,7 @@ fn written_by(record: &Record) -> Option<(&Key, DotSet)> {
         Body::Hint(hint) => (&hint.key, &hint.dots, hint.state.versions.as_slice()),
         _ => return None,
     };
-    Some((key, dots.dots().chain(versions.iter().map(|version| version.dot)).collect()))
+    Some((key, eventual(dots).dots().chain(versions.iter().map(|version| version.dot)).collect()))
 }
 
 /// Returns a key with a random suffix, so that different seeds place it in different partitions.

@@ -6,6 +6,9 @@ mod copies;
 mod generator;
 mod outcomes;
 mod pages;
+mod strong;
+mod strong_keys;
 
 pub(crate) use clients::{Clients, RESPONSE_MARGIN};
 pub(crate) use generator::Workload;
+pub(crate) use strong_keys::STRONG_PREFIX;

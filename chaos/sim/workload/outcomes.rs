@@ -1,6 +1,6 @@
 //! Names of request outcomes for the trace and the counters.
 
-use dunlin_core::replication::{Failure, Outcome};
+use dunlin_core::replication::{Failure, Outcome, StrongOutcome, TransactionError};
 use dunlin_core::store::PageEnd;
 
 pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
@@ -14,6 +14,9 @@ pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
         Outcome::Listed(_) => "page",
         Outcome::PreconditionFailed { .. } => "precondition failed",
         Outcome::Failed(failure) => failure_name(failure),
+        Outcome::Strong(StrongOutcome::Executed { .. }) => "transaction executed",
+        Outcome::Strong(StrongOutcome::Depth(0)) => "transaction committed",
+        Outcome::Strong(_) => "transaction step",
         Outcome::Explained(outcome, _) => outcome_name(outcome),
     }
 }
@@ -26,6 +29,10 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::QuorumTooLarge { .. } => "quorum too large",
         Failure::Overloaded => "overloaded",
         Failure::NotReady => "not ready",
+        Failure::Transaction(TransactionError::Conflict) => "transaction conflict",
+        Failure::Transaction(TransactionError::Locked(_)) => "prefix locked",
+        Failure::Transaction(TransactionError::Contended) => "key locked",
+        Failure::Transaction(_) => "transaction refused",
         Failure::DiskFull => "disk full",
         Failure::TooManySiblings { .. } => "too many siblings",
         Failure::SiblingsTooLarge { .. } => "siblings too large",

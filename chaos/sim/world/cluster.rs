@@ -52,7 +52,7 @@ impl World {
         let machines = layout.nodes.iter().map(|node| build(node.id, &mut random)).collect();
         let transport = Transport::new(Network::new(random.fork(), config.network));
         let workload = Workload::new(&config, config.replicas.min(config.nodes), random.fork());
-        let clients = Clients::new(workload, layout.partitioning);
+        let clients = Clients::new(&config, workload, layout.partitioning, random.clone().fork());
         let cx = Context::new(config, random, verbosity);
         let nodes = Nodes::new(&cx, layout, machines);
         Self { cx, nodes, transport, clients, monitor: ControlMonitor::default(), last_admin_request: 0 }
@@ -290,6 +290,7 @@ impl World {
                 }
                 self.transport.send(cx, &self.nodes, node, &to, message);
             }
+            Effect::Loopback(message) => inputs.push_back(Input::Message { from: target.id(), message }),
             Effect::Append { shard, id, record } => target.append(cx, shard, id, record),
             Effect::Read { shard, id, place, .. } => inputs.extend(target.begin_read(cx, shard, id, place)),
             Effect::RotateActor { actor } => target.rotate_actor(cx, actor),

@@ -2,7 +2,7 @@
 
 use crate::config::{MAX_DELAY, NetworkFaults};
 use dunlin_core::base::{Random, Time};
-use dunlin_core::replication::{AntiEntropyMessage, ListMessage, Message};
+use dunlin_core::replication::{AntiEntropyMessage, ListMessage, Message, StrongMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -197,7 +197,7 @@ const KINDS: [&str; 13] = [
 ];
 
 /// The kinds that it chooses from with the probability [`EXTRA_SHARE`].
-const EXTRA_KINDS: [&str; 4] = ["list", "list response", "layout", "policy"];
+const EXTRA_KINDS: [&str; 6] = ["list", "list response", "strong", "strong response", "layout", "policy"];
 
 /// Returns the name of a message's kind, for the trace and for [`Network::drop_one_kind`].
 pub(super) fn kind_of(message: &Message) -> &'static str {
@@ -220,6 +220,9 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::List(ListMessage::Response { .. }) => "list response",
         Message::LatencyQuery { .. } => "latency query",
         Message::LatencyResponse { .. } => "latency response",
+        Message::Strong(StrongMessage::Request(_, request)) if request.is_at_most_once() => "forward",
+        Message::Strong(StrongMessage::Request(..)) => "strong",
+        Message::Strong(StrongMessage::Response(..)) => "strong response",
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
         Message::Time(_) => "time",

@@ -1,5 +1,7 @@
 //! Fixed limits that are the same on every node.
 
+use std::time::Duration;
+
 /// Maximum key length in bytes. Bounds the memory of the keys retained for recent dots and hints.
 pub const MAX_KEY_BYTES: usize = 1024;
 
@@ -33,3 +35,27 @@ pub const MAX_WAITING_PER_KEY: usize = 1024;
 
 /// Maximum number of client requests in flight per shard. Further requests fail immediately with 503.
 pub const MAX_OPEN_COMMANDS: usize = 16_384;
+
+/// Maximum number of strong key prefixes. Every request compares its key with all of them.
+pub const MAX_STRONG_PREFIXES: usize = 256;
+
+/// Maximum number of distinct keys that a transaction may read or write.
+pub const MAX_TRANSACTION_KEYS: usize = 128;
+
+/// Maximum total size in bytes of the values that a transaction writes, and of those that a one-shot transaction reads.
+pub const MAX_TRANSACTION_BYTES: usize = 4 << 20;
+
+/// Maximum size in bytes of a value that a transaction writes.
+pub const MAX_TRANSACTION_VALUE_BYTES: usize = 1 << 20;
+
+/// Maximum number of nested levels of an interactive transaction, including the outermost.
+pub const MAX_TRANSACTION_DEPTH: usize = 64;
+
+/// Maximum number of open interactive transactions that one node holds.
+pub const MAX_OPEN_TRANSACTIONS: usize = 1024;
+
+/// Maximum total size in bytes of the writes that the interactive transactions on one node buffer.
+pub const MAX_OPEN_TRANSACTION_BYTES: usize = 256 << 20;
+
+/// How long the locks of a transaction outlive its coordinator.
+pub const TRANSACTION_LEASE: Duration = Duration::from_secs(3);

@@ -55,6 +55,15 @@ mutations! {
     DropPartitionEarly: "drop-partition-early", "complete-replica rule", Seeds;
     ReuseCounter: "reuse-counter", "unique-dot rule", CrashTest;
     CounterFromHints: "counter-from-hints", "unique-dot rule", CrashTest;
+    IgnorePromise: "ignore-promise", "acceptor rule", Seeds;
+    StoreBeforeChosen: "store-before-chosen", "chosen-write rule", Seeds;
+    IgnoreCoverage: "ignore-coverage", "coverage rule", Seeds;
+    ReadWithoutQuorum: "read-without-quorum", "quorum-read rule", Seeds;
+    RepeatDoubtfulSteps: "repeat-doubtful-steps", "at-most-once rule", Seeds;
+    SkipReadLocks: "skip-read-locks", "lock rule", Seeds;
+    ReadIgnoresLock: "read-ignores-lock", "reader rule", Seeds;
+    WriteThroughLock: "write-through-lock", "wound-wait rule", Seeds;
+    SkipReadValidation: "skip-read-validation", "validation rule", Seeds;
     AcknowledgeBeforeSync: "acknowledge-before-sync", "durability", CrashTest;
     RetryFailedSync: "retry-failed-sync", "durability", CrashTest;
     SkipDirectorySync: "skip-directory-sync", "durable file names", CrashTest;

@@ -18,6 +18,13 @@ impl Actor {
     /// A pseudo-actor whose counter encodes the GC watermark of a [`super::DotSet`]. No write uses it.
     pub const GC_WATERMARK: Actor = Actor(0);
 
+    /// The actor of all writes to strong keys. Its counters are the revisions of a partition's register. It is in the
+    /// highest epoch, so actor GC never collects it.
+    pub const STRONG: Actor = Actor(u64::MAX);
+
+    /// A pseudo-actor for the buffered writes of an interactive transaction. Its dots are never stored.
+    pub const UNCOMMITTED: Actor = Actor(u64::MAX - 1);
+
     /// Creates an actor of `epoch` from the low bits of `random`.
     pub fn from_random(epoch: u64, random: u64) -> Actor {
         let low = random & ((1 << RANDOM_BITS) - 1);

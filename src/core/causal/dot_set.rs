@@ -89,6 +89,14 @@ impl DotSet {
         self.difference(left_out)
     }
 
+    /// Returns the set without the dots of `actor`.
+    pub fn without_actor(mut self, actor: Actor) -> DotSet {
+        if self.of(actor).is_some() {
+            self.entries.retain(|(other, _)| *other != actor);
+        }
+        self
+    }
+
     /// Returns the explicitly stored dots of the epochs before `epoch`, without the GC watermark.
     pub fn older_than(&self, epoch: u64) -> DotSet {
         let older = self.entries.iter().filter(|(actor, _)| *actor != Actor::GC_WATERMARK && actor.epoch() < epoch);

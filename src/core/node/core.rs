@@ -9,7 +9,9 @@ use super::sharding::{Route, Sharding};
 use crate::base::{NodeId, Nodes, Now, Random, Time};
 use crate::causal::{Actor, DotSet};
 use crate::control::View;
-use crate::replication::{AntiEntropyMessage, Failure, Message, Outcome, ReadReply};
+use crate::replication::{
+    AntiEntropyMessage, Failure, Message, Outcome, ReadReply, StrongMessage, StrongRequest, StrongResponse,
+};
 use crate::ring::PartitionId;
 use crate::store::{RecordLocation, RecordOwner, Recovered};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +61,8 @@ pub struct NodeStatus {
     pub bootstrapping: Vec<PartitionId>,
     /// How much data bootstrap has copied, and how much is left.
     pub bootstrap: BootstrapProgress,
+    /// Number of owned partitions in which this node does not vote on strong keys yet. Zero if no key is strong.
+    pub missing_votes: usize,
     /// Bootstrap progress by source node.
     pub transfers: BTreeMap<NodeId, Transfer>,
     /// How long bootstrap has been stalled.
@@ -82,6 +86,8 @@ pub struct PartitionReport {
     pub residual_contexts: usize,
     /// Number of keys, including deleted keys that still have a residual context.
     pub keys: usize,
+    /// Number of pending writes, locks and transaction records in the accepted register.
+    pub register_entries: usize,
     /// Total size of the keys' current records, using the index's rounded lengths.
     pub bytes: u64,
 }
@@ -155,7 +161,9 @@ impl Node {
         self.activity.record(now.time, &input);
         let sharding = self.sharding;
         match input {
-            Input::Message { from, message } if !self.view.admits(from) => effects.extend(refusal(from, &message)),
+            Input::Message { from, message } if from != self.view.me && !self.view.admits(from) => {
+                effects.extend(refusal(from, &message))
+            }
             Input::View(view) => {
                 let previous = std::mem::replace(&mut self.view, Arc::clone(&view));
                 self.broadcast(now, effects, |_| Some(Input::View(Arc::clone(&view))));
@@ -199,6 +207,10 @@ impl Node {
                     message: AntiEntropyMessage::ClockQuery { session, clocks }.into(),
                 })
             }),
+            Input::Message {
+                from,
+                message: message @ Message::Strong(StrongMessage::Request(_, StrongRequest::ListUnstored(_))),
+            } => self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() })),
             input => {
                 if let Route::One(shard) = sharding.route(&input)
                     && let Some(shard) = shard.checked_sub(self.offset).and_then(|at| self.shards.get_mut(at))
@@ -271,9 +283,14 @@ impl Node {
         self.shards.iter().map(|shard| shard.store().hints().memory_bytes()).sum()
     }
 
+    /// Returns the number of owned partitions in which this node does not vote on strong keys yet.
+    pub fn missing_votes(&self) -> usize {
+        self.shards.iter().map(Shard::missing_votes).sum()
+    }
+
     /// Returns a summary of the node's state.
     pub fn status(&mut self) -> NodeStatus {
-        let mut status = NodeStatus::default();
+        let mut status = NodeStatus { missing_votes: self.missing_votes(), ..NodeStatus::default() };
         for shard in &mut self.shards {
             let bootstrapping = shard.bootstrapping();
             status.bootstrap.add(&shard.bootstrap_progress(&bootstrapping));
@@ -314,6 +331,7 @@ impl Node {
             data_hash: table.hash,
             residual_contexts: table.residuals.len(),
             keys: table.index.len(),
+            register_entries: table.vote.accepted.as_ref().map_or(0, |register| register.entries()),
             bytes: table.index.record_bytes(),
         })
     }
@@ -331,6 +349,13 @@ fn refusal(from: NodeId, message: &Message) -> Option<Effect> {
             Message::ForwardResponse { request: *request, outcome: Outcome::Failed(Failure::NotReady) }
         }
         Message::Read(read) => Message::ReadResponse { request: read.request, reply: ReadReply::NotReady },
+        Message::Strong(StrongMessage::Request(id, request)) => {
+            let response = match request {
+                StrongRequest::Propose { .. } => StrongResponse::Proposed(Err(Failure::NotReady)),
+                _ => StrongResponse::Unavailable,
+            };
+            Message::Strong(StrongMessage::Response(*id, response))
+        }
         _ => return None,
     };
     Some(Effect::Send { to: Nodes::from_slice(&[from]), message })

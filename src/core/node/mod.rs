@@ -5,6 +5,7 @@
 //!
 //! | Folder | Responsibility |
 //! |---|---|
+//! | `strong` | Strong keys and transactions |
 //! | `actor_gc` | Removes dead actors from partition clocks |
 //! | `anti_entropy` | Compares replicas and pulls missing data |
 //! | `rebalance` | Applies layout changes and tracks bootstrapping replicas |
@@ -30,6 +31,7 @@ mod rebalance;
 mod replica;
 mod shard;
 mod sharding;
+mod strong;
 #[cfg(test)]
 mod tests;
 

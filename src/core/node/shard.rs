@@ -14,12 +14,15 @@ use super::local::{
 use super::rate_control::RateControl;
 use super::rebalance::{BootstrapProgress, Rebalance, Resync, TransferProgress, Transition};
 use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
+use super::sharding::{Route, Sharding};
+use super::strong::{self, Strong};
 use crate::base::limits::MAX_EPOCH;
 use crate::base::{Mutation, NodeId, Now, Time, broken};
 use crate::causal::Actor;
 use crate::control::View;
 use crate::replication::{
     AntiEntropyMessage, ClockReport, Eligibility, Failure, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
+    StrongMessage, StrongResponse,
 };
 use crate::ring::PartitionId;
 use crate::store::{PartitionTable, RecoveredHint, Sequence};
@@ -46,6 +49,7 @@ pub(super) struct Shard {
     rebalance: Rebalance,
     resync: Resync,
     actor_gc: ActorGc,
+    strong: Strong,
 }
 
 impl Shard {
@@ -65,6 +69,7 @@ impl Shard {
             rebalance: Rebalance::default(),
             resync: Resync::default(),
             actor_gc: ActorGc::default(),
+            strong: Strong::new(&mut cx),
             cx,
             store,
         }
@@ -88,6 +93,13 @@ impl Shard {
         self.apply_layouts();
         let Self { cx, store, .. } = self;
         match input {
+            Input::Command { request, command } if cx.is_strong(&command.key) => {
+                cx.client_latency.on_start(request, now.time);
+                self.strong.start_command(cx, Origin::Client { request }, command)
+            }
+            Input::Strong { request, command } => {
+                self.strong.start_strong_command(cx, Origin::Client { request }, *command)
+            }
             Input::Command { request, command } => {
                 cx.client_latency.on_start(request, now.time);
                 self.coordinator.start(cx, store, Origin::Client { request }, command, Eligibility::Complete)
@@ -103,8 +115,14 @@ impl Shard {
             // `Node` handles listings.
             Input::List { .. } | Input::Listed { .. } | Input::Tick => {}
         }
-        while let Some(timer) = self.cx.timers.due(now.time) {
-            self.on_timer(timer);
+        loop {
+            if let Some(message) = self.cx.next_loopback() {
+                self.on_loopback(message);
+            } else if let Some(timer) = self.cx.timers.due(now.time) {
+                self.on_timer(timer);
+            } else {
+                break;
+            }
         }
         if self.resync.start(&self.cx) {
             self.on_rollback();
@@ -113,11 +131,26 @@ impl Shard {
         self.cx.exit(effects);
     }
 
+    /// Handles a message that this node has sent to itself, or leaves it to the driver if another shard needs it.
+    fn on_loopback(&mut self, message: Message) {
+        let me = self.cx.me;
+        let route = Sharding::new(self.cx.view.layout().partitioning, me.shards).route_message(&message);
+        if me.shards == 1 || route == Route::One(me.shard) {
+            self.on_message(me.node, message);
+        } else {
+            self.cx.push(Effect::Loopback(message));
+        }
+    }
+
     fn on_message(&mut self, from: NodeId, message: Message) {
         let Self { cx, store, coordinator, .. } = self;
         cx.peers.on_message(from);
         cx.traces.on_message(from, &message, cx.now.time);
         match message {
+            // The sender does not have the layout yet that makes the key strong (switch rule).
+            Message::Forward { request, command, .. } if cx.is_strong(&command.key) => {
+                cx.fail(Origin::Peer { node: from, request }, Failure::NotReady)
+            }
             Message::Forward { request, command, eligibility } => {
                 coordinator.start(cx, store, Origin::Peer { node: from, request }, command, eligibility)
             }
@@ -137,8 +170,12 @@ impl Shard {
                 RequestId::Recheck(write, recheck) => coordinator.on_recheck_response(cx, from, write, recheck, reply),
                 RequestId::Handoff(id) => self.handoff.on_response(cx, store, from, id, &reply),
                 RequestId::ActorGc(id) => self.actor_gc.on_residual_response(from, id, &reply),
+                RequestId::Strong(id) => {
+                    self.strong.on_message(cx, store, from, StrongMessage::Response(id, StrongResponse::Stored(reply)))
+                }
                 RequestId::Read(_) | RequestId::Probe(_) => {}
             },
+            Message::Strong(message) => self.strong.on_message(cx, store, from, message),
             Message::AntiEntropy(message) => self.on_anti_entropy_message(from, message),
             Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),
             Message::LatencyResponse { request, load } => self.rate_control.on_response(cx, from, request, load),
@@ -210,6 +247,8 @@ impl Shard {
             Timer::AntiEntropy(AntiEntropyTimer::Repair) => {
                 self.anti_entropy.continue_repair(cx, store, &mut self.sessions, &self.rebalance)
             }
+            Timer::StrongTasks => self.strong.on_task_timer(cx),
+            Timer::StrongSweep => self.strong.on_sweep_timer(cx, store),
             Timer::Handoff => self.handoff.deliver(cx, store),
             Timer::RateControl => self.rate_control.on_timer(cx),
             Timer::Transfers => {
@@ -274,11 +313,15 @@ impl Shard {
         self.handoff.on_commit(cx, store, commit);
         self.expiry.on_commit(commit);
         self.sessions.on_commit(cx, store);
+        if matches!(commit.change, Change::Metadata) {
+            Strong::on_metadata_change(cx);
+        }
         if matches!((&commit.change, commit.completion), (Change::Metadata, Completion::None)) {
             // The record may have completed the last replica.
             self.actor_gc.check_epoch(cx, store);
         }
         match commit.completion {
+            Completion::Vote(caller, phase) => strong::on_vote_durable(cx, store, commit.partition, caller, phase),
             Completion::None => {}
             Completion::Write(id) => self.coordinator.on_write_durable(cx, store, id),
             Completion::Acknowledge(ack) => self.replica.acknowledge(cx, ack),
@@ -302,6 +345,7 @@ impl Shard {
             self.handoff.on_append_failed(store, &record);
             match completion {
                 Completion::Write(id) => self.coordinator.fail_write(cx, id, Failure::DiskFull),
+                Completion::Vote(caller, _) => strong::on_vote_failed(cx, caller),
                 Completion::Acknowledge(ack) => refuse(cx, ack, Refusal::DiskFull),
                 Completion::None | Completion::Join(_) | Completion::HintDelivered | Completion::HintMerged(_) => {}
             }
@@ -317,11 +361,14 @@ impl Shard {
             ReadTag::Pull(id) => self.source.on_local_read(cx, store, id, found),
             ReadTag::AbsentKey(id) => self.sessions.on_local_key(cx, store, id, found.into_state().map(|(key, _)| key)),
             ReadTag::Residual => self.actor_gc.on_local_read(cx, partition, found),
-            ReadTag::Expiry => {
-                if let Some(delete) = self.expiry.on_local_read(cx, found) {
-                    self.coordinator.start_write(cx, store, Origin::Internal, delete, Eligibility::Complete);
+            ReadTag::Strong(caller) => strong::on_key_loaded(cx, store, partition, caller, found),
+            ReadTag::Expiry => match self.expiry.on_local_read(cx, found) {
+                Some(delete) if cx.is_strong(&delete.key) => self.strong.expire(cx, delete.key),
+                Some(delete) => {
+                    self.coordinator.start_write(cx, store, Origin::Internal, delete, Eligibility::Complete)
                 }
-            }
+                None => {}
+            },
         }
     }
 
@@ -352,6 +399,7 @@ impl Shard {
     fn on_view(&mut self, view: Arc<View>) {
         let Self { cx, store, .. } = self;
         let previous = std::mem::replace(&mut cx.view, view);
+        self.strong.on_view_change(cx, &previous);
         let peers: BTreeSet<NodeId> = previous.peers.keys().chain(cx.view.peers.keys()).copied().collect();
         for peer in peers {
             let (before, after) = (previous.boot_id_of(peer), cx.view.boot_id_of(peer));
@@ -433,6 +481,10 @@ impl Shard {
             self.coordinator.on_clock_reset(cx, partition);
             store.mark_restored(cx, partition);
         }
+        // The node may have owned further partitions after the snapshot, under voter ids that it still has.
+        let voting = store.replicas().filter(|(_, replica)| replica.pending_vote().voter.is_some());
+        let voting: Vec<PartitionId> = voting.map(|(partition, _)| partition).collect();
+        voting.into_iter().for_each(|partition| store.mark_restored(cx, partition));
     }
 
     /// Aborts the sessions in which this node pulls. Peers that pull from it abort theirs when a response carries the
@@ -506,6 +558,19 @@ impl Shard {
         let mut partitions = self.cx.owned_partitions();
         partitions.retain(|partition| !self.store.replica(*partition).is_healthy());
         partitions
+    }
+
+    /// Returns the number of partitions that this node owns in all live layouts without being one of their voters.
+    pub(super) fn missing_votes(&self) -> usize {
+        let (me, layouts) = (self.cx.me.node, &self.cx.view.layouts);
+        if layouts.oldest().strong_generation().is_none() {
+            return 0;
+        }
+        let is_owned = |partition| layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
+        let votes = |partition| {
+            self.store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.oldest()))
+        };
+        self.cx.shard_partitions().into_iter().filter(|partition| is_owned(*partition) && !votes(*partition)).count()
     }
 
     #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::context::Input;
 use crate::base::Key;
-use crate::replication::{AntiEntropyMessage, Message, ReadRequest, ReplicateRequest};
+use crate::replication::{AntiEntropyMessage, Message, ReadRequest, ReplicateRequest, StrongMessage, StrongRequest};
 use crate::ring::{PartitionId, Partitioning};
 
 /// Assigns partition `p` to shard `p % shards`.
@@ -52,7 +52,7 @@ impl Sharding {
             Input::Command { command, .. } => Route::One(self.of_key(&command.key)),
             Input::Store { shard, .. } => Route::One(*shard),
             Input::Message { message, .. } => self.route_message(message),
-            Input::List { .. } | Input::Listed { .. } => Route::One(0),
+            Input::Strong { .. } | Input::List { .. } | Input::Listed { .. } => Route::One(0),
             Input::View(_) | Input::Relocated(_) | Input::Space(_) | Input::Tick => Route::All,
             Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => Route::All,
         }
@@ -80,6 +80,15 @@ impl Sharding {
                 AntiEntropyMessage::ClockDigest { session, .. }
                 | AntiEntropyMessage::ClocksDiffer { session }
                 | AntiEntropyMessage::ClockResponse { session, .. } => self.of_id(*session),
+            },
+            Message::Strong(StrongMessage::Response(id, _)) => self.of_id(*id),
+            Message::Strong(StrongMessage::Request(_, request)) => match request {
+                StrongRequest::Prepare(partition, _)
+                | StrongRequest::Accept(partition, _)
+                | StrongRequest::Propose { partition, .. } => self.of(*partition),
+                StrongRequest::Read(key) => self.of_key(key),
+                StrongRequest::ListUnstored(_) => return Route::All,
+                StrongRequest::Continue { .. } | StrongRequest::ListOpen => 0,
             },
             Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })

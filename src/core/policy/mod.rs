@@ -14,12 +14,11 @@ mod compression;
 mod document;
 mod entry;
 mod namespace;
-mod prefix;
 mod quorum;
 
+pub use crate::base::{KeyPrefix, PrefixError, PrefixMap};
 pub use compression::Compression;
 pub use document::{MAX_DOCUMENT_BYTES, MAX_ENTRIES, MAX_TOMBSTONES, Policies, PolicyError};
 pub use entry::{MAX_NAME_BYTES, MAX_VALUE_BYTES, PolicyEntry, PolicyVersion};
 pub use namespace::{BlindWrites, Conflicts, Namespace, Namespaces, namespace_entry_name, parse_namespaces};
-pub use prefix::{KeyPrefix, PrefixError, PrefixMap};
 pub use quorum::Quorum;

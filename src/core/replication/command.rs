@@ -1,8 +1,8 @@
 //! Client requests and their outcomes.
 
-use super::{Explain, Explanation};
+use super::{Explain, Explanation, StrongOutcome, TransactionError};
 use crate::base::{HybridTime, Key, NodeId, WallTime};
-use crate::causal::{DotSet, Filled, WriteMode, bytes_of};
+use crate::causal::{Content, DotSet, Filled, WriteMode, bytes_of};
 use crate::policy::{Namespace, Quorum};
 use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
@@ -66,6 +66,13 @@ impl Operation {
 }
 
 impl NewContent {
+    /// Adds the write timestamp, and turns the TTL into an absolute expiry time (expiry rule).
+    pub(crate) fn stamp(self, written_at: HybridTime, wall: WallTime) -> Content {
+        let NewContent { value, content_type, metadata, ttl_ms } = self;
+        let expires_at = ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)));
+        Content { value, content_type, metadata, written_at, expires_at, mode: WriteMode::WithContext }
+    }
+
     /// Returns the combined size of the value, content type and metadata, in bytes.
     pub fn bytes(&self) -> usize {
         bytes_of(&self.value, &self.content_type, &self.metadata)
@@ -181,6 +188,8 @@ pub enum Outcome {
     Failed(Failure),
     /// Another outcome together with its explanation. Returned only if [`Options::explain`] is set.
     Explained(Box<Outcome>, Explanation),
+    /// The result of a [`super::StrongCommand`].
+    Strong(StrongOutcome),
 }
 
 impl Outcome {
@@ -274,6 +283,14 @@ pub enum Failure {
         /// The maximum total size of the siblings, in bytes.
         limit: usize,
     },
+    /// A transaction, or a write that conflicts with one, was refused. Nothing was written.
+    Transaction(TransactionError),
+}
+
+impl From<TransactionError> for Failure {
+    fn from(error: TransactionError) -> Failure {
+        Failure::Transaction(error)
+    }
 }
 
 impl Failure {

@@ -1,6 +1,8 @@
 //! The messages that nodes exchange about data. See docs/internals/replication.md.
 
-use super::{AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, TimeMessage};
+use super::{
+    AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, StrongMessage, TimeMessage,
+};
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, DotSet, Filled, Outline};
 use crate::ring::PartitionId;
@@ -74,6 +76,8 @@ pub enum Message {
         /// The client requests of the period.
         load: ClientLoad,
     },
+    /// A message about strong keys or transactions.
+    Strong(StrongMessage),
 }
 
 /// A summary of the client reads and writes that a node finished within some period.
@@ -106,6 +110,8 @@ pub enum RequestId {
     ActorGc(u64),
     /// A read that tests whether a primary responds, before a conditional write is forwarded to it.
     Probe(u64),
+    /// A chosen write of a strong key.
+    Strong(u64),
 }
 
 impl RequestId {
@@ -117,7 +123,8 @@ impl RequestId {
             | RequestId::Recheck(_, number)
             | RequestId::Handoff(HandoffId(number))
             | RequestId::ActorGc(number)
-            | RequestId::Probe(number) => number,
+            | RequestId::Probe(number)
+            | RequestId::Strong(number) => number,
         }
     }
 }

@@ -14,7 +14,9 @@ mod message;
 mod policy_message;
 mod read_tally;
 mod run_message;
+mod strong_message;
 mod time_message;
+mod transaction;
 mod write_tally;
 
 pub use crate::policy::Quorum;
@@ -35,5 +37,12 @@ pub use message::{
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;
 pub use run_message::{DiskPosition, Run, RunReport};
+pub use strong_message::{
+    KeyReport, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse, VoteReport,
+};
 pub use time_message::TimeMessage;
+pub use transaction::{
+    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, StrongCommand,
+    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
+};
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

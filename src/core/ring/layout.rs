@@ -2,9 +2,9 @@
 
 use super::record::LayoutRecord;
 use super::spread::Spread;
-use super::{PartitionId, Partitioning, PartitioningError, Placement};
-use crate::base::limits::MAX_EPOCH;
-use crate::base::{ClusterId, NodeId};
+use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
+use crate::base::limits::{MAX_EPOCH, MAX_STRONG_PREFIXES};
+use crate::base::{ClusterId, KeyPrefix, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::Xxh3;
@@ -41,6 +41,8 @@ pub struct Layout {
     pub epoch: u64,
     /// In an actor GC layout, the actor that each of `nodes` had when it was proposed. Otherwise empty.
     pub actors: Vec<u64>,
+    /// The strongly consistent key prefixes.
+    pub strong: StrongKeys,
 }
 
 /// A node's entry in a layout.
@@ -136,6 +138,9 @@ pub enum LayoutError {
         /// The number of actors in the layout.
         actors: usize,
     },
+    /// The layout has more than [`MAX_STRONG_PREFIXES`] strong prefixes.
+    #[error("a cluster can have at most {MAX_STRONG_PREFIXES} strong namespaces")]
+    TooManyStrongPrefixes,
     /// Two virtual nodes have the same position on the hash ring. This is extremely unlikely with random ids.
     #[error("two nodes collide on the hash ring; give one of them another id")]
     RingCollision,
@@ -174,7 +179,7 @@ impl Layout {
         let earlier = self.departed.iter().copied().chain(self.nodes.iter().map(|node| node.id));
         let mut departed: Vec<NodeId> = earlier.filter(|id| next.node(*id).is_none()).collect();
         departed.drain(..departed.len().saturating_sub(MAX_NODES));
-        Ok(Self { epoch: self.epoch, departed, ..next })
+        Ok(Self { epoch: self.epoch, departed, strong: self.strong.clone(), ..next })
     }
 
     /// Returns the next version for a round of actor GC, with the same placement and the next epoch. `actors` contains
@@ -184,6 +189,37 @@ impl Layout {
         let next = Self { version, epoch: self.epoch + 1, actors, dead: Vec::new(), ..self.clone() };
         next.validate()?;
         Ok(next)
+    }
+
+    /// Returns the next version, in which all keys with `prefix` are strong.
+    pub fn with_strong_prefix(&self, prefix: KeyPrefix) -> Result<Self, LayoutError> {
+        let mut prefixes = self.strong.prefixes.clone();
+        prefixes.push(prefix);
+        self.with_strong_keys(StrongKeys { prefixes, ..self.strong })
+    }
+
+    /// Returns the next version, which forces the recovery of all registers. New revisions start above `base_revision`,
+    /// which should exceed every revision that the cluster has ever assigned.
+    pub fn with_forced_recovery(&self, base_revision: u64) -> Result<Self, LayoutError> {
+        let base_revision = base_revision.max(self.strong.base_revision.saturating_add(1));
+        self.with_strong_keys(StrongKeys { base_revision, ..self.strong.clone() })
+    }
+
+    fn with_strong_keys(&self, strong: StrongKeys) -> Result<Self, LayoutError> {
+        let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
+        let next = Self { version, strong, actors: Vec::new(), dead: Vec::new(), ..self.clone() };
+        next.validate()?;
+        Ok(next)
+    }
+
+    /// Returns whether all keys that start with `bytes` are strong.
+    pub fn is_strong(&self, bytes: &[u8]) -> bool {
+        self.strong.prefixes.iter().any(|prefix| bytes.starts_with(prefix.as_bytes()))
+    }
+
+    /// Returns the generation of the registers, or `None` if no key is strong.
+    pub fn strong_generation(&self) -> Option<u64> {
+        (!self.strong.prefixes.is_empty()).then_some(self.strong.base_revision)
     }
 
     /// Returns the actor that `node` had when this layout was proposed, if it is an actor GC layout.
@@ -210,9 +246,20 @@ impl Layout {
         nodes.sort_by_key(|node| node.id);
         check_nodes(&nodes, replicas)?;
         let placement = Placement::plan(partitioning, replicas, &nodes, before)?;
-        let (dead, departed, actors) = (Vec::new(), Vec::new(), Vec::new());
-        let layout =
-            Self { version, cluster, partitioning, replicas, nodes, placement, dead, departed, epoch: 0, actors };
+        let (dead, departed, actors, strong) = Default::default();
+        let layout = Self {
+            version,
+            cluster,
+            partitioning,
+            replicas,
+            nodes,
+            placement,
+            dead,
+            departed,
+            epoch: 0,
+            actors,
+            strong,
+        };
         layout.validate()?;
         Ok(layout)
     }
@@ -227,6 +274,9 @@ impl Layout {
         self.check_dead()?;
         if self.departed.len() > MAX_NODES {
             return Err(LayoutError::TooManyNodes(self.departed.len()));
+        }
+        if self.strong.prefixes.len() > MAX_STRONG_PREFIXES {
+            return Err(LayoutError::TooManyStrongPrefixes);
         }
         let (epoch, actors) = (self.epoch, self.actors.len());
         if epoch > MAX_EPOCH || (actors > 0 && (epoch == 0 || actors != self.nodes.len())) {
@@ -282,6 +332,11 @@ impl Layout {
         self.dead.iter().chain(&self.departed).for_each(|id| hash.update(&id.0.to_le_bytes()));
         if self.epoch > 0 {
             [self.epoch].iter().chain(&self.actors).for_each(|number| hash.update(&number.to_le_bytes()));
+        }
+        for prefix in &self.strong.prefixes {
+            hash.update(&self.strong.base_revision.to_le_bytes());
+            hash.update(&(prefix.as_bytes().len() as u64).to_le_bytes());
+            hash.update(prefix.as_bytes());
         }
         hash.digest()
     }

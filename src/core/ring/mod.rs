@@ -19,6 +19,7 @@ mod preference;
 mod quota;
 mod record;
 mod spread;
+mod strong;
 mod table;
 
 pub use change::{
@@ -29,3 +30,4 @@ pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};
 pub use preference::{Candidate, Role, preference};
+pub use strong::StrongKeys;

@@ -1,7 +1,7 @@
 //! The serialized form of a layout.
 
 use super::layout::{Layout, LayoutError, LayoutNode};
-use super::{Partitioning, Placement};
+use super::{Partitioning, Placement, StrongKeys};
 use crate::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +20,12 @@ pub(super) struct LayoutRecord {
     /// The epoch and the actors. Omitted in epoch 0, unless `departed` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     actor_gc: Option<(u64, Vec<u64>)>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    departed: Vec<NodeId>,
+    /// Omitted if empty, unless `strong` follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    departed: Option<Vec<NodeId>>,
+    /// Omitted if no key is strong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    strong: Option<StrongKeys>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -29,7 +33,9 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
-        let actor_gc = (layout.epoch > 0 || !layout.departed.is_empty()).then(|| (layout.epoch, layout.actors.clone()));
+        let strong = Some(layout.strong.clone()).filter(|strong| *strong != StrongKeys::default());
+        let departed = Some(layout.departed.clone()).filter(|departed| !departed.is_empty() || strong.is_some());
+        let actor_gc = (layout.epoch > 0 || departed.is_some()).then(|| (layout.epoch, layout.actors.clone()));
         Self {
             rows: rows.collect(),
             version: layout.version,
@@ -39,7 +45,8 @@ impl From<Layout> for LayoutRecord {
             nodes: layout.nodes,
             dead: Some(layout.dead).filter(|dead| !dead.is_empty() || actor_gc.is_some()),
             actor_gc,
-            departed: layout.departed,
+            departed,
+            strong,
         }
     }
 }
@@ -57,10 +64,13 @@ impl TryFrom<LayoutRecord> for Layout {
             dead,
             actor_gc,
             departed,
+            strong,
         } = record;
+        let (departed, strong) = (departed.unwrap_or_default(), strong.unwrap_or_default());
         let (dead, (epoch, actors)) = (dead.unwrap_or_default(), actor_gc.unwrap_or_default());
         let placement = Placement::from_rows(replicas.min(nodes.len()), &nodes, &rows)?;
-        let layout = Self { version, cluster, partitioning, replicas, nodes, placement, dead, departed, epoch, actors };
+        let layout =
+            Self { version, cluster, partitioning, replicas, nodes, placement, dead, departed, epoch, actors, strong };
         layout.validate()?;
         Ok(layout)
     }

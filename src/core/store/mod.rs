@@ -49,6 +49,7 @@ pub use format::finding::{Finding, FindingKind};
 pub use format::location::{LostRecord, RecordLocation, RecordOwner, Relocation, Sequence};
 pub use format::manifest::{Durability, InitialState};
 pub use format::names::is_store_file;
+pub(crate) use format::partition_meta::apply_to_vote;
 pub use format::record::{Body, HintBody, Record};
 pub use index::hash_index::Index;
 pub use index::recent::RecentDots;

@@ -12,7 +12,8 @@ const CRATE_ROOTS: &[&str] = &["src/core", "src", "chaos/sim", "chaos/src"];
 const LAYERS: &[&[&str]] = &[
     &["src/core/base"],
     &["src/core/causal", "src/core/ring", "src/core/paxos", "src/core/policy"],
-    &["src/core/store", "src/core/membership"],
+    &["src/core/register", "src/core/membership"],
+    &["src/core/store"],
     &["src/core/replication"],
     &["src/core/control"],
     &["src/core/node"],

@@ -21,6 +21,8 @@ pub struct ReplicaState {
     pub gc_watermark: u64,
     /// The number of actors in the clock.
     pub actors: usize,
+    /// The number of pending writes, locks and records in the accepted register.
+    pub register_entries: usize,
 }
 
 /// Whether a key's context may permanently contain dots that no replica has.
@@ -65,6 +67,7 @@ fn difference(
         (!replica.complete, "bootstrap has not finished"),
         (replica.clock_hash != first.clock_hash, "clocks differ"),
         (replica.data_hash != first.data_hash, "data hashes differ"),
+        (replica.register_entries > 0, "the register is not empty"),
         (settled && replica.keys != first.keys, "key counts differ"),
         (settled && replica.residual_contexts > 0, "residual contexts remain"),
     ];

@@ -79,7 +79,9 @@ impl Proposer {
             return Err(ApplyError::Unrelated { version: layout.version, newest });
         }
         layout.validate()?;
-        let reserved = if layout.dead.is_empty() { RESERVED_FOR_DEAD_NODES } else { 0 };
+        // A change that is blocked by lost nodes or lost votes must be repairable.
+        let is_repair = !layout.dead.is_empty() || layout.strong.base_revision > state.newest().strong.base_revision;
+        let reserved = if is_repair { 0 } else { RESERVED_FOR_DEAD_NODES };
         if state.versions.len() + reserved >= MAX_LIVE_LAYOUTS {
             return Err(ApplyError::TooManyLive);
         }

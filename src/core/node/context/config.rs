@@ -1,6 +1,7 @@
 //! A node's intervals, timeouts and size limits.
 
 use crate::control::ActorGcMode;
+use crate::store::Durability;
 use std::time::Duration;
 
 /// Configuration of a node. The defaults suit a cluster in one data center.
@@ -38,6 +39,8 @@ pub struct NodeConfig {
     /// Budget for hints, on disk and in memory together, in bytes. Above it, the node refuses new hints and the
     /// coordinator tries another fallback.
     pub hint_bytes: u64,
+    /// When the store acknowledges appends. A node votes on strong keys only with [`Durability::Fsync`].
+    pub durability: Durability,
 }
 
 impl Default for NodeConfig {
@@ -57,6 +60,7 @@ impl Default for NodeConfig {
             max_transfer_rate: None,
             max_unmeasured_cost: 1 << 20,
             hint_bytes: 256 << 20,
+            durability: Durability::Fsync,
         }
     }
 }

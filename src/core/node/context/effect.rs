@@ -16,6 +16,9 @@ pub enum Effect {
         /// The message.
         message: Message,
     },
+    /// Passes a message from this node to the shards that [`crate::node::Sharding::route_message`] selects. Delivery is
+    /// best effort.
+    Loopback(Message),
     /// Appends a record and makes it durable. The driver completes it with exactly one `Input::Store`, in the order of
     /// the shard's appends.
     Append {
@@ -162,4 +165,13 @@ pub enum NodeEvent {
     PartitionReset,
     /// Client latency rose above its target, so the rate of bootstrap, anti-entropy and hinted handoff was lowered.
     TransfersBackedOff,
+    /// A Paxos round for strong keys was accepted by a quorum.
+    StrongRoundChosen,
+    /// A Paxos round for strong keys was preempted or found no quorum.
+    StrongRoundFailed,
+    /// A proposer added or removed a voter.
+    VotersChanged,
+    TransactionCommitted,
+    /// An attempt to commit was aborted. The coordinator may start another one.
+    TransactionAborted,
 }

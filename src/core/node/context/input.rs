@@ -3,7 +3,7 @@
 use crate::base::NodeId;
 use crate::causal::Actor;
 use crate::control::View;
-use crate::replication::{Command, ListCommand, Message};
+use crate::replication::{Command, ListCommand, Message, StrongCommand};
 use crate::ring::PartitionId;
 use crate::store::{KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
 use std::collections::BTreeSet;
@@ -25,6 +25,14 @@ pub enum Input {
         request: u64,
         /// The request.
         command: ListCommand,
+    },
+    /// A client's request that involves several strong keys. The node responds with one `Effect::Respond`. The first
+    /// shard handles it.
+    Strong {
+        /// The driver's id, unique among open commands and listings.
+        request: u64,
+        /// The request.
+        command: Box<StrongCommand>,
     },
     /// Completes an `Effect::List`.
     Listed {
@@ -112,7 +120,7 @@ impl Input {
             }
             Input::View(_) | Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => true,
             Input::Command { .. } | Input::List { .. } | Input::Message { .. } | Input::Listed { .. } => false,
-            Input::Relocated(_) | Input::Space(_) | Input::Tick => false,
+            Input::Strong { .. } | Input::Relocated(_) | Input::Space(_) | Input::Tick => false,
         }
     }
 }

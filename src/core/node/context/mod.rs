@@ -33,6 +33,7 @@ use client_latency::ClientLatency;
 use peers::Peers;
 use rate_limiter::RateLimiter;
 use request_trace::RequestTraces;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use timers::Timers;
@@ -69,6 +70,8 @@ pub(crate) struct Context {
     /// Index in `effects` of the first effect of the current input.
     first_effect: usize,
     last_id: u64,
+    /// Messages that this node has sent to itself, which the shard has not routed yet.
+    loopback: VecDeque<Message>,
 }
 
 impl Context {
@@ -89,6 +92,7 @@ impl Context {
             effects: Vec::new(),
             first_effect: 0,
             last_id,
+            loopback: VecDeque::new(),
         }
     }
 
@@ -119,11 +123,21 @@ impl Context {
         self.push(Effect::Event(event));
     }
 
-    /// Sends a message to each node in `to`, which may be empty.
+    /// Sends a message to each node in `to`, which may be empty and may include this node.
     pub(crate) fn send(&mut self, to: &[NodeId], message: impl Into<Message>) {
-        if !to.is_empty() {
-            self.push(Effect::Send { to: Nodes::from_slice(to), message: message.into() });
+        let (mut peers, message) = (Nodes::from_slice(to), message.into());
+        peers.retain(|node| *node != self.me.node);
+        if peers.len() < to.len() {
+            self.loopback.push_back(message.clone());
         }
+        if !peers.is_empty() {
+            self.push(Effect::Send { to: peers, message });
+        }
+    }
+
+    /// Removes and returns the oldest message that this node has sent to itself.
+    pub(crate) fn next_loopback(&mut self) -> Option<Message> {
+        self.loopback.pop_front()
     }
 
     /// Sends the outcome of a command to its origin.
@@ -161,6 +175,11 @@ impl Context {
 
     pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {
         self.view.layout().partitioning.of(key)
+    }
+
+    /// Returns whether the newest layout makes the key strong.
+    pub(crate) fn is_strong(&self, key: &Key) -> bool {
+        self.view.layouts.newest().is_strong(key.as_bytes())
     }
 
     /// Returns the partition's owners in the layout version that reads use.

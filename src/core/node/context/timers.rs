@@ -20,6 +20,9 @@ pub(crate) enum Timer {
     Transfers,
     Expiry,
     Rebalance,
+    /// The earliest deadline of any task that works on strong keys.
+    StrongTasks,
+    StrongSweep,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -255,7 +255,7 @@ impl Coordinator {
                 self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
             }
             RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id)),
-            RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) => {}
+            RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) | RequestId::Strong(_) => {}
         }
     }
 

@@ -12,7 +12,7 @@ use super::copies::{Copies, NewVersion};
 use super::hybrid_clock::HybridClock;
 use crate::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLINGS};
 use crate::base::{HybridTime, Key, Mutation, NodeId, Time, WallTime, broken};
-use crate::causal::{Content, Dot, DotSet, Filled, bytes_of_all};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};
 use crate::node::context::{Context, CoordinatorTimer, DiskSpace, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError};
 use crate::replication::{
@@ -173,8 +173,11 @@ impl Write {
         let mut contexts = read.take_tally();
         let base = if self.copies.role() == CopyKind::Primary {
             // A condition may need more than the version's dot, such as its expiry time.
-            let supersedes =
-                |dot| self.condition == Condition::Always && self.seen.as_ref().is_none_or(|seen| seen.contains(dot));
+            let supersedes = |dot: Dot| {
+                self.condition == Condition::Always
+                    && dot.actor != Actor::STRONG
+                    && self.seen.as_ref().is_none_or(|seen| seen.contains(dot))
+            };
             store.prepare_write(cx, self.partition, &self.key, self.id, supersedes)
         } else {
             // A fallback's hints count as one more response, not as its own state. Their values stay on disk, and a
@@ -213,7 +216,8 @@ impl Write {
             self.phase = Phase::Finished;
             return Ok(());
         }
-        let seen = self.seen.clone().unwrap_or_else(|| visible.context.clone());
+        // With an outdated layout, this node may not know that the key is strong (no-mixing rule).
+        let seen = self.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
         check_contexts(cx, replica, &seen, &visible.context)?;
         check_siblings(self.content.as_ref(), &own, &seen)?;
         let superseded_was_live =
@@ -251,10 +255,8 @@ impl Write {
 
     /// Adds the write timestamp to the new value, and turns its TTL into an absolute expiry time (expiry rule).
     fn take_content(&mut self, written_at: HybridTime, wall: WallTime) -> Option<Arc<Content>> {
-        let NewContent { value, content_type, metadata, ttl_ms } = self.content.take()?;
-        let expires_at = ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)));
         let mode = self.condition.write_mode(self.seen.as_ref());
-        Some(Arc::new(Content { value, content_type, metadata, written_at, expires_at, mode }))
+        Some(Arc::new(Content { mode, ..self.content.take()?.stamp(written_at, wall) }))
     }
 
     /// Checks that the local store can take the write now.

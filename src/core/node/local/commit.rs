@@ -55,6 +55,22 @@ pub(crate) enum Completion {
     HintDelivered,
     /// A hint that this node merged into its own replica after becoming an owner.
     HintMerged(HandoffId),
+    /// A vote on a register, which a proposer has requested.
+    Vote(StrongCaller, VotePhase),
+}
+
+/// The node that waits for the response to a request about strong keys, and its id for the request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StrongCaller {
+    pub(crate) node: NodeId,
+    pub(crate) id: u64,
+}
+
+/// The Paxos phase that a vote belongs to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum VotePhase {
+    Prepare,
+    Accept,
 }
 
 /// The response that a peer's `Replicate` request is waiting for.

@@ -181,9 +181,10 @@ impl Loads {
     fn issue(&mut self, cx: &mut Context, id: u64, load: Load) -> Option<Load> {
         let Some(place) = load.candidates.get(load.current).copied() else { return Some(load) };
         let reuse = match load.purpose {
-            Purpose::Read(_, ReadTag::Coordinator(_) | ReadTag::Peer(PeerRead { want: Want::Values, .. })) => {
-                Reuse::Likely
-            }
+            Purpose::Read(
+                _,
+                ReadTag::Strong(_) | ReadTag::Coordinator(_) | ReadTag::Peer(PeerRead { want: Want::Values, .. }),
+            ) => Reuse::Likely,
             // This includes outlines, which are read by writes that are about to replace the record.
             _ => Reuse::Unlikely,
         };

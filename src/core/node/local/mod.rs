@@ -17,7 +17,7 @@ mod replicas;
 mod restore_fence;
 mod version_cache;
 
-pub(crate) use commit::{Change, Commit, Completion, PendingAck};
+pub(crate) use commit::{Change, Commit, Completion, PendingAck, StrongCaller, VotePhase};
 pub(crate) use hash_range::HashRange;
 pub(crate) use hint::Hint;
 pub(crate) use hint_table::HintTable;
@@ -434,7 +434,7 @@ impl LocalStore {
                 cx.emit(NodeEvent::PartitionDropped);
                 Change::Metadata
             }
-            Body::Join { .. } | Body::Abort { .. } => Change::Metadata,
+            Body::Join { .. } | Body::Abort { .. } | Body::Vote(_) => Change::Metadata,
         };
         Some(Commit { partition, change, completion })
     }
@@ -481,10 +481,12 @@ impl LocalStore {
             return;
         }
         let (clock, is_complete) = (replica.pending_clock().clone(), replica.is_complete() || replica.is_completing());
+        // The reset also discards the voter id (lost-vote rule).
+        let needs_reset = is_complete || replica.pending_vote().voter.is_some();
         if !clock.is_empty() {
             self.restore_fence.raise(partition);
         }
-        if is_complete {
+        if needs_reset {
             self.append(cx, partition, Body::Reset { clock }, Completion::None);
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A *read* returns a key's durable state. An *update* builds on its pending state and appends a new record.
 
-use super::commit::{Completion, PendingAck};
+use super::commit::{Completion, PendingAck, StrongCaller};
 use super::version_cache::VersionMeta;
 use crate::base::{Key, NodeId};
 use crate::causal::{Dot, DotSet, Filled, Object, Outline};
@@ -25,6 +25,8 @@ pub(crate) enum ReadTag {
     AbsentKey(SessionId),
     /// A key whose residual context must reach the other owners before actor GC.
     Residual,
+    /// A strong key, which a reader or a proposer has requested.
+    Strong(StrongCaller),
 }
 
 /// A read requested by a coordinator on another node.

@@ -7,7 +7,8 @@ use super::version_cache::{CachedVersion, VersionCache, VersionMeta};
 use crate::base::{Key, Mutation, broken};
 use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outline, Version, Versions, entry_hash};
 use crate::node::context::Context;
-use crate::store::{Body, PartitionTable, PreviousEntry, Record, RecordLocation};
+use crate::register::RegisterVote;
+use crate::store::{Body, PartitionTable, PreviousEntry, Record, RecordLocation, apply_to_vote};
 use smallvec::SmallVec;
 use std::hint::black_box;
 
@@ -20,6 +21,7 @@ pub(crate) struct Replica {
     table: PartitionTable,
     pending_clock: DotSet,
     pending_keys: PendingKeys,
+    pending_vote: RegisterVote,
     /// Number of appends in flight.
     appends: usize,
     /// The highest dot counter allocated, durable or not.
@@ -52,8 +54,8 @@ pub(super) type Candidates = SmallVec<[RecordLocation; 1]>;
 
 impl Replica {
     pub(super) fn new(table: PartitionTable, readable: ReadableFlag) -> Self {
-        let (pending_clock, allocated) = (table.clock.clone(), table.allocated);
-        let replica = Self { table, pending_clock, allocated, readable, ..Self::default() };
+        let (pending_clock, pending_vote, allocated) = (table.clock.clone(), table.vote.clone(), table.allocated);
+        let replica = Self { table, pending_clock, pending_vote, allocated, readable, ..Self::default() };
         replica.update_readable();
         replica
     }
@@ -70,6 +72,10 @@ impl Replica {
 
     pub(crate) fn pending_clock(&self) -> &DotSet {
         &self.pending_clock
+    }
+
+    pub(crate) fn pending_vote(&self) -> &RegisterVote {
+        &self.pending_vote
     }
 
     /// Returns the highest dot counter allocated under the current actor.
@@ -238,6 +244,7 @@ impl Replica {
     /// Applies a record to the pending state. `previous` is the durable index entry of the record's key.
     pub(super) fn append(&mut self, body: &Body, previous: PreviousEntry) {
         self.appends += 1;
+        apply_to_vote(&mut self.pending_vote, body);
         let previous = if self.dropping { PreviousEntry::default() } else { previous };
         match body {
             Body::Object { key, object, dots, .. } => {
@@ -256,7 +263,7 @@ impl Replica {
                 self.dropping = true;
             }
             Body::Complete => self.completing = true,
-            Body::Hint(_) | Body::HintDone { .. } => {}
+            Body::Hint(_) | Body::HintDone { .. } | Body::Vote(_) => {}
         }
     }
 
@@ -308,6 +315,7 @@ impl Replica {
         (self.appends, self.dropping, self.completing) = (0, false, false);
         self.pending_keys = PendingKeys::default();
         self.pending_clock = self.table.clock.clone();
+        self.pending_vote = self.table.vote.clone();
         let mut lost = Intervals::default();
         lost.insert_range(self.table.allocated + 1, self.allocated);
         self.aborted = DotSet::default();

@@ -235,8 +235,13 @@ impl Rebalance {
         let holds_data = (newest.node(cx.me.node).is_none() && !store.hints().is_empty())
             || partitions.iter().any(|partition| self.awaits_handover(cx, *partition));
         let mut owned = partitions.into_iter().filter(|partition| newest.is_primary(*partition, cx.me.node));
-        !holds_data
-            && owned.all(|partition| store.get(partition).map_or(store.complete_by_default(), Replica::is_healthy))
+        let has_data = |partition| store.get(partition).map_or(store.complete_by_default(), Replica::is_healthy);
+        // If the old version ended earlier, the leaving voters would take the quorum with them (voter-handover rule).
+        let has_vote = |partition| {
+            let is_handed_over = |replica: &Replica| replica.table().vote.is_handed_over(cx.me.node, newest, partition);
+            newest.strong_generation().is_none() || store.get(partition).is_some_and(is_handed_over)
+        };
+        !holds_data && owned.all(|partition| has_data(partition) && has_vote(partition))
     }
 }
 

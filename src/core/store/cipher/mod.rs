@@ -16,12 +16,14 @@ mod ring;
 mod secret;
 #[cfg(test)]
 mod tests;
+mod votes;
 
 pub use data_key::ArchiveCipher;
 pub(crate) use data_key::{CipherPosition, DataKey};
 pub(crate) use file::intact_keys;
 pub(crate) use ring::{DataKeys, SegmentKey};
 pub use secret::SecretKey;
+pub(crate) use votes::{decrypt_votes, encrypt_votes};
 
 /// The keys for encrypting a data directory.
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! The `checkpoint-<sequence>` file: partition metadata and pending hints as of the last sealed record.
+//! The `checkpoint-<sequence>` file: partition metadata, pending hints and votes as of the last sealed record.
 
 use super::envelope;
 use super::error::OpenError;
@@ -32,12 +32,25 @@ pub(crate) struct Checkpoint {
     partitions: Vec<(PartitionId, PartitionMeta)>,
     /// Pending hints in ascending order, each with the targets that have not acknowledged it.
     hints: Vec<(Sequence, Vec<NodeId>)>,
+    #[serde(default)]
+    votes: StoredVotes,
+}
+
+/// The latest vote of each partition that has strong keys, serialized and possibly encrypted.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct StoredVotes {
+    /// The number of the data key, or 0 if the bytes are not encrypted.
+    pub(crate) data_key: u8,
+    /// Empty if there are no votes.
+    #[serde(with = "serde_bytes")]
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl Checkpoint {
-    /// Captures `meta_state`, which must be the state just after record `sequence`.
-    pub(crate) fn of(meta_state: &MetaState, sequence: Sequence) -> Checkpoint {
+    /// Captures `meta_state`, which must be the state just after record `sequence`, with its encoded `votes`.
+    pub(crate) fn of(meta_state: &MetaState, sequence: Sequence, votes: StoredVotes) -> Checkpoint {
         Checkpoint {
+            votes,
             sequence,
             actor: meta_state.actor,
             partitions: meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.clone())).collect(),
@@ -45,7 +58,12 @@ impl Checkpoint {
         }
     }
 
-    /// Returns the stored state. Counters restart at zero if `actor` has changed (unique-dot rule).
+    /// Returns the encoded votes, and the sequence number with which they were encoded.
+    pub(crate) fn votes(&self) -> (&StoredVotes, Sequence) {
+        (&self.votes, self.sequence)
+    }
+
+    /// Returns the stored state without the votes. Counters restart at zero if `actor` has changed (unique-dot rule).
     pub(crate) fn meta_state(&self, actor: Actor, initial_state: InitialState) -> MetaState {
         let mut meta_state = MetaState::new(actor, initial_state);
         meta_state.partitions.extend(self.partitions.iter().cloned());
@@ -66,7 +84,7 @@ impl Checkpoint {
         disk.write_at(&file, 0, &bytes)?;
         disk.sync(&file)?;
         let checksum = envelope::decode(MAGIC, &bytes).map_or(0, |envelope| envelope.checksum);
-        Ok(CheckpointStamp { sequence: self.sequence, checksum })
+        Ok(CheckpointStamp { sequence: self.sequence, checksum, data_key: self.votes.data_key })
     }
 
     /// Reads the checkpoint identified by `stamp`. Returns `None` if the file is missing, corrupt or does not match.
@@ -99,7 +117,7 @@ mod tests {
             .partitions
             .insert(PartitionId(5), PartitionMeta { clock, allocated: 3, complete: true, dropped: Sequence(2) });
         meta_state.hints.insert(Sequence(9), vec![NodeId(1), NodeId(2)]);
-        Checkpoint::of(&meta_state, Sequence(12))
+        Checkpoint::of(&meta_state, Sequence(12), StoredVotes::default())
     }
 
     #[test]

@@ -157,7 +157,7 @@ mod tests {
                     key_file: KeyFileStamp { entries: 50, bytes: 900, checksum: 7 },
                     data_key: 2,
                 }],
-                checkpoint: Some(CheckpointStamp { sequence: Sequence(60), checksum: 9 }),
+                checkpoint: Some(CheckpointStamp { sequence: Sequence(60), checksum: 9, data_key: 0 }),
             },
         }
     }

@@ -2,10 +2,11 @@
 
 use super::location::Sequence;
 use super::manifest::InitialState;
-use super::partition_meta::PartitionMeta;
+use super::partition_meta::{PartitionMeta, apply_to_vote};
 use super::record::{Body, Record};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::{Actor, DotSet};
+use crate::register::RegisterVote;
 use crate::ring::PartitionId;
 use std::collections::BTreeMap;
 
@@ -20,6 +21,8 @@ pub(crate) struct MetaState {
     pub(crate) partitions: BTreeMap<PartitionId, PartitionMeta>,
     /// For each pending hint, the targets that have not acknowledged it. The lists are never empty.
     pub(crate) hints: BTreeMap<Sequence, Vec<NodeId>>,
+    /// The latest vote of each partition that has strong keys.
+    pub(crate) votes: BTreeMap<PartitionId, RegisterVote>,
 }
 
 /// The combined effect of consecutive records on a [`MetaState`]. Applying it is equivalent to applying the records one
@@ -39,6 +42,8 @@ pub(crate) struct MetaDelta {
 struct PartitionDelta {
     meta: PartitionMeta,
     base: Base,
+    /// The vote after these records, if they replace the earlier one.
+    vote: Option<RegisterVote>,
 }
 
 /// Whether a partition's changes add to its earlier state or replace it.
@@ -53,7 +58,7 @@ enum Base {
 
 impl MetaState {
     pub(crate) fn new(actor: Actor, initial_state: InitialState) -> Self {
-        MetaState { actor, initial_state, partitions: BTreeMap::new(), hints: BTreeMap::new() }
+        MetaState { actor, initial_state, partitions: BTreeMap::new(), hints: BTreeMap::new(), votes: BTreeMap::new() }
     }
 
     /// Switches to a new actor and restarts all counters at zero (unique-dot rule).
@@ -72,10 +77,16 @@ impl MetaState {
     pub(crate) fn apply(&mut self, delta: &MetaDelta) {
         let blank =
             PartitionMeta { complete: self.initial_state == InitialState::Complete, ..PartitionMeta::default() };
-        for (partition, PartitionDelta { meta, base }) in &delta.partitions {
+        for (partition, PartitionDelta { meta, base, vote }) in &delta.partitions {
             let now = self.partitions.entry(*partition).or_insert_with(|| blank.clone());
             if *base == Base::Reset {
                 (now.clock, now.complete) = (DotSet::EMPTY, false);
+                self.votes.entry(*partition).and_modify(|vote| vote.voter = None);
+            }
+            match vote {
+                Some(vote) if *vote == RegisterVote::default() => _ = self.votes.remove(partition),
+                Some(vote) => _ = self.votes.insert(*partition, vote.clone()),
+                None => {}
             }
             now.clock.union(&meta.clock);
             // Counters of a previous actor do not apply to the current one (unique-dot rule).
@@ -103,6 +114,9 @@ impl MetaDelta {
         }
         let delta = self.partitions.entry(record.partition).or_default();
         delta.meta.apply(actor, &record.body);
+        if matches!(record.body, Body::Vote(_) | Body::Drop) || delta.vote.is_some() {
+            apply_to_vote(delta.vote.get_or_insert_default(), &record.body);
+        }
         match &record.body {
             Body::Reset { .. } => delta.base = Base::Reset,
             Body::Drop => (delta.base, delta.meta.dropped) = (Base::Reset, sequence),

@@ -4,6 +4,7 @@ use super::location::Sequence;
 use super::record::{Body, HintBody};
 use crate::base::{Mutation, broken};
 use crate::causal::{Actor, DotSet};
+use crate::register::RegisterVote;
 use serde::{Deserialize, Serialize};
 
 /// The state of a partition apart from its keys.
@@ -33,7 +34,7 @@ pub(crate) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &m
     *allocated = counter.max(*allocated);
     match body {
         Body::Object { dots, .. } | Body::Join { dots } | Body::Abort { dots, .. } => clock.union(dots),
-        Body::Hint(_) | Body::HintDone { .. } => {}
+        Body::Hint(_) | Body::HintDone { .. } | Body::Vote(_) => {}
         Body::Complete => *complete = true,
         Body::Reset { clock: read_back } => {
             clock.clone_from(read_back);
@@ -43,12 +44,28 @@ pub(crate) fn apply_record(clock: &mut DotSet, allocated: &mut u64, complete: &m
     }
 }
 
+/// Applies a record to a partition's vote. After a reset, later votes may be lost, so the voter id is discarded
+/// (lost-vote rule). The register is kept for a forced recovery.
+pub(crate) fn apply_to_vote(vote: &mut RegisterVote, body: &Body) {
+    match body {
+        Body::Vote(next) => vote.clone_from(next),
+        Body::Reset { .. } => vote.voter = None,
+        Body::Drop => *vote = RegisterVote::default(),
+        _ => {}
+    }
+}
+
 /// Returns the local counter stored in a record, or 0 if it has none.
 pub(crate) fn counter(body: &Body) -> u64 {
     match body {
         Body::Object { allocated, .. } | Body::Hint(HintBody { allocated, .. }) => allocated.unwrap_or(0),
         Body::Abort { allocated, .. } => *allocated,
-        Body::Join { .. } | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Drop => 0,
+        Body::Join { .. }
+        | Body::HintDone { .. }
+        | Body::Complete
+        | Body::Reset { .. }
+        | Body::Drop
+        | Body::Vote(_) => 0,
     }
 }
 
@@ -57,7 +74,12 @@ pub(crate) fn counter(body: &Body) -> u64 {
 fn is_own(actor: Actor, body: &Body) -> bool {
     let dots = match body {
         Body::Object { dots, .. } | Body::Hint(HintBody { dots, .. }) | Body::Abort { dots, .. } => dots,
-        Body::Join { .. } | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Drop => return false,
+        Body::Join { .. }
+        | Body::HintDone { .. }
+        | Body::Complete
+        | Body::Reset { .. }
+        | Body::Drop
+        | Body::Vote(_) => return false,
     };
     dots.of(actor).is_some() && !broken(Mutation::ReuseCounter)
 }

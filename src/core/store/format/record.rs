@@ -3,6 +3,7 @@
 use super::location::Sequence;
 use crate::base::{Key, NodeId};
 use crate::causal::{DotSet, Filled, Object};
+use crate::register::RegisterVote;
 use crate::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,8 @@ pub enum Body {
     /// Discards a partition that this node no longer owns. Earlier object records become obsolete, the clock is cleared
     /// and the replica is no longer complete. Hints and the counter are kept (unique-dot rule).
     Drop,
+    /// Replaces this node's vote on the partition's register of strong keys.
+    Vote(RegisterVote),
 }
 
 /// A hint. One record holds the write for all of its targets (fallback-record rule).
@@ -94,7 +97,7 @@ impl Body {
             Body::Object { key, .. } => Some(key),
             Body::Hint(hint) => Some(&hint.key),
             Body::Join { .. } | Body::Abort { .. } | Body::HintDone { .. } | Body::Complete => None,
-            Body::Reset { .. } | Body::Drop => None,
+            Body::Reset { .. } | Body::Drop | Body::Vote(_) => None,
         }
     }
 }

@@ -49,6 +49,9 @@ pub(crate) struct CheckpointStamp {
     /// The last record that the checkpoint covers. Part of its file name.
     pub(crate) sequence: Sequence,
     pub(crate) checksum: u32,
+    /// The number of the data key that encrypts the checkpoint's votes, or 0 if there is none.
+    #[serde(default)]
+    pub(crate) data_key: u8,
 }
 
 impl SealedLog {

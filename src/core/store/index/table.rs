@@ -4,11 +4,15 @@ use super::hash_index::Index;
 use super::recent::RecentDots;
 use crate::base::Key;
 use crate::causal::{Actor, Dot, DotSet, Object, entry_hash};
+use crate::register::RegisterVote;
 use crate::store::format::partition_meta::{self, PartitionMeta};
 use crate::store::{Body, Record, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
+
+/// Maximum number of recent dots taken from one record. The record of a forced recovery has trillions.
+const MAX_REMEMBERED_DOTS: usize = 128;
 
 /// The clock, counter, index, residual contexts and recent dots of one partition. Reflects only durable records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,6 +36,8 @@ pub struct PartitionTable {
     shared: Arc<DotSet>,
     /// The keys of the most recent dots.
     pub recent: RecentDots,
+    /// This node's vote on the partition's register of strong keys.
+    pub vote: RegisterVote,
 }
 
 /// The part of a key's context that the partition's clock does not cover.
@@ -69,6 +75,7 @@ impl PartitionTable {
     pub fn apply(&mut self, record: &Record, location: RecordLocation, before: &PreviousEntry) -> PreviousEntry {
         let counter = partition_meta::counter(&record.body);
         partition_meta::apply_record(&mut self.clock, &mut self.allocated, &mut self.complete, &record.body, counter);
+        partition_meta::apply_to_vote(&mut self.vote, &record.body);
         match &record.body {
             Body::Object { key, object, dots, .. } => {
                 self.remember(key, dots);
@@ -84,7 +91,9 @@ impl PartitionTable {
                 self.drop_keys();
                 PreviousEntry::default()
             }
-            Body::Hint(_) | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } => PreviousEntry::default(),
+            Body::Hint(_) | Body::HintDone { .. } | Body::Complete | Body::Reset { .. } | Body::Vote(_) => {
+                PreviousEntry::default()
+            }
         }
     }
 
@@ -187,12 +196,12 @@ impl PartitionTable {
 
     /// Adds `dots` to the recent dots, evicting the oldest.
     pub fn remember(&mut self, key: &Key, dots: &DotSet) {
-        dots.dots().for_each(|dot| self.recent.push(dot, key));
+        dots.dots().take(MAX_REMEMBERED_DOTS).for_each(|dot| self.recent.push(dot, key));
     }
 
     /// Adds `dots` as the oldest recent dots, if there is room.
     pub(crate) fn remember_oldest(&mut self, key: &Key, dots: &DotSet) {
-        dots.dots().for_each(|dot| self.recent.add_oldest(dot, key));
+        dots.dots().take(MAX_REMEMBERED_DOTS).for_each(|dot| self.recent.add_oldest(dot, key));
     }
 
     /// Clears the recent dots.

@@ -521,7 +521,8 @@ mod tests {
             let found = Checkpoint::read(&**disk, stamp).unwrap().unwrap();
             let mut meta_state = found.meta_state(manifest.actor, manifest.initial_state);
             change(&mut meta_state);
-            manifest.sealed.checkpoint = Some(Checkpoint::of(&meta_state, stamp.sequence).write(&**disk).unwrap());
+            manifest.sealed.checkpoint =
+                Some(Checkpoint::of(&meta_state, stamp.sequence, Default::default()).write(&**disk).unwrap());
         });
     }
 

@@ -305,6 +305,7 @@ fn kind_name(body: &Body) -> &'static str {
         Body::Hint(_) => "hint",
         Body::HintDone { .. } => "hint done",
         Body::Complete => "complete",
+        Body::Vote(_) => "vote",
         Body::Reset { .. } => "reset",
         Body::Drop => "drop",
     }

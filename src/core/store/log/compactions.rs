@@ -151,7 +151,8 @@ impl CompactionState {
         let keys = directory.reader().codec().keys();
         let sealed = manifest.sealed().segments.iter().map(|sealed| sealed.data_key);
         let unsealed = writer.tails().map(|tail| tail.run.segment_key().number);
-        let in_use = sealed.chain(unsealed).chain([keys.current()]).collect();
+        let checkpoint = manifest.sealed().checkpoint.map(|stamp| stamp.data_key);
+        let in_use = sealed.chain(unsealed).chain(checkpoint).chain([keys.current()]).collect();
         let unused: BTreeSet<u8> = keys.numbers().difference(&in_use).copied().collect();
         if unused.is_subset(&self.removed_keys) || !self.retired.is_empty() || directory.failure().is_some() {
             return;

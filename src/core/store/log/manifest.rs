@@ -3,6 +3,7 @@
 use super::directory::{AppendError, LogDirectory};
 use super::seal::{SealResult, SealTask};
 use crate::causal::{Actor, Intervals};
+use crate::store::cipher::{SegmentKey, encrypt_votes};
 use crate::store::disk::files::sync_directory;
 use crate::store::format::checkpoint::Checkpoint;
 use crate::store::format::manifest::Manifest;
@@ -137,14 +138,17 @@ impl ManifestStore {
     ) -> Result<(), DiskError> {
         let mut sealed = SealedLog::default();
         let mut meta_state = MetaState::clone(&self.meta_state);
+        let mut key = SegmentKey::default();
         for tail in tails {
+            key = tail.run.segment_key().clone();
             meta_state.apply(&tail.delta);
             sealed.through = sealed.through.max(tail.highest());
             sealed.first_tail = tail.segment + 1;
             let key_file = write_key_file(disk, &tail.run)?;
             sealed.put(tail.sealed(key_file.into()));
         }
-        sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through).write(disk)?);
+        let votes = encrypt_votes(&meta_state.votes, sealed.through, &key);
+        sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through, votes).write(disk)?);
         sync_directory(disk)?;
         self.meta_state = Arc::new(meta_state);
         self.current.sealed = sealed;

@@ -3,6 +3,7 @@
 //! A background job writes and syncs both files and the directory while appends continue. The log then updates the
 //! manifest. After a crash at any earlier point, the segment is still unsealed and is sealed again.
 
+use crate::store::cipher::encrypt_votes;
 use crate::store::disk::files::sync_directory;
 use crate::store::format::checkpoint::Checkpoint;
 use crate::store::format::meta_state::MetaState;
@@ -41,7 +42,8 @@ impl SealTask {
         let through = self.through.max(self.tail.highest());
         let checkpoint = match self.checkpoint {
             Some(stamp) if stamp.sequence == through => stamp,
-            _ => Checkpoint::of(&after, through).write(disk)?,
+            _ => Checkpoint::of(&after, through, encrypt_votes(&after.votes, through, self.tail.run.segment_key()))
+                .write(disk)?,
         };
         sync_directory(disk)?;
         Ok(SealResult { segment: self.tail.sealed(key_file.into()), after, through, checkpoint })

@@ -178,7 +178,8 @@ impl DirectoryScan {
     pub(crate) fn data_keys(&self) -> BTreeSet<u8> {
         let sealed = self.sealed.iter().flat_map(|(sealed, _)| &sealed.segments).map(|sealed| sealed.data_key);
         let tail = self.segments.values().map(|found| found.header.data_key);
-        sealed.chain(tail).filter(|number| *number > 0).collect()
+        let checkpoint = self.sealed.iter().filter_map(|(sealed, _)| Some(sealed.checkpoint?.data_key));
+        sealed.chain(tail).chain(checkpoint).filter(|number| *number > 0).collect()
     }
 
     /// Returns whether the manifest is out of date, which shows as synced records in a segment newer than it lists.

@@ -9,6 +9,7 @@ use super::recovered::{OpenOutcome, Recovered, RecoveredHint};
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::DotSet;
 use crate::ring::PartitionId;
+use crate::store::cipher::decrypt_votes;
 use crate::store::codec::Codec;
 use crate::store::disk::files::{put_marker, sync_directory};
 use crate::store::format::manifest::Manifest;
@@ -94,7 +95,11 @@ impl<D: Disk> Recovery<D> {
             finished.push_back(Arc::new(TailSegment::new(*segment, found.header.generation, segment_key)));
         }
         let mut meta_state = match &dir_scan.sealed {
-            Some((_, Some(checkpoint))) => checkpoint.meta_state(manifest.actor, manifest.initial_state),
+            Some((_, Some(checkpoint))) => {
+                let (votes, sequence) = checkpoint.votes();
+                let votes = decrypt_votes(votes, sequence, codec.keys())?;
+                MetaState { votes, ..checkpoint.meta_state(manifest.actor, manifest.initial_state) }
+            }
             _ => MetaState::new(manifest.actor, manifest.initial_state),
         };
         let lost = manifest.lost_sequences();
@@ -118,6 +123,9 @@ impl<D: Disk> Recovery<D> {
         let Rebuilt { meta_state, mut indexes } = self.rebuild()?;
         for (partition, meta) in meta_state.partitions {
             indexes.tables.entry(partition).or_default().set_meta(meta);
+        }
+        for (partition, vote) in meta_state.votes {
+            indexes.tables.entry(partition).or_default().vote = vote;
         }
         let IndexBuilder { mut tables, residuals, hints, recent, .. } = indexes;
         self.restore_residuals(&mut tables, residuals)?;

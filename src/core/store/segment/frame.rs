@@ -261,6 +261,7 @@ fn kind_of(body: &Body) -> u8 {
         Body::Complete => 6,
         Body::Reset { .. } => 7,
         Body::Drop => 8,
+        Body::Vote(_) => 9,
     }
 }
 

@@ -79,7 +79,7 @@ fn entry_of(sequence: Sequence, record: &Record, location: RecordLocation) -> Op
         Body::Object { key, object, .. } => (key, kind_of(object), entry_hash(key, &object.versions)),
         Body::Hint(hint) => (&hint.key, EntryKind::Hint, 0),
         Body::Join { .. } | Body::Abort { .. } | Body::HintDone { .. } => return None,
-        Body::Complete | Body::Reset { .. } | Body::Drop => return None,
+        Body::Complete | Body::Reset { .. } | Body::Drop | Body::Vote(_) => return None,
     };
     let RecordLocation { offset, length, .. } = location;
     Some(KeyEntry { partition: record.partition, key: key.clone(), sequence, offset, length, entry_hash, kind })

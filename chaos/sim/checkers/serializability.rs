@@ -1,0 +1,220 @@
+//! Strict serializability of strong keys, checked from client histories alone. A single read or write is a transaction
+//! of one operation, so this includes linearizability.
+//!
+//! The search is that of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993), with memoization as in Lowe
+//! ("Testing for Linearizability", 2017). Every written value is unique.
+
+use super::violation::{Property, Violation};
+use dunlin_core::base::Time;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The search gives up after this many states, which is reported as a violation.
+const MAX_STATES: usize = 500_000;
+
+/// The state of a key: the id of its value, or `None` if it has none.
+pub type ValueId = Option<u64>;
+
+/// One transaction as its client observed it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ObservedTransaction {
+    /// When the client sent the request.
+    pub start: Time,
+    /// When the client received the response, or `None` if the outcome is unknown.
+    pub end: Option<Time>,
+    /// The values that the keys, given by index, had before the transaction.
+    pub reads: Vec<(usize, ValueId)>,
+    /// The values that the keys have afterwards, each with its revision if the response reported one.
+    pub writes: Vec<(usize, ValueId, Option<u64>)>,
+}
+
+/// The requests of all clients on a set of strong keys, which start without values.
+#[derive(Debug, Clone, Default)]
+pub struct StrongHistory {
+    /// The transactions that took effect or may have. Refused transactions are omitted.
+    pub transactions: Vec<ObservedTransaction>,
+    /// The values with a TTL. Clocks are arbitrary, so such a value may vanish at any time, but must never return.
+    pub expiring: BTreeSet<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+struct KeyState {
+    value: ValueId,
+    revision: u64,
+    /// The number of deletes with an unknown outcome that the search has assumed to have taken effect.
+    unknown_deletes: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct State {
+    /// The indices of the transactions that are not ordered yet are `skipped` and all from `next` on.
+    skipped: Vec<usize>,
+    next: usize,
+    keys: BTreeMap<usize, KeyState>,
+}
+
+struct Search<'a> {
+    /// The transactions that must be ordered, sorted by start, each with the time by which it took effect.
+    required: Vec<(&'a ObservedTransaction, Time)>,
+    /// The key and start of each delete that may or may not have taken effect.
+    unknown_deletes: Vec<(usize, Time)>,
+    expiring: &'a BTreeSet<u64>,
+}
+
+/// Checks that some order of the transactions respects real time, explains every read, and has increasing revisions.
+pub fn check_serializable(history: &StrongHistory) -> Option<Violation> {
+    let search = Search::new(history);
+    let mut stack = vec![State { skipped: Vec::new(), next: 0, keys: BTreeMap::new() }];
+    let (mut seen, mut furthest) = (BTreeSet::new(), stack[0].clone());
+    while let Some(state) = stack.pop() {
+        let ordered = |state: &State| state.next - state.skipped.len();
+        if ordered(&state) == search.required.len() {
+            return None;
+        }
+        if ordered(&state) > ordered(&furthest) {
+            furthest = state.clone();
+        }
+        if seen.len() > MAX_STATES {
+            return Some(Violation::new(Property::BoundedWork, "the history is too complex to check".into()));
+        }
+        let successors = search.candidates(&state).into_iter().rev().filter_map(|index| search.apply(&state, index));
+        stack.extend(successors.filter(|successor| seen.insert(successor.clone())));
+    }
+    let stuck: Vec<_> = search.candidates(&furthest).into_iter().map(|index| search.required[index].0).collect();
+    let detail = format!("no order explains the history; with the keys at {:?}, none of {stuck:?} fits", furthest.keys);
+    Some(Violation::new(Property::Serializability, detail))
+}
+
+impl<'a> Search<'a> {
+    /// A transaction with an unknown outcome took effect if one of its values was read. Otherwise its puts can be
+    /// ignored, because nothing depends on them.
+    fn new(history: &'a StrongHistory) -> Self {
+        let mut first_read: BTreeMap<u64, Time> = BTreeMap::new();
+        for transaction in &history.transactions {
+            for (value, end) in transaction.reads.iter().filter_map(|(_, value)| value.zip(transaction.end)) {
+                first_read.entry(value).and_modify(|first| *first = end.min(*first)).or_insert(end);
+            }
+        }
+        let (mut required, mut unknown_deletes) = (Vec::new(), Vec::new());
+        for transaction in &history.transactions {
+            let read_at = transaction.writes.iter().filter_map(|(_, value, _)| first_read.get(value.as_ref()?)).min();
+            match transaction.end.or(read_at.copied()) {
+                Some(end) => required.push((transaction, end)),
+                None => {
+                    // A put with a TTL also removes the previous value, even if it expires before any read.
+                    let removes = |value: &ValueId| value.is_none_or(|value| history.expiring.contains(&value));
+                    let deletes = transaction.writes.iter().filter(|(_, value, _)| removes(value));
+                    unknown_deletes.extend(deletes.map(|(key, ..)| (*key, transaction.start)));
+                }
+            }
+        }
+        required.sort_by_key(|(transaction, _)| transaction.start);
+        Self { required, unknown_deletes, expiring: &history.expiring }
+    }
+
+    /// Returns the transactions that may come next: those that started before any unordered one had ended.
+    fn candidates(&self, state: &State) -> Vec<usize> {
+        let (mut first_end, mut candidates) = (Time::NEVER, Vec::new());
+        for index in state.skipped.iter().copied().chain(state.next..self.required.len()) {
+            let (transaction, end) = self.required[index];
+            if transaction.start > first_end {
+                break;
+            }
+            first_end = first_end.min(end);
+            candidates.push(index);
+        }
+        candidates.retain(|index| self.required[*index].0.start <= first_end);
+        candidates
+    }
+
+    /// Returns the state after a transaction, or `None` if the transaction contradicts `state`.
+    fn apply(&self, state: &State, index: usize) -> Option<State> {
+        let ((transaction, end), mut next) = (self.required[index], state.clone());
+        for (key, expected) in &transaction.reads {
+            let held = next.keys.entry(*key).or_default();
+            if let Some(value) = held.value.take_if(|_| expected.is_none())
+                && !self.expiring.contains(&value)
+            {
+                held.unknown_deletes += 1;
+                let possible = self.unknown_deletes.iter().filter(|(other, start)| other == key && *start <= end);
+                (held.unknown_deletes <= possible.count()).then_some(())?;
+            }
+            (held.value == *expected).then_some(())?;
+        }
+        for (key, value, revision) in &transaction.writes {
+            let held = next.keys.entry(*key).or_default();
+            revision.is_none_or(|revision| revision > held.revision).then_some(())?;
+            (held.value, held.revision) = (*value, revision.unwrap_or(held.revision));
+        }
+        next.skipped.extend(next.next..index);
+        next.skipped.retain(|other| *other != index);
+        next.next = next.next.max(index + 1);
+        Some(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Entries<'a> = &'a [(usize, ValueId)];
+
+    fn transaction(start: u64, end: Option<u64>, reads: Entries<'_>, writes: Entries<'_>) -> ObservedTransaction {
+        let writes = writes.iter().map(|(key, value)| (*key, *value, None)).collect();
+        ObservedTransaction { start: Time(start), end: end.map(Time), reads: reads.to_vec(), writes }
+    }
+
+    fn put(start: u64, end: Option<u64>, value: ValueId) -> ObservedTransaction {
+        transaction(start, end, &[], &[(0, value)])
+    }
+
+    fn get(start: u64, value: ValueId) -> ObservedTransaction {
+        transaction(start, Some(start + 1), &[(0, value)], &[])
+    }
+
+    fn passes(transactions: &[ObservedTransaction]) -> bool {
+        check_serializable(&StrongHistory { transactions: transactions.to_vec(), expiring: [9].into() }).is_none()
+    }
+
+    #[test]
+    fn read_must_see_the_latest_completed_write() {
+        assert!(passes(&[put(0, Some(1), Some(1)), put(2, Some(10), Some(2)), get(4, Some(1)), get(6, Some(2))]));
+        assert!(!passes(&[put(0, Some(1), Some(1)), put(2, Some(3), Some(2)), get(4, Some(1))]));
+        assert!(!passes(&[put(0, Some(1), Some(1)), put(2, Some(10), Some(2)), get(4, Some(2)), get(6, Some(1))]));
+        assert!(!passes(&[put(0, Some(1), Some(1)), get(2, None)]));
+        assert!(!passes(&[get(0, Some(1))]), "the write of this value was refused");
+    }
+
+    #[test]
+    fn write_with_an_unknown_outcome_takes_effect_at_most_once() {
+        assert!(passes(&[put(0, None, Some(1)), put(2, Some(3), Some(2)), get(4, Some(2)), get(6, Some(1))]));
+        assert!(!passes(&[put(0, None, Some(1)), get(2, Some(1)), put(4, Some(5), Some(2)), get(6, Some(1))]));
+        let delete_then_put = [put(0, None, None), put(2, Some(3), Some(1)), get(4, None), put(6, Some(7), Some(2))];
+        assert!(passes(&delete_then_put));
+        assert!(!passes(&[delete_then_put.as_slice(), &[get(8, None)]].concat()));
+    }
+
+    #[test]
+    fn expired_value_never_returns() {
+        assert!(passes(&[put(0, Some(1), Some(9)), get(2, Some(9)), get(4, None)]));
+        assert!(!passes(&[put(0, Some(1), Some(9)), get(2, None), get(4, Some(9))]));
+    }
+
+    #[test]
+    fn write_skew_and_partial_transactions_are_rejected() {
+        let both_absent = [(0, None), (1, None)];
+        let skew = [0, 1].map(|key| transaction(0, Some(9), &both_absent, &[(key, Some(key as u64))]));
+        assert!(!passes(&skew));
+        let write = transaction(0, Some(9), &[], &[(0, Some(1)), (1, Some(2))]);
+        assert!(!passes(&[write, transaction(1, Some(2), &[(0, Some(1)), (1, None)], &[])]));
+    }
+
+    #[test]
+    fn revisions_must_increase() {
+        let write = |start, revision| ObservedTransaction {
+            writes: vec![(0, Some(start), Some(revision))],
+            ..put(start, Some(start + 1), None)
+        };
+        assert!(passes(&[write(0, 4), write(2, 7)]));
+        assert!(!passes(&[write(0, 4), write(2, 4)]));
+    }
+}

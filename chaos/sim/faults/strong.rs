@@ -1,0 +1,54 @@
+//! An operator who creates the strong namespace and forces recoveries.
+
+use crate::config::RunConfig;
+use crate::engine::{Phase, Stream};
+use crate::workload::STRONG_PREFIX;
+use crate::world::World;
+use dunlin_core::base::KeyPrefix;
+use std::sync::Arc;
+
+/// The probability per inspection of forcing a recovery that is not needed. It must lose nothing.
+const NEEDLESS_RECOVERIES: f64 = 0.002;
+
+/// Revisions that a partition may use per microsecond of virtual time.
+const REVISIONS_PER_MICROSECOND: u64 = 1_000;
+
+/// Proposes the layouts that strong keys need.
+pub(crate) struct StrongOperator {
+    /// The base revision of the last recovery that the operator has decided on.
+    base_revision: u64,
+    /// The number of restores of the whole cluster that the operator has reacted to.
+    restores: usize,
+}
+
+impl StrongOperator {
+    /// Returns `None` if the run has no strong keys.
+    pub(crate) fn new(config: &RunConfig) -> Option<Self> {
+        config.strong.map(|_| Self { base_revision: 0, restores: 0 })
+    }
+
+    /// Proposes the next layout at `node` if its newest layout lacks the namespace or a recovery.
+    pub(crate) fn inspect(&mut self, world: &mut World, node: usize) {
+        let Some(layouts) = world.nodes[node].view().map(|view| Arc::clone(&view.layouts)) else { return };
+        let (newest, restores) = (layouts.newest(), world.clients.cluster_restores());
+        let is_needless = world.cx.phase() == Phase::Safety
+            && layouts.versions.len() == 1
+            && world.cx.stream(Stream::Strong).chance(NEEDLESS_RECOVERIES);
+        if std::mem::replace(&mut self.restores, restores) < restores || is_needless {
+            world.cx.count("strong: recovery forced");
+            self.base_revision = world.cx.now().0 * REVISIONS_PER_MICROSECOND;
+        }
+        let next = match newest.strong_generation() {
+            None => newest.with_strong_prefix(KeyPrefix::new(STRONG_PREFIX)),
+            Some(base) if base < self.base_revision => newest.with_forced_recovery(self.base_revision),
+            Some(_) => return,
+        };
+        world.propose_layout(node, newest.version, next.expect("the successor of a valid layout is valid"));
+    }
+
+    /// Returns whether the newest layout has everything that the operator has decided on.
+    pub(crate) fn is_finished(&self, world: &World) -> bool {
+        let generation = world.nodes.newest_layout().strong_generation();
+        self.restores == world.clients.cluster_restores() && generation >= Some(self.base_revision)
+    }
+}

@@ -1,0 +1,146 @@
+//! The strong keys and values that clients use, and the history of their requests.
+
+use crate::checkers::{ObservedTransaction, Property, StrongHistory, ValueId, Violation, check_serializable};
+use dunlin_core::base::{Key, Random, Time};
+use dunlin_core::causal::{Actor, live_hash};
+use dunlin_core::register::revision_dot;
+use dunlin_core::replication::{NewContent, Outcome};
+use std::collections::BTreeMap;
+
+/// The prefix of all strong keys.
+pub(crate) const STRONG_PREFIX: &str = "strong/";
+
+/// Share of the writes that are deletes.
+const DELETES: f64 = 0.15;
+
+/// The longest TTL in milliseconds.
+const MAX_TTL_MS: u64 = 3_000;
+
+/// Creates unique values, and records what clients have observed.
+pub(super) struct StrongKeys {
+    count: usize,
+    /// Counts the restores of the whole cluster. Clients use new keys after each, because writes may be lost.
+    restores: usize,
+    /// Share of the puts that have a TTL.
+    expiring: f64,
+    padding: usize,
+    last_value: u64,
+    history: StrongHistory,
+    /// The revision of each value that a response has reported, by key and value.
+    revisions: BTreeMap<(usize, u64), u64>,
+    /// The last value that any client has seen for each key, for conditions that often hold.
+    latest: BTreeMap<usize, ValueId>,
+    /// The times between which exclusive transactions that later committed held the prefix.
+    exclusive: Vec<(Time, Time)>,
+    violations: Vec<Violation>,
+}
+
+impl StrongKeys {
+    pub(super) fn new(count: usize, expiring: f64, padding: usize) -> Self {
+        let (history, revisions, latest, exclusive, violations) = Default::default();
+        Self { count, restores: 0, expiring, padding, last_value: 0, history, revisions, latest, exclusive, violations }
+    }
+
+    /// Returns the indices of the keys in use.
+    pub(super) fn in_use(&self) -> std::ops::Range<usize> {
+        self.restores * self.count..(self.restores + 1) * self.count
+    }
+
+    pub(super) fn on_cluster_restore(&mut self) {
+        self.restores += 1;
+    }
+
+    pub(super) fn pick(&self, random: &mut Random) -> usize {
+        self.in_use().start + random.below(self.count as u64) as usize
+    }
+
+    pub(super) fn key(index: usize) -> Key {
+        Key::new(format!("{STRONG_PREFIX}{index}")).expect("the key is short")
+    }
+
+    /// Draws a unique value, or `None` for a delete.
+    pub(super) fn new_value(&mut self, random: &mut Random) -> (ValueId, Option<NewContent>) {
+        if random.chance(DELETES) {
+            return (None, None);
+        }
+        self.last_value += 1;
+        let ttl_ms = random.chance(self.expiring).then(|| random.between(1, MAX_TTL_MS));
+        self.history.expiring.extend(ttl_ms.map(|_| self.last_value));
+        let value = self.bytes_of(self.last_value);
+        (Some(self.last_value), Some(NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms }))
+    }
+
+    pub(super) fn bytes_of(&self, value: u64) -> bytes::Bytes {
+        format!("{value}{}", " ".repeat(self.padding)).into()
+    }
+
+    /// Returns the last value that was seen for a key, with its revision.
+    pub(super) fn latest(&self, key: usize) -> Option<(u64, u64)> {
+        let value = (*self.latest.get(&key)?)?;
+        Some((value, *self.revisions.get(&(key, value))?))
+    }
+
+    /// Returns the value that has this hash of live dots, if any response has reported its revision.
+    pub(super) fn with_live_hash(&self, key: usize, hash: u64) -> Option<ValueId> {
+        let mut known = self.revisions.range((key, 0)..(key + 1, 0));
+        let value = known.find(|(_, revision)| hash_of(**revision) == hash).map(|((_, value), _)| Some(*value));
+        if hash == 0 { Some(None) } else { value }
+    }
+
+    /// Returns the value in the outcome of a read.
+    pub(super) fn value_read(&mut self, key: usize, outcome: &Outcome) -> ValueId {
+        let Outcome::Read(read) = outcome else { panic!("{outcome:?} is not the outcome of a read") };
+        let version = read.state.versions.first();
+        let parse = |bytes: &[u8]| std::str::from_utf8(bytes).ok()?.trim_end().parse::<u64>().ok();
+        let value = version.map(|version| parse(&version.content.value).unwrap_or(u64::MAX));
+        if let Some(dot) = version.map(|version| version.dot).filter(|dot| dot.actor == Actor::STRONG) {
+            self.note_revision(key, value, dot.counter);
+        }
+        value
+    }
+
+    /// Returns the revision in the outcome of a write of `value`.
+    pub(super) fn revision_written(&mut self, key: usize, value: ValueId, outcome: &Outcome) -> u64 {
+        let Outcome::Written(written) = outcome else { panic!("{outcome:?} is not the outcome of a write") };
+        let revision = written.context.of(Actor::STRONG).map_or(0, |revisions| revisions.highest());
+        self.note_revision(key, value, revision);
+        revision
+    }
+
+    fn note_revision(&mut self, key: usize, value: ValueId, revision: u64) {
+        self.latest.insert(key, value);
+        let before = value.and_then(|value| self.revisions.insert((key, value), revision));
+        if before.is_some_and(|before| before != revision) {
+            self.fail(format!("value {value:?} of key {key} has the revisions {before:?} and {revision}"));
+        }
+    }
+
+    pub(super) fn record(&mut self, transaction: ObservedTransaction) {
+        self.history.transactions.push(transaction);
+    }
+
+    pub(super) fn record_exclusive(&mut self, from: Time, until: Time) {
+        self.exclusive.push((from, until));
+    }
+
+    pub(super) fn fail(&mut self, detail: String) {
+        self.violations.push(Violation::new(Property::Serializability, detail));
+    }
+
+    /// Checks the whole history.
+    pub(super) fn check(&self) -> Vec<Violation> {
+        let writes = self.history.transactions.iter().filter(|transaction| !transaction.writes.is_empty());
+        let intruders = writes.filter(|write| {
+            self.exclusive.iter().any(|(from, until)| write.start > *from && write.end.is_some_and(|end| end < *until))
+        });
+        let intruded = intruders.map(|write| {
+            Violation::new(Property::Serializability, format!("{write:?} succeeded during an exclusive transaction"))
+        });
+        self.violations.iter().cloned().chain(intruded).chain(check_serializable(&self.history)).collect()
+    }
+}
+
+/// Returns the hash of live dots that a key has at this revision.
+pub(super) fn hash_of(revision: u64) -> u64 {
+    live_hash([revision_dot(revision)].into_iter())
+}

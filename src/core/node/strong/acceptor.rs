@@ -1,0 +1,167 @@
+//! The CASPaxos acceptor. It decides on its pending vote, and responds from its durable vote (acceptor rule).
+
+use crate::base::{Key, Mutation, broken};
+use crate::causal::{Actor, DotSet, Filled};
+use crate::control::StoreCheck;
+use crate::node::context::Context;
+use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
+use crate::register::{Register, RegisterBallot, RegisterVote, VoterId};
+use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, VoteReport};
+use crate::ring::PartitionId;
+use crate::store::{Body, Durability};
+use std::sync::Arc;
+
+pub(super) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongResponse) {
+    cx.send(&[caller.node], Message::Strong(StrongMessage::Response(caller.id, response)));
+}
+
+/// Returns whether this node may vote on a partition's register and report its vote.
+///
+/// Its disk must keep votes across a power loss, and its peers must have confirmed that the disk was not rolled back.
+pub(super) fn may_vote(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
+    cx.is_replica(partition)
+        && cx.view.store_check == StoreCheck::Confirmed
+        && cx.config.durability == Durability::Fsync
+        && !store.get(partition).is_some_and(Replica::is_corrupt)
+}
+
+pub(super) fn prepare(
+    cx: &mut Context,
+    store: &mut LocalStore,
+    caller: StrongCaller,
+    partition: PartitionId,
+    ballot: RegisterBallot,
+) {
+    vote(cx, store, (caller, VotePhase::Prepare), partition, |vote| {
+        (ballot >= vote.promised).then(|| RegisterVote { promised: ballot, ..vote.clone() })
+    });
+}
+
+pub(super) fn accept(
+    cx: &mut Context,
+    store: &mut LocalStore,
+    caller: StrongCaller,
+    partition: PartitionId,
+    register: Arc<Register>,
+) {
+    let stamp = register.head.stamp;
+    vote(cx, store, (caller, VotePhase::Accept), partition, |vote| {
+        let is_latest = vote.accepted.as_ref().is_none_or(|accepted| stamp >= accepted.head.stamp);
+        let is_promised = stamp.ballot >= vote.promised || broken(Mutation::IgnorePromise);
+        let promised = stamp.ballot.max(vote.promised);
+        (is_promised && is_latest).then(|| RegisterVote { voter: vote.voter, promised, accepted: Some(register) })
+    });
+}
+
+/// Appends the vote that `decide` computes from the pending one, or rejects the request if it returns `None`.
+fn vote(
+    cx: &mut Context,
+    store: &mut LocalStore,
+    (caller, phase): (StrongCaller, VotePhase),
+    partition: PartitionId,
+    decide: impl FnOnce(&RegisterVote) -> Option<RegisterVote>,
+) {
+    if !may_vote(cx, store, partition) {
+        return respond(cx, caller, StrongResponse::Unavailable);
+    }
+    let current = store.replica(partition).pending_vote();
+    let Some(mut next) = decide(current) else {
+        return respond(cx, caller, StrongResponse::Rejected(current.promised));
+    };
+    next.voter.get_or_insert_with(|| VoterId(cx.random.u64()));
+    store.append(cx, partition, Body::Vote(next), Completion::Vote(caller, phase));
+}
+
+/// Responds to the request whose vote has just become durable.
+pub(crate) fn on_vote_durable(
+    cx: &mut Context,
+    store: &mut LocalStore,
+    partition: PartitionId,
+    caller: StrongCaller,
+    phase: VotePhase,
+) {
+    let replica = store.replica(partition);
+    let vote = &replica.table().vote;
+    let response = match phase {
+        VotePhase::Accept => vote.voter.map_or(StrongResponse::Unavailable, StrongResponse::Accepted),
+        VotePhase::Prepare => {
+            let mut stored = DotSet::EMPTY;
+            replica.table().clock.of(Actor::STRONG).inspect(|revisions| stored.insert_all(Actor::STRONG, revisions));
+            StrongResponse::Promised { vote: vote.clone(), stored: replica.is_healthy().then_some(stored) }
+        }
+    };
+    respond(cx, caller, response);
+}
+
+pub(crate) fn on_vote_failed(cx: &mut Context, caller: StrongCaller) {
+    respond(cx, caller, StrongResponse::Unavailable);
+}
+
+pub(super) fn read(cx: &mut Context, store: &mut LocalStore, caller: StrongCaller, key: &Key) {
+    let partition = cx.partition_of(key);
+    if !cx.is_replica(partition) {
+        return respond(cx, caller, StrongResponse::Unavailable);
+    }
+    if let Some(found) = store.read(cx, partition, key, ReadTag::Strong(caller)) {
+        on_key_loaded(cx, store, partition, caller, found);
+    }
+}
+
+/// Responds to a read with the key's stored state and the current durable vote.
+pub(crate) fn on_key_loaded(
+    cx: &mut Context,
+    store: &mut LocalStore,
+    partition: PartitionId,
+    caller: StrongCaller,
+    found: Found,
+) {
+    let response = match found.into_state().filter(|_| may_vote(cx, store, partition)) {
+        Some((key, state)) => {
+            let replica = store.replica(partition);
+            let mut report = report(&replica.table().vote, |register| key_report(register, &key));
+            report.detail.stored = replica.is_healthy().then(|| strong_part(state));
+            StrongResponse::Read(Box::new(report))
+        }
+        None => StrongResponse::Unavailable,
+    };
+    respond(cx, caller, response);
+}
+
+fn key_report(register: &Register, key: &Key) -> KeyReport {
+    KeyReport {
+        change: register.pending.get(key).and_then(|write| write.change.clone()),
+        lock: register.locks.get(key).filter(|lock| lock.revision.is_some()).cloned(),
+        irrelevant: register.revisions_irrelevant_to(key),
+        stored: None,
+    }
+}
+
+/// Removes the versions and dots of eventual writes, which a node with an outdated layout may have made (no-mixing
+/// rule).
+fn strong_part(mut state: Filled) -> Filled {
+    state.versions.retain(|version| version.dot.actor == Actor::STRONG);
+    let mut context = DotSet::EMPTY;
+    state.context.of(Actor::STRONG).inspect(|revisions| context.insert_all(Actor::STRONG, revisions));
+    Filled { context, ..state }
+}
+
+/// Responds with the pending and locked keys of this shard's partitions.
+pub(super) fn list_unstored(cx: &mut Context, store: &LocalStore, caller: StrongCaller, prefix: &[u8]) {
+    let keys = |register: &Register| {
+        let keys = register.pending.keys().chain(register.locks.keys());
+        keys.filter(|key| key.as_bytes().starts_with(prefix)).cloned().collect()
+    };
+    let voting = store.replicas().filter(|(partition, _)| may_vote(cx, store, *partition));
+    let reports = voting.map(|(partition, replica)| (partition, report(&replica.table().vote, keys))).collect();
+    respond(cx, caller, StrongResponse::Unstored(reports));
+}
+
+fn report<T: Default>(vote: &RegisterVote, detail: impl FnOnce(&Register) -> T) -> VoteReport<T> {
+    let register = vote.accepted.as_deref();
+    VoteReport {
+        voter: vote.voter,
+        generation: vote.promised.generation,
+        head: register.map(|register| register.head.clone()).unwrap_or_default(),
+        detail: register.map(detail).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,318 @@
+//! A deterministic executor for protocol steps that are written as `async` functions.
+//!
+//! Tasks run only while the shard handles an input, in the order in which they were woken. Their only way to wait is a
+//! [`Call`], and their only effects are messages and responses, so they perform no I/O and behave the same under every
+//! driver. The mutexes are never contended; they only make the shard `Send`.
+
+use crate::base::{NodeId, NodeMap, Nodes, Now, Random, Time};
+use crate::control::View;
+use crate::node::context::{Context, NodeEvent, Origin, Timer};
+use crate::node::local::StrongCaller;
+use crate::replication::{Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
+use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Wake, Waker};
+use std::time::Duration;
+
+/// A peer counts as unresponsive while its oldest unanswered request has an age in this range. The lower bound is far
+/// above a round trip with an fsync, because competing proposers are costly. After the upper bound it is tried again.
+const UNRESPONSIVE: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(5);
+
+type Task = BoxFuture<'static, ()>;
+
+/// Owns and polls the tasks of one shard.
+pub(super) struct Executor {
+    io: Io,
+    tasks: BTreeMap<u64, (Task, Waker)>,
+    woken: Arc<Mutex<VecDeque<u64>>>,
+    last_task: u64,
+}
+
+struct TaskWaker {
+    task: u64,
+    woken: Arc<Mutex<VecDeque<u64>>>,
+}
+
+/// A task's access to its environment: time, the cluster view, randomness and messages. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Io(Arc<Mutex<Environment>>);
+
+struct Environment {
+    now: Now,
+    view: Arc<View>,
+    random: Random,
+    /// Call ids advance by the number of shards, so that responses are routed to this shard.
+    last_call: u64,
+    shards: u64,
+    calls: BTreeMap<u64, OpenCall>,
+    deadlines: BTreeSet<(Time, u64)>,
+    /// For each peer, the time of the first request since its last response.
+    waiting_since: BTreeMap<NodeId, Time>,
+    outputs: Vec<Output>,
+    spawned: Vec<Task>,
+}
+
+struct OpenCall {
+    waiting: NodeMap<()>,
+    deadline: Time,
+    responses: UnboundedSender<(NodeId, StrongResponse)>,
+}
+
+enum Output {
+    Send(Nodes, Message),
+    Respond(Origin, Outcome),
+    Event(NodeEvent),
+}
+
+/// A request that was sent to some nodes. Dropping it discards later responses.
+pub(super) struct Call {
+    io: Io,
+    id: u64,
+    responses: UnboundedReceiver<(NodeId, StrongResponse)>,
+}
+
+/// Locks a mutex. It cannot be poisoned in production, where a panic ends the process.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        lock(&self.woken).push_back(self.task);
+    }
+}
+
+impl Executor {
+    pub(super) fn new(cx: &Context) -> Self {
+        let (mut random, shards) = (cx.random.clone().fork(), cx.me.shards as u64);
+        let environment = Environment {
+            now: cx.now,
+            view: Arc::clone(&cx.view),
+            // Start at a random id, so that a late response to a previous process matches no call of this one.
+            last_call: (random.u64() >> 16) * shards + cx.me.shard as u64,
+            shards,
+            random,
+            calls: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            waiting_since: BTreeMap::new(),
+            outputs: Vec::new(),
+            spawned: Vec::new(),
+        };
+        Self { io: Io(Arc::new(Mutex::new(environment))), tasks: BTreeMap::new(), woken: Arc::default(), last_task: 0 }
+    }
+
+    pub(super) fn io(&self) -> &Io {
+        &self.io
+    }
+
+    /// Returns the number of unfinished tasks.
+    pub(super) fn tasks(&self) -> usize {
+        self.tasks.len()
+    }
+
+    /// Runs `action`, polls tasks until all of them wait, and passes their effects to `cx`.
+    pub(super) fn enter(&mut self, cx: &mut Context, action: impl FnOnce(&Io)) {
+        {
+            let mut environment = self.io.lock();
+            (environment.now, environment.view) = (cx.now, Arc::clone(&cx.view));
+        }
+        action(&self.io);
+        while let Some(id) = self.next_woken() {
+            let Some((task, waker)) = self.tasks.get_mut(&id) else { continue };
+            if task.as_mut().poll(&mut std::task::Context::from_waker(waker)).is_ready() {
+                self.tasks.remove(&id);
+            }
+        }
+        let mut environment = self.io.lock();
+        for output in environment.outputs.drain(..) {
+            match output {
+                Output::Send(to, message) => cx.send(&to, message),
+                Output::Respond(origin, outcome) => cx.respond(origin, outcome),
+                Output::Event(event) => cx.emit(event),
+            }
+        }
+        match environment.deadlines.first() {
+            Some((deadline, _)) => cx.timers.set(*deadline, Timer::StrongTasks),
+            None => cx.timers.cancel(Timer::StrongTasks),
+        }
+    }
+
+    /// Adopts newly spawned tasks, and returns the next task to poll.
+    fn next_woken(&mut self) -> Option<u64> {
+        let spawned = std::mem::take(&mut self.io.lock().spawned);
+        for task in spawned {
+            self.last_task += 1;
+            let waker = Waker::from(Arc::new(TaskWaker { task: self.last_task, woken: Arc::clone(&self.woken) }));
+            self.tasks.insert(self.last_task, (task, waker));
+            lock(&self.woken).push_back(self.last_task);
+        }
+        lock(&self.woken).pop_front()
+    }
+}
+
+impl Io {
+    fn lock(&self) -> MutexGuard<'_, Environment> {
+        lock(&self.0)
+    }
+
+    pub(super) fn now(&self) -> Now {
+        self.lock().now
+    }
+
+    /// Returns the monotonic time at which `duration` will have passed.
+    pub(super) fn after(&self, duration: Duration) -> Time {
+        self.now().time + duration
+    }
+
+    pub(super) fn view(&self) -> Arc<View> {
+        Arc::clone(&self.lock().view)
+    }
+
+    pub(super) fn random(&self) -> u64 {
+        self.lock().random.u64()
+    }
+
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.lock().spawned.push(Box::pin(task));
+    }
+
+    pub(super) fn emit(&self, event: NodeEvent) {
+        self.lock().outputs.push(Output::Event(event));
+    }
+
+    /// Sends the outcome of a client's request.
+    pub(super) fn respond(&self, origin: Origin, outcome: Outcome) {
+        self.lock().outputs.push(Output::Respond(origin, outcome));
+    }
+
+    /// Sends the response to another task's call.
+    pub(super) fn reply(&self, caller: StrongCaller, response: StrongResponse) {
+        let message = Message::Strong(StrongMessage::Response(caller.id, response));
+        self.lock().outputs.push(Output::Send(Nodes::from_slice(&[caller.node]), message));
+    }
+
+    /// Sends a request to those of `nodes` that are up, which may include this node.
+    pub(super) fn call(&self, nodes: &[NodeId], request: StrongRequest, deadline: Time) -> Call {
+        self.call_with(nodes, |id| Message::Strong(StrongMessage::Request(id, request)), deadline)
+    }
+
+    /// Like [`Self::call`], for any message that `message` builds from the call's id.
+    pub(super) fn call_with(&self, nodes: &[NodeId], message: impl FnOnce(u64) -> Message, deadline: Time) -> Call {
+        let view = self.view();
+        let to: Nodes = nodes.iter().copied().filter(|node| view.is_up(*node)).collect();
+        let call = self.open(&to, deadline);
+        let mut environment = self.lock();
+        let now = environment.now.time;
+        for node in to.iter().filter(|node| **node != view.me) {
+            let since = environment.waiting_since.entry(*node).or_insert(now);
+            if now.since(*since) >= UNRESPONSIVE.end {
+                *since = now;
+            }
+        }
+        if to.is_empty() {
+            environment.close(call.id);
+        }
+        environment.outputs.push(Output::Send(to, message(call.id)));
+        drop(environment);
+        call
+    }
+
+    fn open(&self, nodes: &[NodeId], deadline: Time) -> Call {
+        let (sender, responses) = unbounded();
+        let mut environment = self.lock();
+        environment.last_call += environment.shards;
+        let (id, waiting) = (environment.last_call, nodes.iter().map(|node| (*node, ())).collect());
+        environment.calls.insert(id, OpenCall { waiting, deadline, responses: sender });
+        environment.deadlines.insert((deadline, id));
+        Call { io: self.clone(), id, responses }
+    }
+
+    pub(super) async fn sleep_until(&self, deadline: Time) {
+        self.open(&[], deadline).next().await;
+    }
+
+    /// Returns a random time within the next `longest`, at least one millisecond from now.
+    pub(super) fn jittered(&self, longest: Duration) -> Time {
+        let micros = self.lock().random.between(1_000, longest.as_micros() as u64);
+        self.after(Duration::from_micros(micros))
+    }
+
+    /// Returns whether a peer has stopped responding, although the failure detector still considers it up.
+    pub(super) fn is_unresponsive(&self, node: NodeId) -> bool {
+        let environment = self.lock();
+        let since = environment.waiting_since.get(&node);
+        since.is_some_and(|since| UNRESPONSIVE.contains(&environment.now.time.since(*since)))
+    }
+
+    /// Passes a response to its call. Duplicates and responses to closed calls are ignored.
+    pub(super) fn deliver(&self, from: NodeId, id: u64, response: StrongResponse) {
+        let mut environment = self.lock();
+        environment.waiting_since.remove(&from);
+        let Some(call) = environment.calls.get_mut(&id).filter(|call| call.waiting.contains_key(&from)) else { return };
+        // Each shard of a peer sends its own list of keys.
+        if !matches!(response, StrongResponse::Unstored(_)) {
+            call.waiting.remove(&from);
+        }
+        if call.responses.unbounded_send((from, response)).is_err() || call.waiting.is_empty() {
+            environment.close(id);
+        }
+    }
+
+    /// Stops waiting for the peers that `is_lost` selects.
+    pub(super) fn abandon(&self, is_lost: impl Fn(NodeId) -> bool) {
+        let mut environment = self.lock();
+        environment.waiting_since.retain(|node, _| !is_lost(*node));
+        let mut ended = Vec::new();
+        for (id, call) in environment.calls.iter_mut().filter(|(_, call)| !call.waiting.is_empty()) {
+            call.waiting.retain(|node| !is_lost(node));
+            ended.extend(call.waiting.is_empty().then_some(*id));
+        }
+        ended.into_iter().for_each(|id| environment.close(id));
+    }
+
+    pub(super) fn close_overdue_calls(&self) {
+        let mut environment = self.lock();
+        while let Some(&(_, id)) = environment.deadlines.first().filter(|(at, _)| *at <= environment.now.time) {
+            environment.close(id);
+        }
+    }
+}
+
+impl Environment {
+    /// Ends a call. Dropping its sender wakes the task that waits for it.
+    fn close(&mut self, id: u64) {
+        if let Some(call) = self.calls.remove(&id) {
+            self.deadlines.remove(&(call.deadline, id));
+        }
+    }
+}
+
+impl Call {
+    /// Returns the next response, or `None` once the deadline has passed or all nodes have responded or gone down.
+    pub(super) async fn next(&mut self) -> Option<(NodeId, StrongResponse)> {
+        self.responses.next().await
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.io.lock().close(self.id);
+    }
+}
+
+impl fmt::Debug for Executor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Executor").field("tasks", &self.tasks.len()).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Io {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Io").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,180 @@
+//! Strong keys and transactions. See docs/internals/strong-consistency.md.
+//!
+//! | File | Responsibility |
+//! |---|---|
+//! | `acceptor` | Votes on registers and reports them to readers |
+//! | `proposer` | Runs the Paxos rounds of one partition |
+//! | `edit`, `voters` | Compute the next register |
+//! | `replicate` | Stores chosen writes as ordinary objects |
+//! | `read` | Reads registers from a quorum |
+//! | `request` | Client requests for one key |
+//! | `commit` | Two-phase commit |
+//! | `interactive`, `open_transactions` | Interactive transactions |
+//! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
+//!
+//! Only the acceptor and the sweep use the local store. All other parts are `async` functions that exchange messages,
+//! also with their own node. The `executor` polls them deterministically while the shard handles an input.
+
+mod acceptor;
+mod commit;
+mod edit;
+mod executor;
+mod interactive;
+mod open_transactions;
+mod proposer;
+mod read;
+mod replicate;
+mod request;
+mod sweep;
+mod voters;
+
+pub(crate) use acceptor::{on_key_loaded, on_vote_durable, on_vote_failed};
+
+use crate::base::limits::MAX_OPEN_COMMANDS;
+use crate::base::{Key, NodeId};
+use crate::control::View;
+use crate::node::context::{Context, NodeEvent, Origin};
+use crate::node::local::{LocalStore, StrongCaller};
+use crate::replication::{
+    Command, Failure, Outcome, Step, StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest,
+    StrongResponse,
+};
+use crate::ring::PartitionId;
+use executor::Executor;
+use open_transactions::OpenTransactions;
+use proposer::{Proposal, ProposerHandle};
+use request::Request;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use sweep::Sweep;
+
+/// One shard's work on strong keys.
+#[derive(Debug)]
+pub(crate) struct Strong {
+    executor: Executor,
+    /// A proposer starts with its partition's first step, and then keeps its ballot between rounds.
+    proposers: BTreeMap<PartitionId, ProposerHandle>,
+    /// Only the first shard has interactive transactions.
+    transactions: OpenTransactions,
+    sweep: Sweep,
+}
+
+impl Strong {
+    pub(crate) fn new(cx: &mut Context) -> Self {
+        let executor = Executor::new(cx);
+        Sweep::schedule(cx);
+        let transactions = OpenTransactions::new(executor.io());
+        Self { executor, proposers: BTreeMap::new(), transactions, sweep: Sweep::default() }
+    }
+
+    /// Starts a client's read or write of a strong key.
+    pub(crate) fn start_command(&mut self, cx: &mut Context, origin: Origin, command: Command) {
+        let Command { key, operation, options } = command;
+        self.start(cx, origin, options.timeout_ms, |request| async move { request.execute(key, operation).await });
+    }
+
+    /// Starts a client's request that involves several keys.
+    pub(crate) fn start_strong_command(&mut self, cx: &mut Context, origin: Origin, command: StrongCommand) {
+        let transactions = self.transactions.clone();
+        self.start(cx, origin, command.timeout_ms, |request| async move {
+            match command.operation {
+                StrongOperation::Execute(transaction) => {
+                    commit::execute(&request, &transaction).await.map(Outcome::Strong)
+                }
+                StrongOperation::Begin { user, ttl_ms, exclusive } => {
+                    interactive::begin(&request, transactions, user, Duration::from_millis(ttl_ms), exclusive).await
+                }
+                StrongOperation::Continue(interactive) => open_transactions::forward(&request, interactive).await,
+                StrongOperation::ListOpen => Ok(open_transactions::list_all(&request).await),
+                StrongOperation::ListUnstored { prefix } => {
+                    read::unstored_keys(request.io(), prefix, request.deadline())
+                        .await
+                        .map(StrongOutcome::Keys)
+                        .map(Outcome::Strong)
+                }
+            }
+        });
+    }
+
+    fn start<F>(&mut self, cx: &mut Context, origin: Origin, timeout_ms: u64, run: impl FnOnce(Request) -> F)
+    where
+        F: Future<Output = Result<Outcome, Failure>> + Send + 'static,
+    {
+        if self.executor.tasks() >= MAX_OPEN_COMMANDS + self.proposers.len() {
+            cx.emit(NodeEvent::Overloaded);
+            return cx.fail(origin, Failure::Overloaded);
+        }
+        self.executor.enter(cx, |io| {
+            let (responder, outcome) = (io.clone(), run(Request::new(io, Duration::from_millis(timeout_ms))));
+            io.spawn(async move { responder.respond(origin, outcome.await.unwrap_or_else(Outcome::Failed)) });
+        });
+    }
+
+    /// Requests that the proposer deletes a key if it has expired by the proposer's clock (strong-expiry rule).
+    pub(crate) fn expire(&mut self, cx: &mut Context, key: Key) {
+        let chore = sweep::Chore::Step(cx.partition_of(&key), Step::Get(key));
+        self.executor.enter(cx, |io| io.spawn(chore.run(io.clone())));
+    }
+
+    pub(crate) fn on_message(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        message: StrongMessage,
+    ) {
+        match message {
+            StrongMessage::Request(id, request) => self.serve(cx, store, StrongCaller { node: from, id }, request),
+            StrongMessage::Response(id, response) => self.executor.enter(cx, |io| io.deliver(from, id, response)),
+        }
+    }
+
+    fn serve(&mut self, cx: &mut Context, store: &mut LocalStore, caller: StrongCaller, request: StrongRequest) {
+        match request {
+            StrongRequest::Prepare(partition, ballot) => acceptor::prepare(cx, store, caller, partition, ballot),
+            StrongRequest::Accept(partition, register) => acceptor::accept(cx, store, caller, partition, register),
+            StrongRequest::Read(key) => acceptor::read(cx, store, caller, &key),
+            StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
+            StrongRequest::Propose { partition, step, timeout_ms } => {
+                if let Err(failure) = proposer::admit(cx, store, partition, &step) {
+                    return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure)));
+                }
+                let promised = store.replica(partition).pending_vote().promised;
+                let proposal = Proposal::new(caller, step, cx.now.time, Duration::from_millis(timeout_ms));
+                self.executor.enter(cx, |io| {
+                    let proposer = self.proposers.entry(partition).or_insert_with(|| proposer::spawn(io, partition));
+                    proposer.submit(proposal, promised);
+                });
+            }
+            StrongRequest::Continue { request, timeout_ms } => self.executor.enter(cx, |io| {
+                self.transactions.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, request);
+            }),
+            StrongRequest::ListOpen => {
+                let open = Outcome::Strong(StrongOutcome::Open(self.transactions.list()));
+                acceptor::respond(cx, caller, StrongResponse::Outcome(open));
+            }
+        }
+    }
+
+    /// Wakes the tasks whose deadlines have passed.
+    pub(crate) fn on_task_timer(&mut self, cx: &mut Context) {
+        self.executor.enter(cx, executor::Io::close_overdue_calls);
+    }
+
+    pub(crate) fn on_sweep_timer(&mut self, cx: &mut Context, store: &LocalStore) {
+        let chores = self.sweep.scan(cx, store);
+        self.executor.enter(cx, |io| chores.into_iter().for_each(|chore| io.spawn(chore.run(io.clone()))));
+    }
+
+    /// Must be called when a vote or the state of a replica has changed.
+    pub(crate) fn on_metadata_change(cx: &mut Context) {
+        Sweep::schedule(cx);
+    }
+
+    /// Stops waiting for peers that have gone down or restarted since the `previous` view.
+    pub(crate) fn on_view_change(&mut self, cx: &mut Context, previous: &View) {
+        let view = std::sync::Arc::clone(&cx.view);
+        self.executor.enter(cx, |io| io.abandon(|peer| previous.boot_id_of(peer) != view.boot_id_of(peer)));
+        Sweep::schedule(cx);
+    }
+}

@@ -1,0 +1,163 @@
+//! The table of a node's interactive transactions, and the routing of requests to them.
+
+use super::executor::{Io, lock};
+use super::request::Request;
+use crate::base::NodeId;
+use crate::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS};
+use crate::node::local::StrongCaller;
+use crate::replication::{
+    Failure, InteractiveOperation, InteractiveRequest, OpenTransaction, Outcome, StrongOutcome, StrongRequest,
+    StrongResponse, TransactionError, TransactionId,
+};
+use futures_channel::mpsc::{Receiver, Sender, channel};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+/// Number of ended transactions whose outcome a repeated commit can still return.
+const MAX_REMEMBERED_OUTCOMES: usize = 65_536;
+
+/// Maximum number of requests that wait for one transaction. Further requests fail as overloaded.
+const MAX_WAITING_REQUESTS: usize = 256;
+
+/// An operation that waits for its transaction.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    pub(super) request: Request,
+    pub(super) caller: StrongCaller,
+    pub(super) operation: InteractiveOperation,
+}
+
+/// The interactive transactions that this process has started. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct OpenTransactions(Arc<Mutex<Table>>);
+
+#[derive(Debug)]
+struct Table {
+    last: TransactionId,
+    open: BTreeMap<u64, (OpenTransaction, Sender<Waiting>)>,
+    /// The total of [`OpenTransaction::bytes`].
+    bytes: usize,
+    /// The user of each recently ended transaction, and the outcome of committing it.
+    ended: BTreeMap<u64, (String, Outcome)>,
+}
+
+fn not_found() -> Outcome {
+    Outcome::Failed(TransactionError::NotFound.into())
+}
+
+/// Returns the failure for a transaction whose state is unavailable. A commit may have succeeded before, so the client
+/// must not be told to run the transaction again.
+fn lost(request: &InteractiveRequest) -> Failure {
+    match request.operation {
+        InteractiveOperation::Commit => unknown(request.id.node),
+        _ => TransactionError::NotFound.into(),
+    }
+}
+
+fn unknown(node: NodeId) -> Failure {
+    Failure::OutcomeUnknown { required: 1, acks: 0, coordinator: Some(node) }
+}
+
+/// Sends a request to the node that holds its transaction, which may be this node.
+pub(super) async fn forward(request: &Request, interactive: InteractiveRequest) -> Result<Outcome, Failure> {
+    let (io, node) = (request.io(), interactive.id.node);
+    let view = io.view();
+    if node != view.me && !view.peers.contains_key(&node) && !view.layouts.members().contains(&node) {
+        return Err(TransactionError::NotFound.into());
+    }
+    if !view.is_up(node) {
+        return Err(lost(&interactive));
+    }
+    // The holder gets less time, so that its failure arrives before the timeout.
+    let timeout_ms = (request.remaining() / 8 * 7).as_millis() as u64;
+    let message = StrongRequest::Continue { request: interactive, timeout_ms };
+    match io.call(&[node], message, request.deadline()).next().await {
+        Some((_, StrongResponse::Outcome(outcome))) => Ok(outcome),
+        _ => Err(unknown(node)),
+    }
+}
+
+/// Returns the open transactions of all nodes that respond in time.
+pub(super) async fn list_all(request: &Request) -> Outcome {
+    let view = request.io().view();
+    let nodes: Vec<NodeId> = view.peers.keys().copied().chain([view.me]).collect();
+    let (mut call, mut all) = (request.io().call(&nodes, StrongRequest::ListOpen, request.deadline()), Vec::new());
+    while let Some((_, response)) = call.next().await {
+        if let StrongResponse::Outcome(Outcome::Strong(StrongOutcome::Open(open))) = response {
+            all.extend(open);
+        }
+    }
+    all.sort_by_key(|transaction| transaction.id);
+    Outcome::Strong(StrongOutcome::Open(all))
+}
+
+impl OpenTransactions {
+    pub(super) fn new(io: &Io) -> Self {
+        let last = TransactionId { node: io.view().me, process: io.random(), number: 0 };
+        Self(Arc::new(Mutex::new(Table { last, open: BTreeMap::new(), bytes: 0, ended: BTreeMap::new() })))
+    }
+
+    /// Adds the transaction that `summary` builds from a new id. Returns its summary and its queue of operations.
+    pub(super) fn add(
+        &self,
+        summary: impl FnOnce(TransactionId) -> OpenTransaction,
+    ) -> Result<(OpenTransaction, Receiver<Waiting>), TransactionError> {
+        let mut table = lock(&self.0);
+        if table.open.len() >= MAX_OPEN_TRANSACTIONS {
+            return Err(TransactionError::TooManyOpen);
+        }
+        table.last.number += 1;
+        let (summary, (sender, receiver)) = (summary(table.last), channel(MAX_WAITING_REQUESTS));
+        table.open.insert(summary.id.number, (summary.clone(), sender));
+        Ok((summary, receiver))
+    }
+
+    /// Returns whether the node's memory budget allows its transactions to buffer `bytes` more.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        lock(&self.0).bytes + bytes <= MAX_OPEN_TRANSACTION_BYTES
+    }
+
+    pub(super) fn update(&self, summary: &OpenTransaction) {
+        let table = &mut *lock(&self.0);
+        if let Some((held, _)) = table.open.get_mut(&summary.id.number) {
+            table.bytes = table.bytes - held.bytes + summary.bytes;
+            held.clone_from(summary);
+        }
+    }
+
+    /// Removes a transaction. `committed` is the outcome of its commit, or `None` if it ended without one.
+    pub(super) fn end(&self, id: TransactionId, committed: Option<Outcome>) {
+        let mut table = lock(&self.0);
+        let Some((summary, _)) = table.open.remove(&id.number) else { return };
+        table.bytes -= summary.bytes;
+        table.ended.insert(id.number, (summary.user, committed.unwrap_or_else(not_found)));
+        if table.ended.len() > MAX_REMEMBERED_OUTCOMES {
+            table.ended.pop_first();
+        }
+    }
+
+    pub(super) fn list(&self) -> Vec<OpenTransaction> {
+        lock(&self.0).open.values().map(|(summary, _)| summary.clone()).collect()
+    }
+
+    /// Queues an operation for its transaction, or responds at once if that is not open.
+    pub(super) fn submit(&self, request: Request, caller: StrongCaller, interactive: InteractiveRequest) {
+        let io = request.io().clone();
+        let table = &mut *lock(&self.0);
+        let (id, is_commit) = (interactive.id, interactive.operation == InteractiveOperation::Commit);
+        let is_allowed = |owner: &String| interactive.user.as_ref().is_none_or(|user| user == owner);
+        let outcome = match (table.open.get_mut(&id.number), table.ended.get(&id.number)) {
+            _ if id.process != table.last.process => Outcome::Failed(lost(&interactive)),
+            (Some((summary, queue)), _) if is_allowed(&summary.user) => {
+                match queue.try_send(Waiting { request, caller, operation: interactive.operation }) {
+                    Ok(()) => return,
+                    Err(_) => Outcome::Failed(Failure::Overloaded),
+                }
+            }
+            (None, Some((user, outcome))) if is_commit && is_allowed(user) => outcome.clone(),
+            (None, None) if (1..=table.last.number).contains(&id.number) => Outcome::Failed(lost(&interactive)),
+            _ => not_found(),
+        };
+        io.reply(caller, StrongResponse::Outcome(outcome));
+    }
+}

@@ -1,0 +1,442 @@
+//! The CASPaxos proposer of one partition. It runs one round at a time, with all steps that are waiting.
+//!
+//! The proposer keeps its ballot until a round fails, so a round normally costs one round trip and one fsync.
+
+use super::edit::Edit;
+use super::executor::Io;
+use super::voters::{Voters, first_register, next_voters};
+use super::{read, replicate};
+use crate::base::{Mutation, Time, broken};
+use crate::causal::DotSet;
+use crate::node::context::{Context, DiskSpace, NodeEvent};
+use crate::node::local::{LocalStore, StrongCaller};
+use crate::register::{Register, RegisterBallot, RegisterVote, Stamp};
+use crate::replication::{Failure, Step, StepResult, StrongRequest, StrongResponse};
+use crate::ring::PartitionId;
+use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of steps per round.
+const MAX_BATCH_STEPS: usize = 256;
+
+/// Maximum number of steps that wait for a round. Further steps fail as overloaded.
+const MAX_QUEUED_STEPS: usize = 4096;
+
+/// Steps that store values wait while the register would exceed this size, because every round logs all of it. The
+/// largest transaction fits.
+const MAX_REGISTER_BYTES: usize = 8 << 20;
+
+/// A larger register is emptied as soon as its writes are stored, instead of with the next step or by the sweep.
+const MAX_IDLE_REGISTER_BYTES: usize = 64 << 10;
+
+/// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
+const MAX_ANCESTRY: usize = 8;
+
+/// Time limit of a Paxos phase. It doubles with each consecutive failure, so that slow disks still make progress.
+const MIN_PHASE_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_PHASE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Longest random pause after the first failure. It doubles with each consecutive failure.
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
+
+/// A step and the task that waits for its result.
+#[derive(Debug)]
+pub(super) struct Proposal {
+    caller: StrongCaller,
+    step: Step,
+    /// If no round has included the step by then, it is refused, so that the caller learns that nothing was written.
+    refuse_at: Time,
+    /// The caller stops waiting then.
+    deadline: Time,
+}
+
+/// Submits steps to a running proposer.
+#[derive(Debug, Clone)]
+pub(super) struct ProposerHandle(UnboundedSender<Input>);
+
+#[derive(Debug)]
+enum Input {
+    /// A step, with the ballot that the local acceptor has promised.
+    Submit(Proposal, RegisterBallot),
+    Stored(DotSet),
+    NotStored(DotSet),
+}
+
+/// An acceptor's vote, and the revisions that its replica has stored if it is complete.
+type Promise = (RegisterVote, Option<DotSet>);
+
+/// Why a round must run even if no step is waiting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Maintenance {
+    None,
+    Flush,
+    /// The round waits for all owners, to learn their voter ids.
+    ChangeVoters,
+}
+
+struct Proposer {
+    io: Io,
+    partition: PartitionId,
+    handle: ProposerHandle,
+    inputs: UnboundedReceiver<Input>,
+    id: u64,
+    highest_ballot: RegisterBallot,
+    /// The register that the next round builds on, while this proposer holds a ballot. In round 0 it is not chosen yet.
+    register: Option<Arc<Register>>,
+    queue: VecDeque<Proposal>,
+    /// Steps that were proposed under a stamp which is not known to be chosen, with their results.
+    in_doubt: Vec<(Stamp, Proposal, StepResult)>,
+    /// The dots of pending writes that are being stored, and of those that a majority has stored.
+    storing: DotSet,
+    stored: DotSet,
+    /// The acceptors of the last round.
+    responders: Voters,
+    maintenance: Maintenance,
+    failures: u32,
+}
+
+/// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
+pub(super) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
+    if !cx.is_replica(partition) || cx.view.layouts.newest().strong_generation().is_none() {
+        return Err(Failure::NotReady);
+    }
+    if store.space() == DiskSpace::ReserveOnly && step.new_bytes().is_some() {
+        return Err(Failure::DiskFull);
+    }
+    Ok(())
+}
+
+/// Starts the proposer of a partition. It runs for as long as the shard exists.
+pub(super) fn spawn(io: &Io, partition: PartitionId) -> ProposerHandle {
+    let (sender, inputs) = unbounded();
+    let proposer = Proposer {
+        io: io.clone(),
+        partition,
+        handle: ProposerHandle(sender.clone()),
+        inputs,
+        id: io.random(),
+        highest_ballot: RegisterBallot::default(),
+        register: None,
+        queue: VecDeque::new(),
+        in_doubt: Vec::new(),
+        storing: DotSet::EMPTY,
+        stored: DotSet::EMPTY,
+        responders: Voters::new(),
+        maintenance: Maintenance::None,
+        failures: 0,
+    };
+    io.spawn(proposer.run());
+    ProposerHandle(sender)
+}
+
+impl Proposal {
+    pub(super) fn new(caller: StrongCaller, step: Step, now: Time, timeout: Duration) -> Proposal {
+        Proposal { caller, step, refuse_at: now + timeout / 4 * 3, deadline: now + timeout }
+    }
+}
+
+impl ProposerHandle {
+    pub(super) fn submit(&self, proposal: Proposal, promised: RegisterBallot) {
+        self.send(Input::Submit(proposal, promised));
+    }
+
+    fn send(&self, input: Input) {
+        // The proposer ends only when the shard is dropped, and then nobody waits for it.
+        let _ = self.0.unbounded_send(input);
+    }
+}
+
+impl Proposer {
+    async fn run(mut self) {
+        loop {
+            while self.queue.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
+                let Some(input) = self.inputs.next().await else { return };
+                self.receive(input);
+            }
+            while let Some(Some(input)) = self.inputs.next().now_or_never() {
+                self.receive(input);
+            }
+            self.drop_overdue();
+            if let Err(failure) = self.run_round().await {
+                (self.register, self.maintenance) = (None, Maintenance::None);
+                self.responders.clear();
+                self.io.emit(NodeEvent::StrongRoundFailed);
+                // After a rejection the steps get another round. Without a quorum, waiting would not help.
+                if matches!(failure, Failure::TooFewReplicas { .. }) {
+                    let queued = std::mem::take(&mut self.queue);
+                    queued.into_iter().for_each(|proposal| self.reply(&proposal, Err(failure.clone())));
+                }
+                self.io.sleep_until(self.io.jittered(self.scaled(MIN_BACKOFF).min(MAX_BACKOFF))).await;
+                self.failures += 1;
+            }
+        }
+    }
+
+    fn receive(&mut self, input: Input) {
+        match input {
+            Input::Submit(proposal, _) if self.queue.len() >= MAX_QUEUED_STEPS => {
+                self.reply(&proposal, Err(Failure::Overloaded));
+            }
+            Input::Submit(proposal, promised) => {
+                self.highest_ballot = self.highest_ballot.max(promised);
+                self.queue.push_back(proposal);
+            }
+            Input::NotStored(dots) => self.storing = self.storing.difference(&dots),
+            Input::Stored(dots) => {
+                self.storing = self.storing.difference(&dots);
+                self.stored.union(&dots);
+                if self.register.as_ref().is_some_and(|register| register.bytes() > MAX_IDLE_REGISTER_BYTES) {
+                    self.maintenance = self.maintenance.max(Maintenance::Flush);
+                }
+            }
+        }
+    }
+
+    fn reply(&self, proposal: &Proposal, result: Result<StepResult, Failure>) {
+        self.io.reply(proposal.caller, StrongResponse::Proposed(result));
+    }
+
+    fn drop_overdue(&mut self) {
+        let now = self.io.now().time;
+        self.in_doubt.retain(|(_, proposal, _)| proposal.deadline > now);
+        for proposal in std::mem::take(&mut self.queue) {
+            if proposal.refuse_at > now {
+                self.queue.push_back(proposal);
+            } else {
+                self.reply(&proposal, Err(Failure::Overloaded));
+            }
+        }
+    }
+
+    fn scaled(&self, duration: Duration) -> Duration {
+        duration * (1 << self.failures.min(8))
+    }
+
+    fn phase_deadline(&self) -> Time {
+        self.io.after(self.scaled(MIN_PHASE_TIMEOUT).min(MAX_PHASE_TIMEOUT))
+    }
+
+    /// Fails if too few of the register's voters are up. Nothing is proposed then, so no outcome becomes unknown.
+    fn check_reachable(&self, register: &Register) -> Result<(), Failure> {
+        let (view, required) = (self.io.view(), register.head.quorum());
+        let reachable = register.head.voters.keys().filter(|node| view.is_up(**node)).count();
+        if reachable < required { Err(Failure::TooFewReplicas { required, reachable }) } else { Ok(()) }
+    }
+
+    /// Runs Paxos phase 1, and returns the register to continue from (prepare rule).
+    async fn prepare(&mut self) -> Result<Register, Failure> {
+        let view = self.io.view();
+        let (layouts, owners) = (&view.layouts, view.layouts.replicas(self.partition));
+        let generation = layouts.newest().strong_generation().ok_or(Failure::NotReady)?;
+        let ballot = RegisterBallot { generation, number: self.highest_ballot.number + 1, proposer: self.id };
+        let reachable = owners.iter().filter(|node| view.is_up(**node)).count();
+        if layouts.versions.len() == 1 && reachable <= owners.len() / 2 {
+            return Err(Failure::TooFewReplicas { required: owners.len() / 2 + 1, reachable });
+        }
+        self.highest_ballot = ballot;
+        let mut call = self.io.call(&owners, StrongRequest::Prepare(self.partition, ballot), self.phase_deadline());
+        let (mut voters, mut highest, mut all_stored) = (Voters::new(), None::<Arc<Register>>, Some(DotSet::EMPTY));
+        while let Some((node, response)) = call.next().await {
+            let Some((vote, stored)) = self.promise_in(response)? else { continue };
+            voters.extend(vote.voter.map(|voter| (node, voter)));
+            highest = highest.into_iter().chain(vote.accepted).max_by_key(|register| register.head.stamp);
+            all_stored = all_stored.zip(stored).map(|(mut all, stored)| {
+                all.union(&stored);
+                all
+            });
+            let current = highest.as_deref().filter(|register| register.head.generation() == generation);
+            if let Some(found) = current.filter(|found| found.head.has_quorum(voters.iter().map(|(n, v)| (*n, *v)))) {
+                let mut register = found.clone();
+                register.ancestry.push(found.head.stamp);
+                register.ancestry.drain(..register.ancestry.len().saturating_sub(MAX_ANCESTRY));
+                register.head.stamp = Stamp { ballot, round: 0 };
+                return Ok(register);
+            }
+            // A generation starts only while the layout that introduces it is being applied, and only with promises
+            // from all owners (generation rule).
+            let may_start = current.is_none() && layouts.oldest().strong_generation() != Some(generation);
+            let has_all = owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner));
+            if let Some(stored) = all_stored.as_ref().filter(|_| may_start && has_all) {
+                let place = (layouts.newest().partitioning, self.partition);
+                let mut register = first_register(highest.as_deref(), stored, &voters, generation, place);
+                register.head.voters.retain(|node, _| layouts.newest().is_primary(self.partition, *node));
+                register.head.stamp = Stamp { ballot, round: 0 };
+                return Ok(register);
+            }
+        }
+        let required = highest.as_ref().map_or(owners.len() / 2 + 1, |register| register.head.quorum());
+        let is_voter = |(node, voter)| highest.as_ref().is_some_and(|found| found.head.voters.get(node) == Some(voter));
+        Err(Failure::TooFewReplicas { required, reachable: voters.iter().filter(|entry| is_voter(*entry)).count() })
+    }
+
+    /// Returns the contents of a promise. Fails if the response is a rejection.
+    fn promise_in(&mut self, response: StrongResponse) -> Result<Option<Promise>, Failure> {
+        match response {
+            StrongResponse::Promised { vote, stored } => Ok(Some((vote, stored))),
+            StrongResponse::Rejected(promised) => Err(self.preempted_by(promised)),
+            _ => Ok(None),
+        }
+    }
+
+    fn preempted_by(&mut self, ballot: RegisterBallot) -> Failure {
+        self.highest_ballot = self.highest_ballot.max(ballot);
+        Failure::NotReady
+    }
+
+    /// Returns the register to build on, and wins a new ballot first if necessary.
+    async fn current_register(&mut self) -> Result<Arc<Register>, Failure> {
+        let generation = self.io.view().layouts.newest().strong_generation();
+        let is_current =
+            |ballot: RegisterBallot| ballot >= self.highest_ballot && Some(ballot.generation) == generation;
+        if let Some(register) = self.register.as_ref().filter(|register| is_current(register.head.stamp.ballot)) {
+            return Ok(Arc::clone(register));
+        }
+        let register = Arc::new(self.prepare().await?);
+        self.register = Some(Arc::clone(&register));
+        self.responders.clear();
+        Ok(register)
+    }
+
+    /// Proposes the waiting steps, and responds to them once they are chosen (round rule).
+    async fn run_round(&mut self) -> Result<(), Failure> {
+        let current = self.current_register().await?;
+        self.check_reachable(&current)?;
+        let mut edit = Edit::new(Register::clone(&current), &self.stored, self.io.now().wall);
+        let batch = self.take_batch(edit.register().bytes());
+        if batch.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
+            // The register is full. Wait until some of its writes are stored.
+            self.io.sleep_until(self.io.after(MIN_BACKOFF)).await;
+            return Ok(());
+        }
+        self.stored = DotSet::EMPTY;
+        let stamp = Stamp { round: current.head.stamp.round + 1, ..current.head.stamp };
+        let mut maintenance = std::mem::replace(&mut self.maintenance, Maintenance::None);
+        for proposal in self.load_values(&current, &mut edit, batch).await {
+            if proposal.step == Step::Enroll {
+                maintenance = Maintenance::ChangeVoters;
+            }
+            let result = edit.apply(proposal.step.clone());
+            self.in_doubt.push((stamp, proposal, result));
+        }
+        let mut next = edit.finish();
+        next.head.stamp = stamp;
+        // The first round of a ballot keeps the voters, because the adopted register may not have been chosen.
+        if stamp.round > 1 {
+            let layouts = Arc::clone(&self.io.view().layouts);
+            let voters = next_voters(&next, &layouts, self.partition, &self.responders);
+            (next.voters_chosen, next.layout) = (voters.is_none(), next.layout.max(layouts.newest().version));
+            if let Some(voters) = voters {
+                self.io.emit(NodeEvent::VotersChanged);
+                (next.head.voters, maintenance) = (voters, Maintenance::ChangeVoters);
+            }
+        }
+        self.accept(Arc::new(next), maintenance).await
+    }
+
+    /// Takes the steps for the next round. Those that do not fit into the register stay in the queue.
+    fn take_batch(&mut self, mut bytes: usize) -> Vec<Proposal> {
+        let mut batch = Vec::new();
+        for proposal in std::mem::take(&mut self.queue) {
+            let added = proposal.step.new_bytes();
+            if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= MAX_REGISTER_BYTES) {
+                bytes += added.unwrap_or_default();
+                batch.push(proposal);
+            } else {
+                self.queue.push_back(proposal);
+            }
+        }
+        batch
+    }
+
+    /// Loads the values that `batch` needs into `edit`. Refuses the steps whose value is unavailable, and returns the
+    /// others.
+    async fn load_values(&self, current: &Register, edit: &mut Edit, mut batch: Vec<Proposal>) -> Vec<Proposal> {
+        let keys: BTreeSet<_> = batch.iter().filter_map(|proposal| proposal.step.key_to_load().cloned()).collect();
+        let deadline = self.phase_deadline();
+        let loads: Vec<_> = keys.iter().map(|key| read::load(&self.io, current, key, deadline)).collect();
+        let values = join_all(loads).await;
+        for (key, value) in keys.into_iter().zip(values) {
+            match value {
+                Ok(version) => edit.load(key, version),
+                Err(failure) => {
+                    let refused = batch.extract_if(.., |proposal| proposal.step.key_to_load() == Some(&key));
+                    refused.for_each(|proposal| self.reply(&proposal, Err(failure.clone())));
+                }
+            }
+        }
+        batch
+    }
+
+    /// Runs Paxos phase 2.
+    async fn accept(&mut self, next: Arc<Register>, maintenance: Maintenance) -> Result<(), Failure> {
+        let owners = self.io.view().layouts.replicas(self.partition);
+        let request = StrongRequest::Accept(self.partition, Arc::clone(&next));
+        let mut call = self.io.call(&owners, request, self.phase_deadline());
+        self.responders.clear();
+        if broken(Mutation::StoreBeforeChosen) {
+            self.store_pending(&next);
+        }
+        while !next.head.has_quorum(self.responders.iter().map(|(node, voter)| (*node, *voter))) {
+            match call.next().await {
+                Some((node, StrongResponse::Accepted(voter))) => _ = self.responders.insert(node, voter),
+                Some((_, StrongResponse::Rejected(promised))) => return Err(self.preempted_by(promised)),
+                Some(_) => {}
+                None => return Err(Failure::NotReady),
+            }
+        }
+        self.io.emit(NodeEvent::StrongRoundChosen);
+        self.failures = 0;
+        self.resolve_doubts(&next);
+        self.store_pending(&next);
+        if maintenance == Maintenance::ChangeVoters {
+            while let Some((node, response)) = call.next().await {
+                if let StrongResponse::Accepted(voter) = response {
+                    self.responders.insert(node, voter);
+                }
+            }
+        }
+        let layouts = Arc::clone(&self.io.view().layouts);
+        if !next.voters_chosen || next_voters(&next, &layouts, self.partition, &self.responders).is_some() {
+            self.maintenance = Maintenance::ChangeVoters;
+        }
+        self.register = Some(next);
+        Ok(())
+    }
+
+    /// Learns from the ancestry of a chosen register which earlier steps it includes (at-most-once rule).
+    fn resolve_doubts(&mut self, chosen: &Register) {
+        let line = || chosen.ancestry.iter().chain([&chosen.head.stamp]);
+        for (stamp, proposal, result) in std::mem::take(&mut self.in_doubt) {
+            let is_ancestor = line().any(|last| last.ballot == stamp.ballot && last.round >= stamp.round);
+            if is_ancestor && (stamp == chosen.head.stamp || !broken(Mutation::RepeatDoubtfulSteps)) {
+                self.reply(&proposal, Ok(result));
+            } else if line().any(|last| last.ballot <= stamp.ballot) {
+                self.queue.push_back(proposal);
+            } else {
+                let (required, coordinator) = (chosen.head.quorum(), None);
+                self.reply(&proposal, Err(Failure::OutcomeUnknown { required, acks: 0, coordinator }));
+            }
+        }
+    }
+
+    /// Starts storing the pending writes of a chosen register, unless that is in progress or done.
+    fn store_pending(&mut self, chosen: &Register) {
+        for (key, write) in &chosen.pending {
+            if write.dots.difference(&self.stored).is_subset(&self.storing) {
+                continue;
+            }
+            self.storing.union(&write.dots);
+            let (io, handle, partition) = (self.io.clone(), self.handle.clone(), self.partition);
+            let (key, write) = (key.clone(), write.clone());
+            self.io.spawn(async move {
+                let is_stored = replicate::store(&io, partition, key, &write).await;
+                handle.send(if is_stored { Input::Stored(write.dots) } else { Input::NotStored(write.dots) });
+            });
+        }
+    }
+}

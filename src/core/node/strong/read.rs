@@ -1,0 +1,128 @@
+//! Reads registers and stored states from the owners, without a Paxos round.
+
+use super::executor::Io;
+use crate::base::{Key, Mutation, NodeId, NodeMap, Time, broken};
+use crate::causal::{DotSet, Filled, Version};
+use crate::register::{KeyLock, Register, RegisterHead, revisions_up_to};
+use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
+use crate::ring::PartitionId;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The committed state of a strong key.
+#[derive(Debug, Clone)]
+pub(super) struct KeyState {
+    /// The value, unless the key has none.
+    pub(super) version: Option<Version>,
+    /// The lock of a transaction that may write the key.
+    pub(super) lock: Option<KeyLock>,
+}
+
+/// Reads a key in one round trip (quorum-read rule). Returns `None` if the responses do not prove its value; the
+/// caller must then read through the proposer.
+pub(super) async fn read_key(io: &Io, key: &Key, deadline: Time) -> Option<KeyState> {
+    let view = io.view();
+    let owners = view.layouts.replicas(view.layout().partitioning.of(key));
+    let mut call = io.call(&owners, StrongRequest::Read(key.clone()), deadline);
+    let mut reports = NodeMap::default();
+    while let Some((node, response)) = call.next().await {
+        let StrongResponse::Read(report) = response else { continue };
+        reports.insert(node, *report);
+        if let Some(state) = proven_state(&reports) {
+            return Some(state);
+        }
+    }
+    None
+}
+
+fn proven_state(reports: &NodeMap<VoteReport<KeyReport>>) -> Option<KeyState> {
+    let VoteReport { head, detail, .. } = highest_of_quorum(reports)?;
+    let same_stamp = reports.iter().filter(|(_, report)| report.head.stamp == head.stamp);
+    let version = match &detail.change {
+        // A pending write that is not chosen may still be undone.
+        Some(change) if is_quorum(head, same_stamp) => change.version(),
+        _ => {
+            let states = reports.values().filter_map(|report| report.detail.stored.as_ref());
+            stored_version(states, head.revision, &detail.irrelevant)?
+        }
+    };
+    Some(KeyState { version, lock: detail.lock.clone() })
+}
+
+/// Returns the report with the highest register, provided that a quorum of that register's voters has reported. That
+/// register includes every step that was chosen before the reports were requested.
+fn highest_of_quorum<T>(reports: &NodeMap<VoteReport<T>>) -> Option<&VoteReport<T>> {
+    let highest = reports.values().max_by_key(|report| report.head.stamp)?;
+    let is_trusted = broken(Mutation::ReadWithoutQuorum) && !highest.head.voters.is_empty();
+    (is_quorum(&highest.head, reports.iter()) || is_trusted).then_some(highest)
+}
+
+fn is_quorum<'a, T: 'a>(head: &RegisterHead, reports: impl Iterator<Item = (&'a NodeId, &'a VoteReport<T>)>) -> bool {
+    let current = reports.filter(|(_, report)| report.generation <= head.generation());
+    head.has_quorum(current.filter_map(|(node, report)| Some((*node, report.voter?))))
+}
+
+/// Returns the value in the merged `states` of a key, or `None` if they may lack one of the revisions up to `revision`
+/// (coverage rule).
+fn stored_version<'a>(
+    states: impl Iterator<Item = &'a Filled>,
+    revision: u64,
+    irrelevant: &DotSet,
+) -> Option<Option<Version>> {
+    let mut merged = states.fold(Filled::default(), Filled::merge);
+    let is_covered = revisions_up_to(revision).is_subset_of_union(&merged.context, irrelevant);
+    (is_covered || broken(Mutation::IgnoreCoverage)).then(|| merged.versions.pop())
+}
+
+/// Returns the value that a key has in a proposer's `register`. Tries the local replica first.
+pub(super) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time) -> Result<Option<Version>, Failure> {
+    if let Some(change) = register.pending.get(key).and_then(|write| write.change.as_ref()) {
+        return Ok(change.version());
+    }
+    let (view, irrelevant) = (io.view(), register.revisions_irrelevant_to(key));
+    let owners = view.layouts.replicas(view.layout().partitioning.of(key));
+    let mut states = Vec::new();
+    for nodes in [&[view.me], owners.as_slice()] {
+        let mut call = io.call(nodes, StrongRequest::Read(key.clone()), deadline);
+        while let Some((_, response)) = call.next().await {
+            let StrongResponse::Read(report) = response else { continue };
+            states.extend(report.detail.stored);
+            if let Some(version) = stored_version(states.iter(), register.head.revision, &irrelevant) {
+                return Ok(version);
+            }
+        }
+    }
+    Err(Failure::NotReady)
+}
+
+/// Returns the keys with `prefix` that are pending or locked in any partition, in ascending order.
+pub(super) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Result<Vec<Key>, Failure> {
+    let view = io.view();
+    let layout = view.layout();
+    let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<Vec<Key>>>> =
+        layout.partitioning.all().map(|partition| (partition, NodeMap::default())).collect();
+    let required = layout.copies() / 2 + 1;
+    let up = |partition: &PartitionId| layout.primaries(*partition).iter().filter(|node| view.is_up(**node)).count();
+    if let Some(reachable) = open.keys().map(up).min().filter(|reachable| *reachable < required) {
+        return Err(Failure::TooFewReplicas { required, reachable });
+    }
+    let members: Vec<NodeId> = view.layouts.active_members().into_iter().collect();
+    let mut call = io.call(&members, StrongRequest::ListUnstored(prefix), deadline);
+    let mut keys = BTreeSet::new();
+    while !open.is_empty() {
+        let Some((node, response)) = call.next().await else {
+            let responses = open.values().map(NodeMap::len).min().unwrap_or_default();
+            return Err(Failure::ReadTimeout { required, responses });
+        };
+        let StrongResponse::Unstored(reports) = response else { continue };
+        for (partition, report) in reports {
+            let Some(reports) = open.get_mut(&partition) else { continue };
+            reports.insert(node, report);
+            if let Some(highest) = highest_of_quorum(reports) {
+                keys.extend(highest.detail.iter().cloned());
+                open.remove(&partition);
+            }
+        }
+    }
+    Ok(keys.into_iter().collect())
+}

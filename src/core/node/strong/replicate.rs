@@ -1,0 +1,50 @@
+//! Stores a chosen write on the owners as an ordinary object (chosen-write rule).
+
+use super::executor::Io;
+use crate::base::{Key, Nodes};
+use crate::register::PendingWrite;
+use crate::replication::{
+    CopyKind, Message, ReplicateRequest, RequestId, Sloppiness, StoreReply, StrongResponse, TallyRow, WriteTally,
+};
+use crate::ring::{Layout, PartitionId};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time limit for each attempt.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The second attempt confirms copies on nodes that peers have reported as rebuilt. After that, the next round of the
+/// register starts over.
+const ATTEMPTS: usize = 2;
+
+/// Returns whether a majority of the owners in every live layout version has stored the write (pending-write rule).
+pub(super) async fn store(io: &Io, partition: PartitionId, key: Key, write: &PendingWrite) -> bool {
+    let layouts = Arc::clone(&io.view().layouts);
+    let (owners, layout) = (layouts.replicas(partition), layouts.newest().version);
+    let row = |layout: &Arc<Layout>| {
+        let replicas = Nodes::from_slice(layout.primaries(partition));
+        TallyRow { version: layout.version, required: replicas.len() / 2 + 1, replicas }
+    };
+    let mut tally = WriteTally::new(layouts.versions.iter().map(row).collect(), Sloppiness::Strict);
+    for _ in 0..ATTEMPTS {
+        let unconfirmed: Vec<_> = tally.unconfirmed().collect();
+        let message = |id| {
+            let (key, state, dots) = (key.clone(), write.state(), write.dots.clone());
+            let request = Some(RequestId::Strong(id));
+            Message::Replicate(ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout })
+        };
+        let mut call = io.call_with(&owners, message, io.after(TIMEOUT));
+        while let Some((node, response)) = call.next().await {
+            let StrongResponse::Stored(StoreReply::Durable { actor, rebuilt }) = response else { continue };
+            match unconfirmed.iter().find(|copy| copy.node == node) {
+                Some(copy) => tally.reconfirm(copy, actor, &rebuilt),
+                None => tally.acknowledge(node, actor, CopyKind::Primary, &rebuilt),
+            }
+            if tally.is_enough() {
+                // This node may have acknowledged a newer version meanwhile, whose owners may be bootstrapping already.
+                return io.view().layouts.newest().version == layout;
+            }
+        }
+    }
+    false
+}

@@ -1,0 +1,149 @@
+//! Finds work that is left in the local registers, and finishes it: voters to change, pending writes, and the locks
+//! and records of abandoned transactions.
+//!
+//! Every owner sweeps its own copy of each register. A lease is measured with the local monotonic clock, from the time
+//! at which this node first saw the record in its current state, so wall clocks do not affect it.
+
+use super::acceptor::may_vote;
+use super::commit;
+use super::executor::Io;
+use super::request::Request;
+use crate::base::limits::TRANSACTION_LEASE;
+use crate::base::{Key, Time};
+use crate::node::context::{Context, Timer};
+use crate::node::local::LocalStore;
+use crate::register::{Attempt, Branch, Register, RegisterVote, TransactionRecord};
+use crate::replication::{RecordStep, Step};
+use crate::ring::PartitionId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time between two scans while any register has work left.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Pending writes, locks and decided records normally disappear within milliseconds. They are left alone for this long.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// Time limit of each step of a chore, and the time until the chore is repeated.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum number of chores started per scan.
+const MAX_CHORES_PER_SCAN: usize = 128;
+
+/// The unfinished work that one shard has observed, each with the time at which to act on it.
+#[derive(Debug, Default)]
+pub(super) struct Sweep(BTreeMap<Subject, Time>);
+
+/// Identifies unfinished work. Progress changes the identity, which restarts the wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Voters(PartitionId),
+    /// The lowest pending revision of a partition.
+    Pending(PartitionId, u64),
+    Locks(Attempt),
+    /// An open record with its number of renewals.
+    Open(Attempt, u64),
+    Decided(Attempt),
+}
+
+/// Background work. A failure is not reported, because the next scan finds the same work again.
+#[derive(Debug)]
+pub(super) enum Chore {
+    Step(PartitionId, Step),
+    /// The locks of an attempt by partition and key. A prefix lock has no key.
+    Resolve(Attempt, Vec<(PartitionId, Option<Key>)>),
+    Finish(Attempt, Branch, Vec<Key>),
+}
+
+/// The work that one scan has found, each with the time to wait before acting on it.
+type Found = BTreeMap<Subject, (Duration, Chore)>;
+
+impl Sweep {
+    /// Ensures that a scan runs soon, if the cluster has strong keys.
+    pub(super) fn schedule(cx: &mut Context) {
+        let is_scheduled = cx.timers.deadline(Timer::StrongSweep) != Time::NEVER;
+        if !is_scheduled && cx.view.layouts.newest().strong_generation().is_some() {
+            cx.timers.set(cx.now.time + INTERVAL, Timer::StrongSweep);
+        }
+    }
+
+    /// Returns the chores that are due, those that have waited longest first.
+    pub(super) fn scan(&mut self, cx: &mut Context, store: &LocalStore) -> Vec<Chore> {
+        let (mut found, blank) = (Found::new(), RegisterVote::default());
+        for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
+            let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);
+            if needs_voter_change(cx, partition, vote) {
+                found.insert(Subject::Voters(partition), (Duration::ZERO, Chore::Step(partition, Step::Enroll)));
+            }
+            vote.accepted.iter().for_each(|register| find_work(cx, partition, register, &mut found));
+        }
+        let (now, mut due) = (cx.now.time, Vec::new());
+        self.0.retain(|subject, _| found.contains_key(subject));
+        for (subject, (delay, chore)) in found {
+            let at = *self.0.entry(subject).or_insert(now + delay);
+            due.extend((at <= now).then_some((at, subject, chore)));
+        }
+        due.sort_by_key(|(at, ..)| *at);
+        due.truncate(MAX_CHORES_PER_SCAN);
+        self.0.extend(due.iter().map(|(_, subject, _)| (*subject, now + TIMEOUT)));
+        if !self.0.is_empty() {
+            Self::schedule(cx);
+        }
+        due.into_iter().map(|(_, _, chore)| chore).collect()
+    }
+}
+
+/// Returns whether this node is a newest owner whose register has the wrong voters, and a proposer could change that.
+/// The result can only change with a vote or the view.
+fn needs_voter_change(cx: &Context, partition: PartitionId, vote: &RegisterVote) -> bool {
+    let (layouts, me) = (&cx.view.layouts, cx.me.node);
+    let owners = layouts.newest().primaries(partition);
+    if !owners.contains(&me) || vote.is_handed_over(me, layouts.newest(), partition) {
+        return false;
+    }
+    let all_up = owners.iter().all(|owner| cx.view.is_up(*owner));
+    let register = vote.accepted.as_ref();
+    let is_new_generation = register.map(|register| register.head.generation()) < layouts.newest().strong_generation();
+    if is_new_generation && layouts.oldest().strong_generation() != layouts.newest().strong_generation() {
+        return all_up;
+    }
+    let has_dead_voter =
+        register.is_some_and(|found| found.head.voters.keys().any(|node| layouts.declared_dead(*node)));
+    all_up || has_dead_voter || !vote.is_voter(me, layouts.newest())
+}
+
+fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &mut Found) {
+    if let Some(oldest) = register.pending.values().filter_map(|write| write.dots.dots().next()).min() {
+        // Later owners wait longer, so that one flush normally suffices.
+        let rank = cx.replicas(partition).iter().position(|node| *node == cx.me.node).unwrap_or_default();
+        let chore = Chore::Step(partition, Step::Flush);
+        found.insert(Subject::Pending(partition, oldest.counter), (GRACE_PERIOD * (1 + rank as u32), chore));
+    }
+    let key_locks = register.locks.iter().map(|(key, lock)| (lock.attempt, Some(key.clone())));
+    for (attempt, key) in key_locks.chain(register.prefix_locks.keys().map(|attempt| (*attempt, None))) {
+        let entry = found.entry(Subject::Locks(attempt)).or_insert((GRACE_PERIOD, Chore::Resolve(attempt, Vec::new())));
+        if let (_, Chore::Resolve(_, locks)) = entry {
+            locks.push((partition, key));
+        }
+    }
+    found.extend(register.records.iter().map(|(attempt, record)| match record {
+        TransactionRecord::Open { renewals } => {
+            let abort = Chore::Step(partition, Step::Record(*attempt, RecordStep::Abort));
+            (Subject::Open(*attempt, *renewals), (TRANSACTION_LEASE, abort))
+        }
+        TransactionRecord::Decided { branch, keys } => {
+            (Subject::Decided(*attempt), (GRACE_PERIOD, Chore::Finish(*attempt, *branch, keys.clone())))
+        }
+    }));
+}
+
+impl Chore {
+    pub(super) async fn run(self, io: Io) {
+        let request = Request::new(&io, 2 * TIMEOUT);
+        match self {
+            Chore::Step(partition, step) => _ = request.step(partition, step).await,
+            Chore::Resolve(attempt, locks) => _ = commit::resolve(&request, attempt, locks).await,
+            Chore::Finish(attempt, branch, keys) => commit::finish(io, attempt, Some(branch), keys).await,
+        }
+    }
+}

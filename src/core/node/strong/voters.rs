@@ -1,0 +1,81 @@
+//! Chooses the voters of a register: one change at a time, or all at once for a new generation.
+
+use crate::base::{Key, NodeId};
+use crate::causal::{Actor, DotSet};
+use crate::control::LiveLayouts;
+use crate::register::{PendingWrite, Register, VoterId, revision_dot, revisions_up_to};
+use crate::ring::{PartitionId, Partitioning};
+use std::collections::BTreeMap;
+
+pub(super) type Voters = BTreeMap<NodeId, VoterId>;
+
+/// Returns the voters after one step toward the partition's newest owners, or `None` if no step is possible now.
+/// `responders` holds the voter ids that acceptors have just reported.
+///
+/// Adding or removing a single voter keeps the old and new quorums intersecting (one-voter rule).
+pub(super) fn next_voters(
+    register: &Register,
+    layouts: &LiveLayouts,
+    partition: PartitionId,
+    responders: &Voters,
+) -> Option<Voters> {
+    if layouts.newest().version < register.layout {
+        return None;
+    }
+    let (owners, mut voters) = (layouts.newest().primaries(partition), register.head.voters.clone());
+    let is_gone = |node: NodeId, voter: &VoterId| {
+        responders.get(&node).is_some_and(|current| current != voter)
+            || layouts.declared_dead(node)
+            || !layouts.is_replica(partition, node)
+    };
+    let gone = voters.iter().find(|(node, voter)| is_gone(**node, voter)).map(|(node, _)| *node);
+    let mut missing = owners.iter().filter(|owner| !voters.contains_key(owner)).peekable();
+    let has_all_owners = missing.peek().is_none();
+    let joining = missing.find_map(|owner| Some((*owner, *responders.get(owner)?)));
+    let leaving = voters.keys().copied().find(|node| has_all_owners && !owners.contains(node));
+    match (gone.filter(|_| voters.len() > 1), joining) {
+        (Some(node), _) => voters.remove(&node),
+        (None, Some((node, voter))) => voters.insert(node, voter),
+        (None, None) => voters.remove(&leaving?),
+    };
+    Some(voters)
+}
+
+/// Returns the first register of a generation. `highest` is the highest register that any owner has, and `stored` the
+/// revisions that any owner has stored. `voters` holds the current voter ids of all owners.
+///
+/// In a forced recovery, some revisions may be lost. They are stored as writes without effect, together with the jump
+/// to `base_revision`, so that the coverage rule does not wait for them.
+pub(super) fn first_register(
+    highest: Option<&Register>,
+    stored: &DotSet,
+    voters: &Voters,
+    base_revision: u64,
+    (partitioning, partition): (Partitioning, PartitionId),
+) -> Register {
+    let last_stored = stored.of(Actor::STRONG).map_or(0, |revisions| revisions.highest());
+    let mut register = highest.cloned().unwrap_or_default();
+    if !register.head.has_quorum(voters.iter().map(|(node, voter)| (*node, *voter))) {
+        // Later registers may be lost. This one may then be outdated, or hold writes that were never chosen.
+        if register.head.revision < last_stored {
+            register = Register::default();
+        }
+        let is_stored = |revision: u64| stored.contains(revision_dot(revision));
+        register.pending.retain(|_, write| !write.change.as_ref().is_some_and(|change| is_stored(change.revision)));
+        register.locks.retain(|_, lock| !lock.revision.is_some_and(is_stored));
+    }
+    register.head.revision = register.head.revision.max(last_stored).max(base_revision);
+    (register.head.voters, register.voters_chosen) = (voters.clone(), false);
+    (register.layout, register.ancestry) = (0, Vec::new());
+
+    let mut accounted: DotSet = register.locks.values().filter_map(|lock| lock.revision).map(revision_dot).collect();
+    register.pending.values().map(|write| &write.dots).chain([stored]).for_each(|dots| accounted.union(dots));
+    let lost = revisions_up_to(register.head.revision).difference(&accounted);
+    if !lost.is_empty() {
+        // A write without a change leaves its key untouched, so any key of the partition can carry it.
+        let mut keys = (0_u64..).filter_map(|number| Key::new(number.to_be_bytes()).ok());
+        let key = keys.find(|key| partitioning.of(key) == partition && !register.pending.contains_key(key));
+        register.pending.extend(key.map(|key| (key, PendingWrite { change: None, dots: lost })));
+    }
+    register
+}

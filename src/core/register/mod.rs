@@ -1,0 +1,15 @@
+//! The state that the owners of a partition agree on for its strong keys.
+//!
+//! Each partition has one [`Register`], replicated with CASPaxos (Rystsov, "CASPaxos: Replicated State Machines without
+//! logs", 2018). The register numbers the partition's strong writes and holds each one until a majority has stored it
+//! as an ordinary object. It also holds the locks and records of transactions in progress.
+//!
+//! This module contains only data. The protocol is in `crate::node`. See docs/internals/strong-consistency.md.
+
+mod state;
+mod transaction;
+mod vote;
+
+pub use state::{KeyChange, PendingWrite, Register, revision_dot, revisions_up_to};
+pub use transaction::{Attempt, Branch, KeyLock, KeyUpdate, TransactionRecord};
+pub use vote::{RegisterBallot, RegisterHead, RegisterVote, Stamp, VoterId};

@@ -1,0 +1,102 @@
+//! The value of a register.
+
+use super::transaction::{Attempt, KeyLock, TransactionRecord};
+use super::vote::{RegisterHead, Stamp};
+use crate::base::{Key, KeyPrefix};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, Intervals, Version};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The replicated state of one partition's strong keys, apart from the writes that are already stored.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Register {
+    /// The stamp, the last revision and the voters.
+    pub head: RegisterHead,
+    /// Whether an earlier register with the same voters was chosen.
+    pub voters_chosen: bool,
+    /// The newest layout version that any proposer has used. A proposer with an older one changes no voters.
+    pub layout: u64,
+    /// The last stamps of the most recent earlier ballots from which this register descends, oldest first.
+    pub ancestry: Vec<Stamp>,
+    /// The writes that a majority may not have stored yet.
+    pub pending: BTreeMap<Key, PendingWrite>,
+    /// The keys that transactions have locked.
+    pub locks: BTreeMap<Key, KeyLock>,
+    /// The prefixes that exclusive transactions have made read-only for other clients.
+    pub prefix_locks: BTreeMap<Attempt, KeyPrefix>,
+    /// The records of the transactions that are decided in this partition.
+    pub records: BTreeMap<Attempt, TransactionRecord>,
+}
+
+/// The revisions of one key that must still be stored.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PendingWrite {
+    /// The latest change, or `None` if the revisions were reserved for a transaction that did not use them.
+    pub change: Option<KeyChange>,
+    /// The dots of all these revisions, including those that `change` has replaced.
+    pub dots: DotSet,
+}
+
+/// One write of a strong key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyChange {
+    /// The number of the write in its partition.
+    pub revision: u64,
+    /// The new value, or `None` for a delete.
+    pub content: Option<Arc<Content>>,
+}
+
+/// Returns the dot under which the write with this revision is stored.
+pub fn revision_dot(revision: u64) -> Dot {
+    Dot { actor: Actor::STRONG, counter: revision }
+}
+
+/// Returns the dots of the revisions 1 to `revision`.
+pub fn revisions_up_to(revision: u64) -> DotSet {
+    let mut dots = DotSet::EMPTY;
+    dots.insert_all(Actor::STRONG, &Intervals::up_to(revision));
+    dots
+}
+
+impl Register {
+    /// Returns the revisions that the stored state of `key` need not cover: all that are pending or reserved by a lock,
+    /// except those of the key's own pending change (coverage rule).
+    pub fn revisions_irrelevant_to(&self, key: &Key) -> DotSet {
+        let mut dots: DotSet = self.locks.values().filter_map(|lock| lock.revision).map(revision_dot).collect();
+        let irrelevant = self.pending.iter().filter(|(other, write)| *other != key || write.change.is_none());
+        irrelevant.for_each(|(_, write)| dots.union(&write.dots));
+        dots
+    }
+
+    /// Returns the number of pending writes, locks and records. It is zero in an idle partition.
+    pub fn entries(&self) -> usize {
+        self.pending.len() + self.locks.len() + self.prefix_locks.len() + self.records.len()
+    }
+
+    /// Returns the total size of the keys and values in pending writes and locks, in bytes.
+    pub fn bytes(&self) -> usize {
+        let pending = self.pending.iter().map(|(key, write)| key.as_bytes().len() + write.bytes());
+        pending.chain(self.locks.iter().map(|(key, lock)| key.as_bytes().len() + lock.bytes())).sum()
+    }
+}
+
+impl PendingWrite {
+    /// Returns the state to replicate. Its context supersedes all earlier revisions of the key.
+    pub fn state(&self) -> Filled {
+        let mut context = revisions_up_to(self.change.as_ref().map_or(0, |change| change.revision));
+        context.union(&self.dots);
+        Filled { versions: self.change.iter().filter_map(KeyChange::version).collect(), context }
+    }
+
+    fn bytes(&self) -> usize {
+        self.change.iter().flat_map(|change| &change.content).map(|content| content.bytes()).sum()
+    }
+}
+
+impl KeyChange {
+    /// Returns the version that the key has after this change, or `None` for a delete.
+    pub fn version(&self) -> Option<Version> {
+        self.content.clone().map(|content| Version { dot: revision_dot(self.revision), content })
+    }
+}

@@ -1,0 +1,228 @@
+//! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
+
+use super::{Condition, Failure, InteractiveRequest, NewContent, Outcome, StoreReply};
+use crate::base::{Key, KeyPrefix};
+use crate::causal::{DotSet, Filled, Version};
+use crate::register::{
+    Attempt, Branch, KeyChange, KeyLock, KeyUpdate, Register, RegisterBallot, RegisterHead, RegisterVote,
+    TransactionRecord, VoterId,
+};
+use crate::ring::PartitionId;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A request or its response. `id` is unique on the requesting node and identifies its shard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StrongMessage {
+    /// A request with its id.
+    Request(u64, StrongRequest),
+    /// The response to the request with this id.
+    Response(u64, StrongResponse),
+}
+
+/// A request to an acceptor, to a proposer, or to the node that holds an interactive transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StrongRequest {
+    /// Paxos phase 1: requests a promise to reject lower ballots.
+    Prepare(PartitionId, RegisterBallot),
+    /// Paxos phase 2: requests that the register is accepted.
+    Accept(PartitionId, Arc<Register>),
+    /// Requests the vote and the stored state of a key.
+    Read(Key),
+    /// Requests the pending and locked keys with this prefix. Each shard responds for its own partitions.
+    ListUnstored(Bytes),
+    /// Requests that the receiver applies a step to the register. Transports must deliver it at most once.
+    Propose {
+        /// The partition of the register.
+        partition: PartitionId,
+        /// The step.
+        step: Step,
+        /// The time in milliseconds for which the sender waits.
+        timeout_ms: u64,
+    },
+    /// Continues an interactive transaction. Transports must deliver it at most once.
+    Continue {
+        /// The request.
+        request: InteractiveRequest,
+        /// The time in milliseconds for which the sender waits.
+        timeout_ms: u64,
+    },
+    /// Requests the receiver's open interactive transactions.
+    ListOpen,
+}
+
+/// The response to a [`StrongRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StrongResponse {
+    /// The promise is durable.
+    Promised {
+        /// The acceptor's state.
+        vote: RegisterVote,
+        /// The revisions in the partition clock, or `None` if the replica is not complete.
+        stored: Option<DotSet>,
+    },
+    /// The register is durable on this voter.
+    Accepted(VoterId),
+    /// The acceptor has promised this ballot, or has accepted a later round of it.
+    Rejected(RegisterBallot),
+    /// The receiver cannot serve the request: it is not an owner, may not vote yet, or has a disk error.
+    Unavailable,
+    /// The response to [`StrongRequest::Read`].
+    Read(Box<VoteReport<KeyReport>>),
+    /// One shard's response to [`StrongRequest::ListUnstored`].
+    Unstored(Vec<(PartitionId, VoteReport<Vec<Key>>)>),
+    /// The response to [`StrongRequest::Propose`].
+    Proposed(Result<StepResult, Failure>),
+    /// The response to [`StrongRequest::Continue`] or [`StrongRequest::ListOpen`].
+    Outcome(Outcome),
+    /// The response to a [`super::Message::Replicate`] of a pending write.
+    Stored(StoreReply),
+}
+
+/// An acceptor's durable vote, with only the details of the register that a reader needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VoteReport<T> {
+    /// `None` if the acceptor may have lost votes.
+    pub voter: Option<VoterId>,
+    /// The generation of the promised ballot. The report does not count toward quorums of older generations.
+    pub generation: u64,
+    /// The head of the accepted register. It has no voters if no register was accepted.
+    pub head: RegisterHead,
+    /// The requested details.
+    pub detail: T,
+}
+
+/// The state of one key on one owner.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct KeyReport {
+    /// The key's pending change in the accepted register.
+    pub change: Option<KeyChange>,
+    /// The key's lock in the accepted register, unless it is only a read lock.
+    pub lock: Option<KeyLock>,
+    /// See [`Register::revisions_irrelevant_to`].
+    pub irrelevant: DotSet,
+    /// The stored state, or `None` if the replica is not complete.
+    pub stored: Option<Filled>,
+}
+
+/// One atomic operation on a register. It takes effect when a register that includes it is chosen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Returns [`StepResult::Key`]. Deletes the key if it has expired.
+    Get(Key),
+    /// Writes or deletes a key if the condition holds.
+    Write {
+        /// The key.
+        key: Key,
+        /// The new value, or `None` for a delete.
+        content: Option<NewContent>,
+        /// The precondition.
+        condition: Condition,
+    },
+    /// Locks a key. Returns [`StepResult::Key`] with the new lock's revision.
+    Lock {
+        /// The key.
+        key: Key,
+        /// The holder.
+        attempt: Attempt,
+        /// The effect of [`Branch::Then`].
+        then: KeyUpdate<NewContent>,
+        /// The effect of [`Branch::Else`].
+        otherwise: KeyUpdate<NewContent>,
+    },
+    /// Removes this attempt's lock on the key, and applies the branch if the attempt has committed.
+    Release(Key, Attempt, Option<Branch>),
+    /// Makes a prefix read-only for other clients.
+    LockPrefix(Attempt, KeyPrefix),
+    /// Removes the attempt's prefix lock.
+    ReleasePrefix(Attempt),
+    /// Changes or reads the record of an attempt. Returns [`StepResult::Record`] with the previous record.
+    Record(Attempt, RecordStep),
+    /// Changes nothing. The round removes the pending writes that are stored.
+    Flush,
+    /// Like `Flush`, but the proposer also moves the voters toward the newest owners.
+    Enroll,
+}
+
+/// An operation on the record of an attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RecordStep {
+    /// Creates an open record.
+    Open,
+    /// Changes nothing.
+    Get,
+    /// Restarts the lease if the record is open.
+    Renew,
+    /// Removes the record if it is open.
+    Abort,
+    /// Commits if the record is open and no other attempt has locked a prefix of a written key.
+    Decide {
+        /// The branch that takes effect.
+        branch: Branch,
+        /// The locked keys, starting with those that the branch writes.
+        keys: Vec<Key>,
+        /// The number of keys that the branch writes.
+        written: usize,
+    },
+    /// Removes the record.
+    Remove,
+}
+
+/// The result of a [`Step`] that was chosen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepResult {
+    /// The step has no result.
+    Done,
+    /// The committed state of a key.
+    Key {
+        /// The value, unless the key has none.
+        version: Option<Version>,
+        /// The lock of a transaction that may write the key.
+        lock: Option<KeyLock>,
+    },
+    /// The outcome of a write.
+    Written(Outcome),
+    /// The record of an attempt before the step.
+    Record(Option<TransactionRecord>),
+    /// The step had no effect because this attempt has locked the key.
+    KeyLocked(Attempt),
+    /// The step had no effect because this attempt has locked the prefix.
+    PrefixLocked(Attempt, KeyPrefix),
+}
+
+impl StrongRequest {
+    /// Returns whether a duplicate of the request could be executed twice.
+    pub fn is_at_most_once(&self) -> bool {
+        matches!(self, StrongRequest::Propose { .. } | StrongRequest::Continue { .. })
+    }
+}
+
+impl Step {
+    /// Returns the key whose current value the step needs.
+    pub fn key_to_load(&self) -> Option<&Key> {
+        match self {
+            Step::Get(key) | Step::Write { key, .. } | Step::Lock { key, .. } => Some(key),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the step may be sent again after an unknown outcome (at-most-once rule).
+    pub fn is_repeatable(&self) -> bool {
+        !matches!(
+            self,
+            Step::Write { .. } | Step::Lock { .. } | Step::Record(_, RecordStep::Open | RecordStep::Decide { .. })
+        )
+    }
+
+    /// Returns the number of bytes that the step adds to the register, or `None` if it stores no value.
+    pub fn new_bytes(&self) -> Option<usize> {
+        let values = match self {
+            Step::Write { content, .. } => [content.as_ref(), None],
+            Step::Lock { then, otherwise, .. } => [then, otherwise].map(|update| update.written().flatten()),
+            _ => return None,
+        };
+        let key_bytes = self.key_to_load()?.as_bytes().len();
+        values.into_iter().flatten().map(|content| key_bytes + content.bytes()).reduce(|sum, bytes| sum + bytes)
+    }
+}

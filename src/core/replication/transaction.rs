@@ -1,0 +1,214 @@
+//! Client requests for transactions on strong keys, and their outcomes.
+
+use super::{NewContent, Operation, Outcome};
+use crate::base::{Key, KeyPrefix, NodeId, WallTime};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// A client request that involves several strong keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StrongCommand {
+    /// The operation to perform.
+    pub operation: StrongOperation,
+    /// The request timeout in milliseconds.
+    pub timeout_ms: u64,
+}
+
+/// The operation of a [`StrongCommand`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StrongOperation {
+    /// Executes a one-shot transaction. The outcome is [`StrongOutcome::Executed`].
+    Execute(Transaction),
+    /// Starts an interactive transaction on this node. The outcome is [`StrongOutcome::Begun`].
+    Begin {
+        /// The only user who may use the transaction.
+        user: String,
+        /// The transaction is aborted if it is not used for this many milliseconds.
+        ttl_ms: u64,
+        /// The keys that are read-only for other clients until the transaction ends.
+        exclusive: Option<KeyPrefix>,
+    },
+    /// Continues an interactive transaction that any node has started.
+    Continue(InteractiveRequest),
+    /// Lists the open interactive transactions of all reachable nodes. The outcome is [`StrongOutcome::Open`].
+    ListOpen,
+    /// Finds the keys whose latest write may not be stored yet. The outcome is [`StrongOutcome::Keys`].
+    ///
+    /// These keys, together with a listing from a majority that starts afterwards, include every strong key that
+    /// existed when this request started.
+    ListUnstored {
+        /// Only keys with this prefix are returned.
+        prefix: Bytes,
+    },
+}
+
+/// Comparisons, and the operations to execute atomically with them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Transaction {
+    /// The conditions that select the branch.
+    pub comparisons: Vec<(Key, Comparison)>,
+    /// Executed in order if all comparisons are true.
+    pub then: Vec<(Key, KeyOperation)>,
+    /// Executed in order if any comparison is false.
+    pub otherwise: Vec<(Key, KeyOperation)>,
+}
+
+/// A condition on one key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Comparison {
+    /// The key has exactly this value.
+    Value(Bytes),
+    /// The key has this revision. A key without a value has revision 0.
+    Revision(u64),
+    /// The key has a value.
+    Exists,
+}
+
+/// One operation of a one-shot transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyOperation {
+    /// Reads the key, including earlier writes of the transaction.
+    Get,
+    /// Stores a value.
+    Put(NewContent),
+    /// Deletes the key.
+    Delete,
+}
+
+/// Identifies an interactive transaction, and the process that holds it in memory. Displayed as 48 hex digits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TransactionId {
+    /// The node that started the transaction.
+    pub node: NodeId,
+    /// A random id of that node's process.
+    pub process: u64,
+    /// Counts the transactions of the process from 1.
+    pub number: u64,
+}
+
+/// A request within an interactive transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InteractiveRequest {
+    /// The transaction.
+    pub id: TransactionId,
+    /// The authenticated user, or `None` to act on any user's transaction as an admin.
+    pub user: Option<String>,
+    /// The operation to perform.
+    pub operation: InteractiveOperation,
+}
+
+/// The operation of an [`InteractiveRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InteractiveOperation {
+    /// Reads or writes a key. The outcome is the same as outside a transaction.
+    Key(Key, Operation),
+    /// Returns the transaction's own writes under a prefix, as [`StrongOutcome::Writes`]. The prefix must be within the
+    /// exclusive prefix.
+    ListWrites(Bytes),
+    /// Opens a nested transaction. The outcome is [`StrongOutcome::Depth`].
+    Begin,
+    /// Discards the innermost transaction. The outcome is [`StrongOutcome::Depth`].
+    Rollback,
+    /// Commits all levels. The outcome is [`StrongOutcome::Depth`] 0.
+    Commit,
+    /// Discards all levels. The outcome is [`StrongOutcome::Depth`] 0.
+    Abort,
+}
+
+/// The result of a successful [`StrongCommand`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StrongOutcome {
+    /// A one-shot transaction has committed.
+    Executed {
+        /// Whether all comparisons were true.
+        succeeded: bool,
+        /// One [`Outcome::Read`] or [`Outcome::Written`] for each operation of the executed branch.
+        results: Vec<Outcome>,
+    },
+    /// An interactive transaction has started.
+    Begun(TransactionId),
+    /// The number of open levels. The transaction has ended if it is 0.
+    Depth(usize),
+    /// Open interactive transactions.
+    Open(Vec<OpenTransaction>),
+    /// Keys in ascending order.
+    Keys(Vec<Key>),
+    /// The keys that a transaction has written in ascending order, each with the outcome of reading it.
+    Writes(Vec<(Key, Outcome)>),
+}
+
+/// A summary of an open interactive transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenTransaction {
+    /// The transaction.
+    pub id: TransactionId,
+    /// The user who started it.
+    pub user: String,
+    /// The number of open levels.
+    pub depth: usize,
+    /// The number of keys read or written.
+    pub keys: usize,
+    /// The size of the buffered writes in bytes.
+    pub bytes: usize,
+    /// The prefix that is read-only for other clients.
+    pub exclusive: Option<KeyPrefix>,
+    /// When the transaction is aborted unless it is used again.
+    pub expires_at: WallTime,
+}
+
+/// Why a transaction, or a write that conflicts with one, was refused. Nothing was written.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum TransactionError {
+    /// A key or prefix is not in a strong namespace.
+    #[error("\"{0}\" is not in a strong namespace")]
+    NotStrong(KeyPrefix),
+    /// An exclusive transaction of another client covers the key.
+    #[error("an exclusive transaction has made the prefix \"{0}\" read-only")]
+    Locked(KeyPrefix),
+    /// Other transactions held a key until the timeout.
+    #[error("other transactions kept a key locked until the timeout")]
+    Contended,
+    /// A key changed after the transaction had read it, or the transaction lost its exclusive prefix.
+    #[error("the transaction conflicts with another write; nothing was written, so run it again")]
+    Conflict,
+    /// The transaction has ended or expired, was lost with its node, or belongs to another user.
+    #[error("the transaction does not exist; it has ended or expired, or its node has stopped")]
+    NotFound,
+    /// A listing is not within the transaction's exclusive prefix.
+    #[error("a transaction can list only keys under its exclusive prefix")]
+    NotExclusive,
+    /// The transaction exceeds [`crate::base::limits::MAX_TRANSACTION_KEYS`].
+    #[error("the transaction involves too many keys")]
+    TooManyKeys,
+    /// The transaction exceeds [`crate::base::limits::MAX_TRANSACTION_BYTES`].
+    #[error("the values of the transaction are too large in total")]
+    TooManyBytes,
+    /// A value exceeds [`crate::base::limits::MAX_TRANSACTION_VALUE_BYTES`].
+    #[error("the value is too large for a transaction")]
+    ValueTooLarge,
+    /// The transaction exceeds [`crate::base::limits::MAX_TRANSACTION_DEPTH`].
+    #[error("the transaction is nested too deeply")]
+    TooDeep,
+    /// The node has reached its limit on the number or the total size of open transactions.
+    #[error("too many transactions are open on this node")]
+    TooManyOpen,
+}
+
+impl fmt::Display for TransactionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{:016x}{:016x}", self.node, self.process, self.number)
+    }
+}
+
+impl FromStr for TransactionId {
+    type Err = TransactionError;
+
+    fn from_str(text: &str) -> Result<Self, TransactionError> {
+        let is_hex = text.len() == 48 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let field = |at: usize| u64::from_str_radix(text.get(at..at + 16).filter(|_| is_hex)?, 16).ok();
+        let id = || Some(TransactionId { node: NodeId(field(0)?), process: field(16)?, number: field(32)? });
+        id().ok_or(TransactionError::NotFound)
+    }
+}
