@@ -9,13 +9,13 @@ use crate::client::{Method, escaped};
 use crate::policy::{BlindWrites, Conflicts, KeyPrefix};
 use crate::runtime::auth::{BearerToken, Grant};
 use crate::runtime::service::{NewToken, TokenRequest, UserRequest};
-use crate::runtime::settings::parse_duration;
+use crate::runtime::settings::{Consistency, parse_duration};
 use crate::store::Compression;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// Manage per-prefix settings (TTL, quorums, conflicts, compression)
+/// Manage per-prefix settings (consistency, TTL, quorums, conflicts, compression)
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
     /// Create or replace the settings for a key prefix; omitted options revert to their defaults
@@ -63,6 +63,10 @@ pub(super) struct SetNamespace {
     /// How to handle writes without a context: overwrite, sibling or reject [default: overwrite]
     #[arg(long, value_parser = named::<BlindWrites>)]
     blind_writes: Option<BlindWrites>,
+    /// Strong makes the keys linearizable and allows transactions. It requires a prefix without keys, and is permanent
+    /// [default: unchanged, or that of a shorter prefix]
+    #[arg(long)]
+    consistency: Option<Consistency>,
     /// Default time to live, e.g. 10m or 7d
     #[arg(long, value_parser = duration)]
     ttl: Option<Duration>,
@@ -177,11 +181,12 @@ impl NamespaceCommand {
 
 impl SetNamespace {
     fn run(self) -> Result<(), Failure> {
-        let Self { prefix, conflicts, blind_writes, ttl, r, w, sloppy, compression, admin } = self;
+        let Self { prefix, conflicts, blind_writes, consistency, ttl, r, w, sloppy, compression, admin } = self;
         let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let members = [
             ("conflicts", json!(conflicts)),
             ("blind_writes", json!(blind_writes)),
+            ("consistency", json!(consistency)),
             ("ttl_ms", json!(ttl_ms)),
             ("r", json!(r)),
             ("w", json!(w)),
@@ -244,8 +249,8 @@ impl PasswordArgs {
     }
 }
 
-const NAMESPACE_COLUMNS: [&str; 8] =
-    ["prefix", "conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression"];
+const NAMESPACE_COLUMNS: [&str; 9] =
+    ["prefix", "conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "consistency"];
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 5] = ["id", "grants", "created_at", "expires_at", "note"];
 

@@ -24,6 +24,7 @@ pub mod service;
 pub mod settings;
 mod shard;
 pub mod storage;
+pub mod strong;
 pub mod telemetry;
 pub mod tls;
 pub mod transport;

@@ -24,6 +24,7 @@ use super::shard::builder::{DriverParts, Drivers};
 use super::shard::driver::DriverExit;
 use super::shard::threads::{ShardThreads, ShardWork, Started};
 use super::storage::backend::{open_disk, open_store};
+use super::strong::StrongAdmin;
 use super::telemetry::metrics::Metrics;
 use super::tls::certificates::{Authority, TlsFiles};
 use super::tls::watcher::CertificateWatcher;
@@ -111,11 +112,32 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
     secure_remote_access(&settings, &identity, &authenticator, &access, &clock).await?;
     (state.access, state.issuer) = (Some(access), issuer);
+    state.strong = Some(StrongAdmin::new(control.clone(), cluster.clone(), &settings));
     state.layouts = Some(LayoutService::new(control, cluster, drivers.status.clone(), &settings));
     state.tls = http_tls;
     let state = Arc::new(state);
     tracing::info!(node = %identity.node, name = settings.node.name, http = %http_address, "serving");
-    serve_until(shutdown, drivers, http, state, lifecycle, thread).await
+    serve_unless_refused(shutdown, drivers, http, state, lifecycle, thread).await
+}
+
+/// Like [`serve_until`], but also shuts down if the setting `cluster.consistency` cannot take effect.
+async fn serve_unless_refused(
+    shutdown: impl Future<Output = ()>,
+    drivers: Drivers,
+    http: TcpListener,
+    state: Arc<HttpState>,
+    lifecycle: watch::Sender<Lifecycle>,
+    control: ControlThread,
+) -> Result<(), ServeError> {
+    let mut refusal = None;
+    let stop = async {
+        tokio::select! {
+            () = shutdown => {}
+            Some(error) = async { Some(state.strong.as_ref()?.apply_setting(&state.service).await) } => refusal = Some(error),
+        }
+    };
+    serve_until(stop, drivers, http, Arc::clone(&state), lifecycle, control).await?;
+    refusal.map_or(Ok(()), Err)
 }
 
 /// Starts accepting join requests if this node has the CA key.

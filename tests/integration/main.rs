@@ -12,6 +12,7 @@ mod environment;
 mod http;
 mod placement;
 mod procedures;
+mod strong;
 mod support;
 mod tidy;
 mod transport;

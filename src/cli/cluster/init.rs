@@ -7,7 +7,7 @@ use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Partitioning;
-use crate::runtime::settings::{HostPort, HostPortError, NAME_RULE, is_name};
+use crate::runtime::settings::{Consistency, HostPort, HostPortError, NAME_RULE, is_name};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -31,6 +31,9 @@ pub(crate) struct Init {
     /// Number of partitions, a power of two. Allow at least 10 per node at the cluster's largest future size
     #[arg(long, default_value_t = Partitioning::DEFAULT_COUNT)]
     partitions: u32,
+    /// Strong makes all keys strong once all nodes have started. With eventual, only those in strong namespaces are
+    #[arg(long, default_value = "eventual")]
+    consistency: Consistency,
     /// Failure domain of each node, such as a rack or region; unlisted nodes share one zone
     #[arg(long, value_name = "NAME=ZONE,...", value_delimiter = ',', value_parser = named_zone)]
     zones: Vec<(String, String)>,
@@ -129,6 +132,7 @@ impl Init {
             return Err(format!("--zones names {unknown}, which is not in --nodes"));
         }
         let mut plan = Plan::new(self.replicas as usize, partitioning);
+        plan.consistency = self.consistency;
         let mut on_host: BTreeMap<&str, u16> = BTreeMap::new();
         for (name, address) in &self.nodes {
             let before = on_host.entry(address.host()).or_default();

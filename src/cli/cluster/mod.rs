@@ -7,6 +7,7 @@ mod init;
 mod invite;
 mod plan;
 mod progress;
+mod recover;
 mod show;
 mod show_plan;
 
@@ -44,6 +45,7 @@ pub(super) enum ClusterCommand {
     Pause(change::Pause),
     Resume(change::Resume),
     Layout(change::ShowLayout),
+    Recover(recover::Recover),
 }
 
 impl ClusterCommand {
@@ -65,6 +67,7 @@ impl ClusterCommand {
             Self::Pause(pause) => pause.run(),
             Self::Resume(resume) => resume.run(),
             Self::Layout(layout) => layout.run(),
+            Self::Recover(recover) => recover.run(),
         }
     }
 }

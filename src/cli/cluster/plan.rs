@@ -3,7 +3,7 @@
 use super::files::{AUTHORITY_KEY_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE};
 use crate::base::{ClusterId, NodeId};
 use crate::ring::{Layout, LayoutError, LayoutNode, Partitioning};
-use crate::runtime::settings::HostPort;
+use crate::runtime::settings::{Consistency, HostPort};
 use std::net::SocketAddr;
 
 /// A new cluster whose files have not been written yet.
@@ -17,6 +17,8 @@ pub(crate) struct Plan {
     pub(crate) nodes: Vec<PlannedNode>,
     /// Name of the node that receives the CA key and accepts join tickets.
     pub(crate) issuer: Option<String>,
+    /// Whether all keys are strong.
+    pub(crate) consistency: Consistency,
 }
 
 /// A node of a new cluster.
@@ -42,7 +44,19 @@ pub(crate) struct PlannedNode {
 impl Plan {
     /// Creates a plan with a random cluster id and no nodes.
     pub(crate) fn new(replicas: usize, partitioning: Partitioning) -> Self {
-        Self { cluster: ClusterId(rand::random()), replicas, partitioning, nodes: Vec::new(), issuer: None }
+        let consistency = Consistency::Eventual;
+        Self {
+            cluster: ClusterId(rand::random()),
+            replicas,
+            partitioning,
+            nodes: Vec::new(),
+            issuer: None,
+            consistency,
+        }
+    }
+
+    fn consistency_setting(&self) -> Option<(&'static str, String)> {
+        (self.consistency == Consistency::Strong).then(|| ("cluster.consistency", "strong".into()))
     }
 
     /// Returns the (setting, value) pairs for a configuration file that all nodes share.
@@ -95,6 +109,7 @@ impl PlannedNode {
             ("cluster.replicas", plan.replicas.to_string()),
             ("membership.address", self.membership_listener.to_string()),
         ];
+        settings.extend(plan.consistency_setting());
         if plan.issuer.as_ref() == Some(&self.name) {
             settings.push(("tls.authority_key", AUTHORITY_KEY_FILE.into()));
         }

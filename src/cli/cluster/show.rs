@@ -93,6 +93,10 @@ fn status_table(status: &Value) -> String {
     let _ = writeln!(out, "partitions bootstrapping on this node: {bootstrapping}");
     out.push_str(&bootstrap_progress(status));
     out.push_str(&transfers(status));
+    if let Some(missing) = status.get("missing_votes").and_then(Value::as_u64).filter(|missing| *missing > 0) {
+        let remedy = "if this lasts while all nodes are up, most voters are lost: see `dunlin cluster recover --help`";
+        let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing} ({remedy})");
+    }
     array(status, "hints").iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
     out
 }

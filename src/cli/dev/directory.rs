@@ -5,7 +5,7 @@ use crate::cli::cluster::{AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, Plann
 use crate::ring::Partitioning;
 use crate::runtime::auth::ADMIN_TOKEN_FILE;
 use crate::runtime::process::reserved_port::ReservedPort;
-use crate::runtime::settings::{HostPort, Settings, Sources};
+use crate::runtime::settings::{Consistency, HostPort, Settings, Sources};
 use crate::runtime::storage::disk::RealDisk;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -49,6 +49,7 @@ pub(super) struct DevDirectory {
     keep: Keep,
     /// Keeps the nodes' ports reserved while the nodes are starting or down.
     ports: Vec<ReservedPort>,
+    consistency: Consistency,
 }
 
 #[derive(PartialEq)]
@@ -63,12 +64,17 @@ impl DevDirectory {
         if let Some(directory) = named {
             fs::create_dir_all(&directory).map_err(path_error(&directory))?;
             let directory = directory.canonicalize().map_err(path_error(&directory))?;
-            return Ok(Self { directory, keep: Keep::Always, ports: Vec::new() });
+            return Ok(Self { directory, keep: Keep::Always, ports: Vec::new(), consistency: Consistency::Eventual });
         }
         let name = format!("dunlin-dev-{:016x}", rand::random::<u64>());
         let directory = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&directory).map_err(path_error(&directory))?;
-        Ok(Self { directory, keep: Keep::WhileRunning, ports: Vec::new() })
+        Ok(Self { directory, keep: Keep::WhileRunning, ports: Vec::new(), consistency: Consistency::Eventual })
+    }
+
+    /// Sets the consistency of a cluster that [`Self::prepare`] creates.
+    pub(super) fn set_consistency(&mut self, consistency: Consistency) {
+        self.consistency = consistency;
     }
 
     /// Returns the nodes of the cluster in this directory, creating the cluster first if there is none.
@@ -88,7 +94,7 @@ impl DevDirectory {
         self.ports = http_ports(count, http_port)?;
         let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
         if found == 0 {
-            create(&plan(&http)?, &self.directory)?;
+            create(&Plan { consistency: self.consistency, ..plan(&http)? }, &self.directory)?;
         }
         http.into_iter().enumerate().map(|(index, http)| self.node(index, http)).collect()
     }

@@ -30,6 +30,10 @@ The cluster is running with {count} node(s). Press Ctrl-C to stop it. Things to 
   curl -s -H 'Accept: application/vnd.dunlin.siblings+json' {one}/kv/tea
   # To resolve the siblings, write a new value with the context from that response.
 
+  # Write two keys atomically. Transactions need a strong namespace, which strong/ is by default.
+  curl {one}/txn -d '{{\"if\": [{{\"key\": \"strong/a\", \"exists\": false}}], \"then\": [
+    {{\"op\": \"put\", \"key\": \"strong/a\", \"value\": \"7\"}}, {{\"op\": \"put\", \"key\": \"strong/b\", \"value\": \"3\"}}]}}'
+
   # Kill a node and restart it. It catches up on the writes that it missed.
   kill -9 $(cat {directory}/pid)
   {dunlin} serve --config {file}        # {name}

@@ -6,6 +6,7 @@
 mod directory;
 mod examples;
 mod local;
+mod namespace;
 mod process;
 mod readiness;
 mod restarted;
@@ -13,6 +14,7 @@ mod restarted;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::shutdown::Signals;
+use crate::runtime::settings::Consistency;
 use directory::{DevDirectory, DevNode};
 pub(super) use local::LocalCluster;
 use process::{Exited, Processes};
@@ -39,29 +41,34 @@ pub(super) struct Dev {
     /// HTTP port of the first node on 127.0.0.1; the others use the following ports. 0 picks free ports
     #[arg(long, value_name = "PORT", default_value_t = 8101)]
     http_port: u16,
+    /// Strong makes all keys strong, and eventual creates no strong namespace [default: the keys under strong/ are strong]
+    #[arg(long)]
+    consistency: Option<Consistency>,
 }
 
 impl Dev {
     pub(super) fn run(self) -> Result<(), Failure> {
         let mut home = DevDirectory::open(self.data).map_err(Failure::new)?;
+        home.set_consistency(self.consistency.unwrap_or_default());
         let nodes = home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port).map_err(Failure::new)?;
-        block_on(supervise(&nodes)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)
+        block_on(supervise(&nodes, self.consistency)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)
     }
 }
 
 /// Runs the nodes until a signal arrives. Fails if a node exits before the cluster is ready.
-async fn supervise(nodes: &[DevNode]) -> Result<(), String> {
+async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Result<(), String> {
     let mut signals = Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let client = readiness::client(nodes)?;
     let mut processes = Processes::start(nodes)?;
     let ended = tokio::select! {
         () = signals.next() => Startup::Interrupted,
         exited = processes.next_exit() => Startup::NodeExited(exited),
-        () = readiness::wait(&client, nodes) => Startup::Ready,
+        prepared = prepare(&client, nodes, consistency) => prepared.map_or_else(Startup::Failed, |()| Startup::Ready),
     };
     let result = match ended {
         Startup::Interrupted => Ok(()),
         Startup::NodeExited(exited) => Err(exited.with_log_tail()),
+        Startup::Failed(reason) => Err(reason),
         Startup::Ready => {
             announce(nodes);
             watch(&mut processes, &mut signals).await;
@@ -74,10 +81,31 @@ async fn supervise(nodes: &[DevNode]) -> Result<(), String> {
     result
 }
 
+/// Waits until the nodes are ready, and creates the strong namespace.
+async fn prepare(
+    client: &crate::client::Client,
+    nodes: &[DevNode],
+    consistency: Option<Consistency>,
+) -> Result<(), String> {
+    readiness::wait(client, nodes).await;
+    match (nodes.first(), consistency) {
+        (None, _) | (_, Some(Consistency::Eventual)) => Ok(()),
+        (Some(node), Some(Consistency::Strong)) => namespace::make_strong(node, "").await,
+        (Some(node), None) => {
+            // The user did not ask for this namespace, so the cluster is still useful without it.
+            if let Err(reason) = namespace::make_strong(node, namespace::DEFAULT_STRONG_PREFIX).await {
+                eprintln!("dunlin dev: {reason}");
+            }
+            Ok(())
+        }
+    }
+}
+
 /// The outcome of the startup phase.
 enum Startup {
     Ready,
     Interrupted,
+    Failed(String),
     NodeExited(Exited),
 }
 

@@ -65,10 +65,14 @@ async fn is_ready(client: &Client, index: usize, node: &DevNode) -> Result<(), S
     if alive == nodes { Ok(()) } else { Err(format!("only {alive} of {nodes} members are alive")) }
 }
 
-async fn get(client: &Client, index: usize, node: &DevNode, path: &str) -> Result<Response, String> {
-    // A reopened cluster may have users, and then requires authentication.
+/// Adds the admin token of `node`. A reopened cluster may have users, and then requires authentication.
+pub(super) fn authorized(request: Request, node: &DevNode) -> Request {
     let token = std::fs::read_to_string(node.admin_token_file()).unwrap_or_default();
-    let request = Request::raw(Method::GET, path).at(index).header(AUTHORIZATION, &format!("Bearer {}", token.trim()));
+    request.header(AUTHORIZATION, &format!("Bearer {}", token.trim()))
+}
+
+async fn get(client: &Client, index: usize, node: &DevNode, path: &str) -> Result<Response, String> {
+    let request = authorized(Request::raw(Method::GET, path).at(index), node);
     // Use only the reason, because the full message warns about writes and this is a read.
     client.send(request).await.map_err(|error| match error {
         ClientError::Unreachable { reason, .. } | ClientError::Broken { reason, .. } => reason,

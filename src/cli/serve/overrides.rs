@@ -39,6 +39,7 @@ fn argument(knob: &SettingSpec) -> Arg {
     let argument = Arg::new(knob.flag()).long(knob.flag()).value_name("VALUE").help(help);
     let argument = argument.help_heading(format!("[{}]", knob.section));
     let argument = argument.hide_short_help(!COMMON_SETTINGS.contains(&knob.name().as_str()));
+    let argument = argument.visible_aliases((knob.name() == "cluster.consistency").then_some("consistency"));
     match knob.shape {
         // A boolean flag without a value means `true`.
         Shape::Plain if knob.allowed() == "true or false" => {

@@ -343,7 +343,7 @@ impl LayoutService {
 
 /// Waits for the control thread's response, but fails as soon as the disk is full. The response comes only once the
 /// layouts are durable, which could take indefinitely.
-async fn unless_disk_full(
+pub(crate) async fn unless_disk_full(
     mut members: watch::Receiver<Arc<ClusterSnapshot>>,
     pending: impl Future<Output = Option<Result<(), ApplyError>>>,
 ) -> Result<(), LayoutServiceError> {

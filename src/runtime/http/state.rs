@@ -10,6 +10,7 @@ use crate::runtime::cluster::layout_service::LayoutService;
 use crate::runtime::join::JoinServer;
 use crate::runtime::service::{AccessAdmin, KeyValueService};
 use crate::runtime::settings::HostPattern;
+use crate::runtime::strong::StrongAdmin;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub struct HttpState {
     pub bodies: BodyBudget,
     /// Serves `/admin/layout`. Without it, those endpoints respond with 503.
     pub layouts: Option<LayoutService>,
+    /// Creates strong namespaces and forces recoveries. Without it, those requests get a 503.
+    pub strong: Option<StrongAdmin>,
     /// Changes users, tokens and namespaces. Without it, those requests get a 503.
     pub access: Option<AccessAdmin>,
     /// Creates join tickets, if this node has the CA key.
@@ -55,6 +58,7 @@ impl HttpState {
             limits,
             bodies: BodyBudget::new(body_bytes),
             layouts: None,
+            strong: None,
             access: None,
             issuer: None,
             tls: None,

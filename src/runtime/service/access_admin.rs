@@ -130,13 +130,19 @@ impl AccessAdmin {
         AccessAdmin { control, authenticator }
     }
 
-    /// Replaces the settings for the keys with `prefix`.
-    pub async fn set_namespace(&self, prefix: &KeyPrefix, namespace: &Namespace) -> Result<(), AccessError> {
+    /// Checks the limits of a namespace's settings.
+    pub fn check_namespace(namespace: &Namespace) -> Result<(), AccessError> {
         if namespace.ttl_ms.is_some_and(|ttl_ms| !(1..=MAX_TTL_MS).contains(&ttl_ms)) {
             return Err(AccessError::Invalid(format!(
                 "ttl_ms must be between 1 and {MAX_TTL_MS}; omit it if values should not expire"
             )));
         }
+        Ok(())
+    }
+
+    /// Replaces the settings for the keys with `prefix`.
+    pub async fn set_namespace(&self, prefix: &KeyPrefix, namespace: &Namespace) -> Result<(), AccessError> {
+        Self::check_namespace(namespace)?;
         self.set(namespace_entry_name(prefix), namespace).await
     }
 

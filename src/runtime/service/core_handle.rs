@@ -1,7 +1,10 @@
 //! The channel between the request handlers and the shard drivers.
 
+use super::consistency::ConsistencyMap;
 use crate::node::{Input, Sharding};
-use crate::replication::{Command, Failure, ListCommand, Operation, Options, Outcome, Quorum};
+use crate::replication::{
+    Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
+};
 use crate::runtime::telemetry::status::ClusterStatus;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +26,8 @@ pub enum ClientRequest {
     Command(Command),
     /// A request for one page of keys.
     List(ListCommand),
+    /// A request that involves several strong keys.
+    Strong(Box<StrongCommand>),
 }
 
 /// A request and the channel for its outcome.
@@ -35,6 +40,7 @@ pub struct CoreHandle {
     commands: Arc<[mpsc::Sender<CoreRequest>]>,
     sharding: Sharding,
     status: watch::Receiver<Arc<ClusterStatus>>,
+    consistency: ConsistencyMap,
 }
 
 impl CoreHandle {
@@ -49,7 +55,17 @@ impl CoreHandle {
         sharding: Sharding,
         status: watch::Receiver<Arc<ClusterStatus>>,
     ) -> CoreHandle {
-        CoreHandle { commands: commands.into(), sharding, status }
+        CoreHandle { commands: commands.into(), sharding, status, consistency: ConsistencyMap::default() }
+    }
+
+    /// Sets the map of strong keys. Without it, all keys count as eventual.
+    pub fn with_consistency(self, consistency: ConsistencyMap) -> CoreHandle {
+        CoreHandle { consistency, ..self }
+    }
+
+    /// Returns the map of strong keys.
+    pub fn consistency(&self) -> &ConsistencyMap {
+        &self.consistency
     }
 
     /// Returns the latest cluster status. This takes a lock that all threads share, so avoid it on the hot path.
@@ -59,7 +75,19 @@ impl CoreHandle {
 
     /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
     pub async fn list(&self, command: ListCommand) -> Outcome {
-        self.submit(0, ClientRequest::List(command), Self::read_lost).await
+        self.submit(0, command.options, ClientRequest::List(command), Self::read_lost).await
+    }
+
+    /// Executes a request that involves several strong keys. Fails like [`Self::execute`].
+    pub async fn execute_strong(&self, command: StrongCommand) -> Outcome {
+        let lost = match command.operation {
+            StrongOperation::Execute(_) | StrongOperation::Continue(_) => Self::write_lost,
+            StrongOperation::Begin { .. } | StrongOperation::ListOpen | StrongOperation::ListUnstored { .. } => {
+                Self::read_lost
+            }
+        };
+        let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
+        self.submit(0, options, ClientRequest::Strong(command.into()), lost).await
     }
 
     /// Executes a command. Fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in both
@@ -75,11 +103,16 @@ impl CoreHandle {
             Operation::Get => Self::read_lost,
             Operation::Write { .. } => Self::write_lost,
         };
-        self.submit(self.sharding.of_key(&command.key), ClientRequest::Command(command), lost).await
+        self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost).await
     }
 
-    async fn submit(&self, shard: usize, mut request: ClientRequest, lost: fn(&Self, &Options) -> Failure) -> Outcome {
-        let options = *request.options_mut();
+    async fn submit(
+        &self,
+        shard: usize,
+        options: Options,
+        request: ClientRequest,
+        lost: fn(&Self, &Options) -> Failure,
+    ) -> Outcome {
         let timeout = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
         let (sender, receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
@@ -110,11 +143,12 @@ impl CoreHandle {
 }
 
 impl ClientRequest {
-    /// Returns the options of the request.
-    pub fn options_mut(&mut self) -> &mut Options {
+    /// Returns the timeout of the request in milliseconds.
+    pub fn timeout_ms_mut(&mut self) -> &mut u64 {
         match self {
-            ClientRequest::Command(command) => &mut command.options,
-            ClientRequest::List(command) => &mut command.options,
+            ClientRequest::Command(command) => &mut command.options.timeout_ms,
+            ClientRequest::List(command) => &mut command.options.timeout_ms,
+            ClientRequest::Strong(command) => &mut command.timeout_ms,
         }
     }
 
@@ -123,6 +157,7 @@ impl ClientRequest {
         match self {
             ClientRequest::Command(command) => Input::Command { request, command },
             ClientRequest::List(command) => Input::List { request, command },
+            ClientRequest::Strong(command) => Input::Strong { request, command },
         }
     }
 }

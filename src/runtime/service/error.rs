@@ -23,6 +23,12 @@ pub enum ServiceError {
     /// The namespace has `blind_writes = "sibling"` and the delete has neither a context nor a condition.
     #[error("in this namespace a delete without a context would have no effect")]
     DeleteWithoutContext,
+    /// A request for a strong key has this parameter, which applies only to eventual keys.
+    #[error("{0} does not apply to strong keys, which always use a majority of the replicas")]
+    QuorumOfStrongKey(&'static str),
+    /// An operation of a one-shot transaction has a context or a condition.
+    #[error("an operation of a transaction cannot have context, if_match or if_none_match; add a comparison to \"if\"")]
+    ConditionInBranch,
     /// The value exceeds the size limit.
     #[error("the value exceeds the limit of {limit} bytes")]
     ValueTooLarge {

@@ -1,6 +1,7 @@
 //! Get, put, delete, list and batch.
 
 use super::attributes::ValueAttributes;
+use super::consistency::{Mode, StrongCandidates, expiry_time};
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::key_view::KeyView;
@@ -11,10 +12,11 @@ use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadSta
 use super::token_secrets::TokenSecrets;
 use crate::base::{Key, WallTime};
 use crate::causal::{DotSet, Token};
-use crate::policy::Namespace;
+use crate::policy::{BlindWrites, Namespace};
 use crate::replication::{self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult};
 use crate::runtime::auth::{Authenticator, Caller, Role};
 use crate::runtime::cluster::clock::ClusterClock;
+use crate::runtime::settings::Consistency;
 use crate::runtime::telemetry::metrics::Metrics;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -73,6 +75,7 @@ pub struct PreparedPut<'a> {
 #[derive(Debug)]
 struct PreparedWrite {
     key: Key,
+    mode: Mode,
     options: Options,
     conditions: WriteConditions,
     default_ttl_ms: Option<u64>,
@@ -86,6 +89,10 @@ impl KeyValueService {
             batch_permits: Semaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
             config,
         }
+    }
+
+    pub(super) fn config(&self) -> &ServiceConfig {
+        &self.config
     }
 
     /// Returns the handle to the core.
@@ -117,14 +124,16 @@ impl KeyValueService {
     pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
         let GetRequest { key, options, preconditions, selection } = request;
         let verified = (caller.authorize(Role::Read, key.as_bytes()).map_err(ServiceError::from))
-            .and_then(|()| Ok(preconditions.verify(self.config.secrets.accepted(), &key)?));
-        let conditions = match verified {
-            Ok(conditions) => conditions,
+            .and_then(|()| Ok(preconditions.verify(self.config.secrets.accepted(), &key)?))
+            .and_then(|conditions| Ok((conditions, Mode::of(self.core(), caller, &key, &options)?)));
+        let (conditions, mode) = match verified {
+            Ok(verified) => verified,
             Err(error) => return error.into(),
         };
         let namespace = self.namespace(&key);
         let options = options.or(self.config.defaults.with_namespace(&namespace));
-        let (outcome, explanation) = self.execute(&key, replication::Operation::Get, options).await;
+        let (outcome, explanation) = self.execute(&mode, &key, replication::Operation::Get, options).await;
+        let consistency = mode.consistency();
         self.config.metrics.count_quorum("read", &outcome);
         let result = match outcome {
             Outcome::Read(ReadResult { state, responses, replicas, hinted }) => {
@@ -132,7 +141,7 @@ impl KeyValueService {
                     key,
                     status: ReadStatus::Ok,
                     selection: selection.in_namespace(&namespace),
-                    view: KeyView::new(state, self.now(), &namespace),
+                    view: KeyView::new(state, expiry_time(consistency, self.now()), &namespace),
                     acks: Acks { count: responses, replicas, hinted },
                     secret: self.config.secrets.signing(),
                 };
@@ -142,7 +151,7 @@ impl KeyValueService {
             Outcome::Failed(failure) => Err(failed(failure, self.core(), None)),
             _ => Err(ServiceError::UnexpectedOutcome { in_doubt: false }),
         };
-        Reply { result, condition: None, explanation }
+        Reply { result, consistency, condition: None, explanation }
     }
 
     /// Stores a value. Requires the `write` role.
@@ -180,7 +189,8 @@ impl KeyValueService {
         let permits = Arc::clone(&self.listing_permits);
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
         let views = (clock.clone(), Arc::clone(authenticator));
-        Ok(Listing::new(core.clone(), secrets.signing().clone(), views, request, *defaults, permits))
+        let strong = StrongCandidates::new(caller, &request.options);
+        Ok(Listing::new(core.clone(), secrets.signing().clone(), views, request, strong, *defaults, permits))
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys
@@ -229,7 +239,7 @@ impl KeyValueService {
         results
     }
 
-    fn namespace(&self, key: &Key) -> Namespace {
+    pub(super) fn namespace(&self, key: &Key) -> Namespace {
         self.config.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied().unwrap_or_default()
     }
 
@@ -243,18 +253,30 @@ impl KeyValueService {
         caller.authorize(Role::Write, key.as_bytes())?;
         let namespace = self.namespace(&key);
         let verified = preconditions.verify(self.config.secrets.accepted(), &key)?;
-        let conditions = verified.for_write()?.in_namespace(&namespace, kind)?;
+        let mode = Mode::of(self.core(), caller, &key, &options)?;
+        let conditions = match mode {
+            Mode::Eventual => verified.for_write()?.in_namespace(&namespace, kind)?,
+            Mode::Strong if namespace.blind_writes == Some(BlindWrites::Reject) => {
+                verified.for_strong_write()?.in_namespace(&namespace, kind)?
+            }
+            // A transaction validates its reads, so its writes are not blind.
+            Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
+        };
         let options = options.or(self.config.defaults.with_namespace(&namespace));
-        Ok(PreparedWrite { key, options, conditions, default_ttl_ms: namespace.ttl_ms })
+        Ok(PreparedWrite { key, mode, options, conditions, default_ttl_ms: namespace.ttl_ms })
     }
 
     /// Executes a put, or a delete if `content` is `None`.
     async fn write(&self, write: PreparedWrite, content: Option<NewContent>) -> Reply<WriteResponse> {
-        let PreparedWrite { key, options, conditions: WriteConditions { seen, condition }, .. } = write;
+        let PreparedWrite { key, mode, options, conditions: WriteConditions { seen, condition }, .. } = write;
         let (is_put, secret) = (content.is_some(), self.config.secrets.signing());
-        let mode = (condition != Condition::Always).then_some(ConditionMode::BestEffort);
+        let consistency = mode.consistency();
+        let checked = (condition != Condition::Always).then_some(match consistency {
+            Consistency::Eventual => ConditionMode::BestEffort,
+            Consistency::Strong => ConditionMode::Linearizable,
+        });
         let operation = replication::Operation::Write { content, seen, condition };
-        let (outcome, explanation) = self.execute(&key, operation, options).await;
+        let (outcome, explanation) = self.execute(&mode, &key, operation, options).await;
         self.config.metrics.count_quorum("write", &outcome);
         let result = match outcome {
             Outcome::Written(mut result) => {
@@ -273,12 +295,13 @@ impl KeyValueService {
             Outcome::Failed(failure) => Err(failed(failure, self.core(), None)),
             _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
         };
-        Reply { result, condition: mode, explanation }
+        Reply { result, consistency, condition: checked, explanation }
     }
 
     /// Reads the key and returns a token that covers none of its siblings, or `None` if the read fails.
     async fn context_without_siblings(&self, key: &Key, options: Options) -> Option<String> {
-        let (Outcome::Read(result), _) = self.execute(key, replication::Operation::Get, options).await else {
+        let (Outcome::Read(result), _) = self.execute(&Mode::Eventual, key, replication::Operation::Get, options).await
+        else {
             return None;
         };
         let view = KeyView::new(result.state, self.now(), &self.namespace(key));
@@ -287,11 +310,16 @@ impl KeyValueService {
 
     async fn execute(
         &self,
+        mode: &Mode,
         key: &Key,
         operation: replication::Operation,
         options: Options,
     ) -> (Outcome, Option<Explanation>) {
         let command = Command { key: key.clone(), operation, options };
+        if *mode != Mode::Eventual {
+            // Boxed so that it does not enlarge the future of an eventual request.
+            return (Box::pin(mode.execute(self.core(), command)).await, None);
+        }
         #[cfg(feature = "otlp")]
         return super::spans::execute_traced(self.core(), command).await;
         #[cfg(not(feature = "otlp"))]

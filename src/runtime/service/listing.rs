@@ -1,7 +1,8 @@
 //! Key listings. The core supplies pages of candidate keys, and a quorum read of each key decides whether it is listed.
 
+use super::consistency::{StrongCandidates, expiry_time, revision_of, unexpected};
 use super::core_handle::CoreHandle;
-use super::error::{ServiceError, failed};
+use super::error::ServiceError;
 use super::key_view::{KeyView, Sibling};
 use super::request::{ListDetail, ListRequest};
 use crate::base::{Key, WallTime};
@@ -34,6 +35,7 @@ pub struct Listing {
     /// Provides the namespaces.
     authenticator: Arc<Authenticator>,
     prefix: Bytes,
+    strong: StrongCandidates,
     /// Inclusive lower bound of the remaining keys.
     from: Bytes,
     options: Options,
@@ -64,6 +66,8 @@ pub struct ListItem {
     pub modified: WallTime,
     /// The number of siblings.
     pub sibling_count: usize,
+    /// The revision of a strong key, unless its value is not committed.
+    pub revision: Option<u64>,
     /// The values, if the request has [`ListDetail::Values`].
     pub values: Option<ListedValues>,
 }
@@ -90,6 +94,7 @@ impl Listing {
         secret: TokenSecret,
         (clock, authenticator): (ClusterClock, Arc<Authenticator>),
         request: ListRequest,
+        strong: StrongCandidates,
         defaults: Options,
         permits: Arc<Semaphore>,
     ) -> Listing {
@@ -100,6 +105,7 @@ impl Listing {
             clock,
             authenticator,
             prefix,
+            strong,
             from: start,
             options: options.or(defaults),
             detail,
@@ -155,30 +161,31 @@ impl Listing {
     }
 
     /// Returns the next keys that any replica has. Some of them may be deleted or expired.
-    async fn candidates(&self, limit: usize) -> Result<KeyPage, ServiceError> {
+    async fn candidates(&mut self, limit: usize) -> Result<KeyPage, ServiceError> {
         let query = KeyQuery { prefix: self.prefix.clone(), from: self.from.clone(), limit: limit.min(MAX_PAGE_KEYS) };
-        match self.core.list(ListCommand { query, options: self.options }).await {
-            Outcome::Listed(page) => Ok(page),
-            other => Err(self.error(other)),
-        }
+        self.strong.list(&self.core, ListCommand { query, options: self.options }).await
     }
 
     /// Reads `keys` concurrently and returns an item for each key that has a value.
     async fn read(&self, keys: &[Key]) -> Result<Vec<ListItem>, ServiceError> {
         let mut reads = JoinSet::new();
         for (index, key) in keys.iter().cloned().enumerate() {
-            let (core, options) = (self.core.clone(), self.options);
+            let (core, options, own_write) = (self.core.clone(), self.options, self.strong.own_write(&key));
             reads.spawn(async move {
-                let outcome = core.execute(Command { key: key.clone(), operation: Operation::Get, options }).await;
+                let outcome = match own_write {
+                    Some(outcome) => outcome,
+                    None => core.execute(Command { key: key.clone(), operation: Operation::Get, options }).await,
+                };
                 (index, key, outcome)
             });
         }
         let mut items = Vec::with_capacity(keys.len());
         while let Some(read) = reads.join_next().await {
             let (index, key, outcome) = read.map_err(|_| ServiceError::ShuttingDown)?;
-            let Outcome::Read(result) = outcome else { return Err(self.error(outcome)) };
+            let Outcome::Read(result) = outcome else { return Err(unexpected(outcome, &self.core)) };
             let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied();
-            let view = KeyView::new(result.state, self.clock.now(), &namespace.unwrap_or_default());
+            let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
+            let view = KeyView::new(result.state, now, &namespace.unwrap_or_default());
             items.extend(self.item(key, view).map(|item| (index, item)));
         }
         items.sort_by_key(|(index, _)| *index);
@@ -192,6 +199,7 @@ impl Listing {
             content_type: newest.content_type.clone(),
             modified: newest.written_at.wall(),
             sibling_count: view.values.len(),
+            revision: view.values.first().and_then(|newest| revision_of(newest.dot)),
             values: (self.detail == ListDetail::Values).then(|| ListedValues {
                 context: view.token(&self.secret, &key, view.values.iter()),
                 newest_wins: view.newest_wins,
@@ -199,12 +207,5 @@ impl Listing {
             }),
             key,
         })
-    }
-
-    fn error(&self, outcome: Outcome) -> ServiceError {
-        match outcome {
-            Outcome::Failed(failure) => failed(failure, &self.core, None),
-            _ => ServiceError::UnexpectedOutcome { in_doubt: false },
-        }
     }
 }

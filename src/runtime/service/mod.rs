@@ -12,6 +12,7 @@
 
 mod access_admin;
 mod attributes;
+mod consistency;
 mod core_handle;
 mod error;
 mod key_value;
@@ -23,11 +24,13 @@ mod response;
 #[cfg(feature = "otlp")]
 mod spans;
 mod token_secrets;
+mod transactions;
 
 pub use access_admin::{AccessAdmin, AccessError, NewToken, StoredCredentials, TokenRequest, UserRequest};
 pub use attributes::{
     AttributeError, DEFAULT_CONTENT_TYPE, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_TTL_MS, Ttl, ValueAttributes,
 };
+pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
@@ -37,3 +40,4 @@ pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, WriteRequest};
 pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 pub use token_secrets::TokenSecrets;
+pub use transactions::{TransactionRequest, TransactionResponse, TransactionStep, Transactions};

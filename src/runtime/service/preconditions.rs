@@ -32,7 +32,7 @@ pub enum EntityTags<T = String> {
 /// Preconditions whose tokens have been verified for one key.
 #[derive(Debug)]
 pub(super) struct VerifiedPreconditions {
-    context: Option<DotSet>,
+    context: Option<Token>,
     pub(super) if_match: Option<EntityTags<Token>>,
     pub(super) if_none_match: Option<EntityTags<Token>>,
 }
@@ -62,7 +62,7 @@ impl Preconditions {
         };
         let context = self.context.as_ref().map(|text| Token::verify(secrets, key, text)).transpose()?;
         Ok(VerifiedPreconditions {
-            context: context.map(|token| token.context),
+            context,
             if_match: self.if_match.as_ref().map(verify_tags).transpose()?,
             if_none_match: self.if_none_match.as_ref().map(verify_tags).transpose()?,
         })
@@ -100,17 +100,37 @@ impl VerifiedPreconditions {
     /// Converts the preconditions for a write. Without an explicit context, the `if_match` tags serve as the context.
     pub(super) fn for_write(self) -> Result<WriteConditions, ServiceError> {
         let hashes = |tokens: &[Token]| tokens.iter().map(|token| token.live_hash).collect();
+        let context = self.context.map(|token| token.context);
         let (seen, condition) = match (self.if_match, self.if_none_match) {
-            (None, None) => (self.context, Condition::Always),
-            (Some(EntityTags::Any), None) => (self.context, Condition::Exists),
+            (None, None) => (context, Condition::Always),
+            (Some(EntityTags::Any), None) => (context, Condition::Exists),
             (Some(EntityTags::Listed(tokens)), None) => {
-                (self.context.or_else(|| Some(union(&tokens))), Condition::LiveHashIn(hashes(&tokens)))
+                (context.or_else(|| Some(union(&tokens))), Condition::LiveHashIn(hashes(&tokens)))
             }
-            (None, Some(EntityTags::Any)) => (self.context, Condition::Absent),
-            (None, Some(EntityTags::Listed(tokens))) => (self.context, Condition::LiveHashNotIn(hashes(&tokens))),
+            (None, Some(EntityTags::Any)) => (context, Condition::Absent),
+            (None, Some(EntityTags::Listed(tokens))) => (context, Condition::LiveHashNotIn(hashes(&tokens))),
             (Some(_), Some(_)) => return Err(ServiceError::ConflictingConditions),
         };
         Ok(WriteConditions { seen, condition })
+    }
+
+    /// Converts the preconditions for a write of a strong key. A context requires the state that it was issued for, in
+    /// addition to any explicit condition.
+    pub(super) fn for_strong_write(self) -> Result<WriteConditions, ServiceError> {
+        // The hash of a key without a value is 0.
+        let expected = self.context.as_ref().map(|token| Some(token.live_hash).filter(|hash| *hash != 0));
+        let is_satisfiable = expected.is_none_or(|state| {
+            self.if_match.as_ref().is_none_or(|tags| tags.matches(state))
+                && !self.if_none_match.as_ref().is_some_and(|tags| tags.matches(state))
+        });
+        let explicit = self.for_write()?.condition;
+        let condition = match expected {
+            _ if !is_satisfiable => Condition::LiveHashIn(Vec::new()),
+            None => explicit,
+            Some(None) => Condition::Absent,
+            Some(Some(hash)) => Condition::LiveHashIn(vec![hash]),
+        };
+        Ok(WriteConditions { seen: None, condition })
     }
 }
 

@@ -4,7 +4,7 @@ use super::attributes::ValueAttributes;
 use super::preconditions::Preconditions;
 use crate::base::Key;
 use crate::policy::{Conflicts, Namespace};
-use crate::replication::{Explain, Options, Quorum, Sloppiness};
+use crate::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use bytes::Bytes;
 
 /// Per-request overrides. An unset field takes the value of the key's namespace, or else the node's default.
@@ -20,6 +20,8 @@ pub struct RequestOptions {
     pub timeout_ms: Option<u64>,
     /// Whether the reply includes a trace of the calls to replicas.
     pub explain: Option<Explain>,
+    /// The interactive transaction that the request is part of.
+    pub transaction: Option<TransactionId>,
 }
 
 /// Which siblings a read returns.

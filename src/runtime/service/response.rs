@@ -1,12 +1,14 @@
 //! Responses of the key-value service.
 
+use super::consistency::revision_of;
 use super::error::ServiceError;
 use super::key_view::{KeyView, Sibling};
 use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
 use crate::base::{Key, WallTime};
-use crate::causal::{Token, TokenSecret};
+use crate::causal::{Actor, Token, TokenSecret};
 use crate::replication::{Explanation, WriteResult};
+use crate::runtime::settings::Consistency;
 use std::fmt;
 
 /// The result of a request for one key, with diagnostics that accompany both success and failure.
@@ -14,6 +16,8 @@ use std::fmt;
 pub struct Reply<T> {
     /// The response or the error.
     pub result: Result<T, ServiceError>,
+    /// The consistency with which the core executed the request. Eventual if the request did not reach the core.
+    pub consistency: Consistency,
     /// How the condition of a write was checked. `None` if there was no condition or the request did not reach the core.
     pub condition: Option<ConditionMode>,
     /// The calls to replicas, if the request set the `explain` option.
@@ -34,6 +38,8 @@ pub enum OperationReply<'a> {
 pub enum ConditionMode {
     /// Checked against a quorum read. Two concurrent writes can both pass, and then become siblings.
     BestEffort,
+    /// Checked atomically with the write of a strong key.
+    Linearizable,
 }
 
 /// The number of nodes that took part in a request. Displayed as `count/replicas`.
@@ -60,6 +66,8 @@ pub struct WriteResponse {
     pub written_at: WallTime,
     /// The expiry time of the value.
     pub expires_at: Option<WallTime>,
+    /// The revision of a committed write of a strong key.
+    pub revision: Option<u64>,
 }
 
 /// A completed read.
@@ -97,7 +105,7 @@ pub enum ReadStatus {
 
 impl<T> From<ServiceError> for Reply<T> {
     fn from(error: ServiceError) -> Reply<T> {
-        Reply { result: Err(error), condition: None, explanation: None }
+        Reply { result: Err(error), consistency: Consistency::Eventual, condition: None, explanation: None }
     }
 }
 
@@ -106,7 +114,15 @@ impl ConditionMode {
     pub fn name(self) -> &'static str {
         match self {
             ConditionMode::BestEffort => "best-effort",
+            ConditionMode::Linearizable => "linearizable",
         }
+    }
+}
+
+impl Acks {
+    /// Returns `None` for an operation of a transaction, which has no quorum of its own.
+    pub fn counted(self) -> Option<Acks> {
+        (self.replicas > 0).then_some(self)
     }
 }
 
@@ -121,6 +137,7 @@ impl WriteResponse {
         let WriteResult { created, context, live, acks, replicas, hinted, written_at, expires_at } = result;
         WriteResponse {
             created,
+            revision: context.of(Actor::STRONG).map(|revisions| revisions.highest()),
             context: Token::of(context, &live).sign(secret, key, &live),
             acks: Acks { count: acks, replicas, hinted },
             written_at: written_at.wall(),
@@ -130,6 +147,11 @@ impl WriteResponse {
 }
 
 impl ReadResponse<'_> {
+    /// Returns the revision of a strong key's value, unless the value is absent or not committed.
+    pub fn revision(&self) -> Option<u64> {
+        revision_of(self.view.values.first()?.dot)
+    }
+
     /// Returns the selected siblings, newest first.
     pub fn selected(&self) -> &[Sibling] {
         let all = self.view.values.as_slice();
@@ -173,7 +195,7 @@ impl ReadResponse<'_> {
 mod tests {
     use super::*;
     use crate::base::HybridTime;
-    use crate::causal::{Actor, Dot};
+    use crate::causal::Dot;
 
     #[test]
     fn write_token_covers_only_the_write_and_its_context() {

@@ -2,7 +2,7 @@
 
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
-use super::{HostPattern, HostPort, LogFormat, LogLevel, Size};
+use super::{Consistency, HostPattern, HostPort, LogFormat, LogLevel, Size};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS, MAX_VALUE_BYTES};
 use crate::base::{ClusterId, NodeId};
 use crate::control::ActorGcMode;
@@ -84,6 +84,10 @@ settings! {
         /// The replication factor (N). A cluster with fewer nodes stores one replica on each.
         replicas: u32 = "3", Bounds::between(1, MAX_REPLICAS as u64);
         "Choose it before creating the cluster. Afterwards it can only be changed by a layout change."
+        /// With strong, all keys become strongly consistent as soon as all nodes of the new cluster are up. With eventual,
+        /// only the keys in strong namespaces are.
+        consistency: Consistency = "eventual", Bounds::NONE;
+        "Choose it before creating the cluster. Strong keys cannot become eventual again."
         /// The initial layout. It is read only if the data directory is empty.
         layout_file: PathBuf = "layout.json", Bounds::NONE;
         "Rarely needs changing."

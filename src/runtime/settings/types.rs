@@ -40,6 +40,21 @@ trait Choice: Copy + 'static {
     const CHOICES: &'static [(&'static str, Self)];
 }
 
+/// The consistency model of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Consistency {
+    /// Writable without a majority. Concurrent writes can become siblings.
+    #[default]
+    Eventual,
+    /// Linearizable, with transactions. Needs a majority of the replicas.
+    Strong,
+}
+
+impl Choice for Consistency {
+    const CHOICES: &'static [(&'static str, Self)] = &[("eventual", Self::Eventual), ("strong", Self::Strong)];
+}
+
 impl Choice for Durability {
     const CHOICES: &'static [(&'static str, Self)] = &[("fsync", Self::Fsync), ("os", Self::Os)];
 }

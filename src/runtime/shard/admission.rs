@@ -49,7 +49,7 @@ impl AdmissionQueue {
     /// requests that are unlikely to finish in time, because their outcome would be unknown and they would delay other
     /// requests.
     pub(super) fn admit(&mut self, mut request: CoreRequest, now: Time) -> Option<CoreRequest> {
-        let timeout = Duration::from_millis(request.0.options_mut().timeout_ms);
+        let timeout = Duration::from_millis(*request.0.timeout_ms_mut());
         let is_overloaded = now < self.overloaded_until && self.limiter.is_busy();
         if self.waiting.len() >= MAX_WAITING || (is_overloaded && timeout < self.limiter.min_timeout()) {
             shed(request);
@@ -73,8 +73,8 @@ impl AdmissionQueue {
         let mut in_order = std::iter::from_fn(|| self.waiting.pop_first());
         let (_, QueuedRequest { request: (mut operation, client_tx), since }) =
             in_order.find(|(_, queued)| !queued.request.1.is_closed())?;
-        let options = operation.options_mut();
-        options.timeout_ms = options.timeout_ms.saturating_sub(now.since(since).as_millis() as u64);
+        let timeout_ms = operation.timeout_ms_mut();
+        *timeout_ms = timeout_ms.saturating_sub(now.since(since).as_millis() as u64);
         Some((operation, client_tx))
     }
 
@@ -155,7 +155,7 @@ mod tests {
     fn started(request: Option<CoreRequest>) -> Option<(String, u64)> {
         match request?.0 {
             ClientRequest::Command(command) => Some((command.key.to_string(), command.options.timeout_ms)),
-            ClientRequest::List(_) => None,
+            ClientRequest::List(_) | ClientRequest::Strong(_) => None,
         }
     }
 

@@ -3,6 +3,7 @@
 use super::client_requests::ClientRequests;
 use super::context::ShardContext;
 use super::driver::{ShardDriver, ShardInputs};
+use super::loopback::Loopback;
 use super::status_aggregator::StatusAggregator;
 use super::status_builder::StatusBuilder;
 use super::supervisor::NodeSupervisor;
@@ -15,7 +16,7 @@ use crate::runtime::maintenance::compactor::{self, NodeLoad};
 use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
 use crate::runtime::maintenance::scrubber;
 use crate::runtime::process::error::ServeError;
-use crate::runtime::service::{CoreHandle, REQUEST_QUEUE_CAPACITY};
+use crate::runtime::service::{ConsistencyMap, CoreHandle, REQUEST_QUEUE_CAPACITY};
 use crate::runtime::settings::Settings;
 use crate::runtime::storage::backend::NodeDisk;
 use crate::runtime::storage::flusher::FlushRequest;
@@ -70,8 +71,8 @@ impl Drivers {
         let (storage, flusher) =
             StorageHandle::start(&disk, log, &reader, shards, cache.records_bytes, &metrics).map_err(cannot_start)?;
 
-        let actor_gc = settings.cluster.actor_gc;
-        let config = NodeConfig { actor_gc, cached_versions: cache.versions, ..settings.repair.timings() };
+        let (actor_gc, durability) = (settings.cluster.actor_gc, settings.storage.durability);
+        let config = NodeConfig { actor_gc, durability, cached_versions: cache.versions, ..settings.repair.timings() };
         let options = NodeOptions { node: view.me, boot_id: epoch, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = parts.clock.started();
@@ -81,10 +82,12 @@ impl Drivers {
         let (senders, maintenance) = MaintenanceSenders::new(sharding);
         let threads = start_maintenance(settings, &flusher, &senders, &reader, load, &metrics).map_err(cannot_start)?;
         let space_monitor = SpaceMonitor::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics));
-        let status_builder = StatusBuilder::new(&view, &settings.node.name);
+        let status_builder =
+            StatusBuilder::new(&view, &settings.node.name).with_consistency(settings.cluster.consistency);
         let supervisor = NodeSupervisor::new(status_builder, space_monitor, space_sender, threads);
         let status = supervisor.status();
 
+        let (loopback, own_messages) = Loopback::new(sharding);
         let context = ShardContext {
             started,
             clock: parts.clock,
@@ -95,19 +98,26 @@ impl Drivers {
             space,
             statuses: StatusAggregator::new(shards),
             metrics,
+            loopback,
+            consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),
         };
         let (mut supervisor, mut requests, mut drivers) = (Some(supervisor), Vec::new(), Vec::new());
-        let per_shard = node.into_parts().into_iter().zip(storage).zip(parts.received).zip(maintenance);
-        for (shard, (((node, storage), messages), maintenance)) in per_shard.enumerate() {
+        let per_shard = node
+            .into_parts()
+            .into_iter()
+            .zip(storage)
+            .zip(parts.received)
+            .zip(maintenance.into_iter().zip(own_messages));
+        for (shard, (((node, storage), messages), (maintenance, loopback))) in per_shard.enumerate() {
             let (sender, incoming) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
             requests.push(sender);
             let clients = ClientRequests::new(incoming, settings.limits.max_requests_in_flight as usize);
-            let inputs = ShardInputs { clients, storage, messages, maintenance };
+            let inputs = ShardInputs { clients, storage, messages, loopback, maintenance };
             drivers.push(ShardDriver::new(shard, node, Arc::clone(&view), context.clone(), inputs, supervisor.take()));
         }
         let mut drivers = drivers.into_iter();
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
-        let core = CoreHandle::sharded(requests, sharding, status.clone());
+        let core = CoreHandle::sharded(requests, sharding, status.clone()).with_consistency(context.consistency);
         Ok(Drivers { first, others: drivers.collect(), core, status, transport })
     }
 }

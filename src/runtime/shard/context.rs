@@ -1,11 +1,13 @@
 //! The node-wide services that every shard driver uses.
 
+use super::loopback::Loopback;
 use super::status_aggregator::StatusAggregator;
 use crate::base::Now;
 use crate::node::DiskSpace;
 use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use crate::runtime::service::ConsistencyMap;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::runtime::transport::Transport;
 use std::sync::Arc;
@@ -25,6 +27,8 @@ pub(super) struct ShardContext {
     pub(super) space: watch::Receiver<DiskSpace>,
     pub(super) statuses: StatusAggregator,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) loopback: Loopback,
+    pub(super) consistency: ConsistencyMap,
 }
 
 impl ShardContext {

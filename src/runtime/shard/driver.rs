@@ -13,7 +13,7 @@ use crate::base::Time;
 use crate::causal::Actor;
 use crate::control::{ControlInput, PolicyInput, RunInput, View};
 use crate::node::{Effect, Input, Node, StoreResponse};
-use crate::replication::{Failure, Message, Outcome};
+use crate::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use crate::runtime::cluster::snapshot::Lifecycle;
 use crate::runtime::maintenance::handle::MaintenanceRequest;
 use crate::runtime::process::error::ServeError;
@@ -43,6 +43,8 @@ pub(crate) struct ShardDriver {
     clients: ClientRequests,
     storage: StorageHandle,
     messages: mpsc::Receiver<Received>,
+    /// The messages from this node's other shards.
+    loopback: mpsc::Receiver<Message>,
     maintenance: mpsc::Receiver<MaintenanceRequest>,
     /// Present on the first shard only.
     supervisor: Option<NodeSupervisor>,
@@ -61,6 +63,7 @@ pub(super) struct ShardInputs {
     pub(super) clients: ClientRequests,
     pub(super) storage: StorageHandle,
     pub(super) messages: mpsc::Receiver<Received>,
+    pub(super) loopback: mpsc::Receiver<Message>,
     pub(super) maintenance: mpsc::Receiver<MaintenanceRequest>,
 }
 
@@ -91,7 +94,7 @@ impl ShardDriver {
         inputs: ShardInputs,
         supervisor: Option<NodeSupervisor>,
     ) -> Self {
-        let ShardInputs { clients, storage, messages, maintenance } = inputs;
+        let ShardInputs { clients, storage, messages, loopback, maintenance } = inputs;
         Self {
             shard,
             node,
@@ -99,6 +102,7 @@ impl ShardDriver {
             clients,
             storage,
             messages,
+            loopback,
             maintenance,
             supervisor,
             view,
@@ -146,6 +150,7 @@ impl ShardDriver {
                     self.clients.admit(request, self.context.now().time, &mut inputs);
                 }
                 Some(batch) = self.messages.recv() => self.on_messages(batch, &mut inputs),
+                Some(message) = self.loopback.recv() => inputs.push(Input::Message { from: self.view.me, message }),
                 event = self.storage.recv() => self.on_storage_event(event, &mut inputs)?,
                 changed = self.context.cluster.changed() => {
                     changed.map_err(|_| DriverExit::Failed("the control thread exited unexpectedly".into()))?;
@@ -196,6 +201,8 @@ impl ShardDriver {
             let Ok(batch) = self.messages.try_recv() else { break };
             self.on_messages(batch, inputs);
         }
+        let own_messages = std::iter::from_fn(|| self.loopback.try_recv().ok()).take(MAX_TURN_INPUTS);
+        inputs.extend(own_messages.map(|message| Input::Message { from: self.view.me, message }));
         self.clients.admit_ready(MAX_TURN_INPUTS, self.context.now().time, inputs);
         Ok(())
     }
@@ -225,6 +232,7 @@ impl ShardDriver {
         let control = &self.context.control;
         match effect {
             Effect::Send { to, message } => self.context.transport.send(&to, &message),
+            Effect::Loopback(message) => self.context.loopback.send(message),
             Effect::Append { shard, id, record } => self.storage.append(shard, id, record),
             Effect::RotateActor { actor } => self.rotate_actor(actor),
             Effect::Resume { shard } => self.storage.resume(shard),
@@ -288,6 +296,10 @@ impl ShardDriver {
                 Message::Forward { request, .. } if is_leaving => {
                     let outcome = Outcome::Failed(Failure::NotReady);
                     transport.send(&[from], &Message::ForwardResponse { request, outcome });
+                }
+                Message::Strong(StrongMessage::Request(id, StrongRequest::Propose { .. })) if is_leaving => {
+                    let refusal = StrongResponse::Proposed(Err(Failure::NotReady));
+                    transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
                 }
                 Message::Layout(message) => control.message(ControlInput::Layout { from, message }),
                 Message::Time(message) => control.message(ControlInput::Time { from, message }),

@@ -1,5 +1,6 @@
 //! Builds the [`ClusterStatus`] and decides whether the node is ready for clients.
 
+use super::vote_readiness::VoteReadiness;
 use crate::base::NodeId;
 use crate::causal::Actor;
 use crate::control::{LayoutFreshness, StoreCheck, View};
@@ -7,6 +8,7 @@ use crate::membership::Member;
 use crate::node::{PartitionReport, Transfer};
 use crate::ring::{LayoutNode, PartitionId};
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
+use crate::runtime::settings::Consistency;
 use crate::runtime::telemetry::progress::{ProgressTracker, time_left};
 use crate::runtime::telemetry::status::{
     BootstrapStatus, ClusterStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
@@ -27,6 +29,9 @@ pub(super) struct StatusBuilder {
     rows: Arc<Vec<PartitionRow>>,
     rows_version: u64,
     progress: ProgressTracker,
+    /// The setting `cluster.consistency`.
+    consistency: Consistency,
+    votes: VoteReadiness,
 }
 
 impl StatusBuilder {
@@ -35,7 +40,13 @@ impl StatusBuilder {
         let rows = rows_of(view);
         let node = NodeStatus { id: view.me, name: name.to_owned() };
         let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
-        Self { members, node, rows, rows_version: view.layout().version, progress: ProgressTracker::default() }
+        let (consistency, votes) = Default::default();
+        Self { members, node, rows, rows_version: view.layout().version, progress: ProgressTracker::default(), consistency, votes }
+    }
+
+    /// With [`Consistency::Strong`], the node is not ready until all keys are strong.
+    pub(super) fn with_consistency(self, consistency: Consistency) -> Self {
+        Self { consistency, ..self }
     }
 
     /// Sets the cluster snapshot to report, and returns the previous one.
@@ -60,7 +71,8 @@ impl StatusBuilder {
         let transfers: Vec<TransferStatus> = node.transfers.iter().map(|of| self.transfer(of)).collect();
         let bootstrap = self.progress.bootstrap(Instant::now(), node.bootstrap);
         let hints = self.progress.hints(Instant::now(), node, |id| name_of(&self.members, id));
-        let reasons = self.reasons(view, node, &transfers, bootstrap);
+        let mut reasons = self.reasons(view, node, &transfers, bootstrap);
+        self.votes.check(node.missing_votes, Instant::now(), &mut reasons);
         ClusterStatus {
             node: self.node.clone(),
             transfers,
@@ -73,6 +85,7 @@ impl StatusBuilder {
             hints,
             bootstrap,
             partitions_filling: node.bootstrapping.iter().map(|partition| partition.0).collect(),
+            missing_votes: node.missing_votes,
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),
@@ -130,6 +143,9 @@ impl StatusBuilder {
         }
         if !self.members.credentials_synced {
             reasons.push("users and tokens are not synchronized yet".into());
+        }
+        if self.consistency == Consistency::Strong && !view.layouts.oldest().is_strong(b"") {
+            reasons.push("the keys are not strong yet; that requires all nodes of the new cluster to be up".into());
         }
         reasons.extend(self.members.persist_stall.iter().map(|why| format!("cannot save the layouts: {why}")));
         // Partitions gained in a newer layout do not affect readiness, because they are not read yet.

@@ -59,8 +59,9 @@ impl NodeSupervisor {
         }
     }
 
-    /// Passes the names and addresses in a new snapshot to the transport.
+    /// Passes the strong prefixes in a new snapshot to the request handlers, and its names and addresses to the transport.
     pub(super) fn on_snapshot(&mut self, context: &ShardContext, snapshot: &Arc<ClusterSnapshot>) {
+        context.consistency.update(&snapshot.view.layouts);
         let previous = self.status_builder.replace_snapshot(Arc::clone(snapshot));
         // Skip unchanged members, because setting an address also ends the peer's dial backoff.
         for (node, member) in snapshot.members.iter().filter(|(node, new)| previous.members.get(node) != Some(new)) {

@@ -97,7 +97,11 @@ fn every_route_requires_its_role() {
             let wrong = bearer(address, &BearerToken::generate().reveal());
             for (method, path, needed) in routes {
                 let request = || {
-                    let path = path.split_once('{').map_or(path.clone(), |(prefix, _)| format!("{prefix}k"));
+                    let path = path
+                        .split('/')
+                        .map(|part| if part.starts_with('{') { "k" } else { part })
+                        .collect::<Vec<_>>()
+                        .join("/");
                     Request::raw(Method::from_bytes(method.as_bytes()).unwrap(), path).body("{}")
                 };
                 let here = format!("{} calls {method} {path}, which requires {}", held.name(), needed.name());

@@ -190,14 +190,39 @@ impl Explorer {
         self.send_checked(target, request);
     }
 
-    /// Follows every link, once with a single value and once with siblings. Returns the names of the links that were
+    fn begin(&self, settings: &str) -> String {
+        let begun = self.send(Request::raw(Method::POST, "/transactions").body(settings.to_owned()));
+        text(&begun.json().unwrap()["id"])
+    }
+
+    /// Follows the links from a new transaction. Their examples use an eventual key, so they move to a strong one.
+    fn follow_transaction_links(&self) -> BTreeSet<String> {
+        assert!(self.send(Request::put(b"strong/linked", "x")).status.is_success());
+        let id = self.begin(r#"{"exclusive": "strong/linked", "ttl": "10m"}"#);
+        let links = self.document["paths"]["/transactions"]["post"]["responses"]["201"]["links"].as_object().unwrap();
+        let is_linked =
+            |target: &&Operation<'_>| links.values().any(|link| link["operationId"] == target.spec["operationId"]);
+        for target in operations(&self.document).iter().filter(is_linked) {
+            let mut request = target.example("").header(HeaderName::from_static("dunlin-transaction"), &id);
+            request.path = match request.path.as_str() {
+                "/kv" => "/kv?prefix=strong/linked".into(),
+                path => path.replace("greeting", "strong/linked"),
+            };
+            self.send_checked(target, request);
+        }
+        assert_eq!(self.send(Request::raw(Method::DELETE, format!("/transactions/{id}"))).status, 204);
+        links.keys().cloned().collect()
+    }
+
+    /// Follows every other link, once with a single value and once with siblings. Returns the names of the links that were
     /// followed.
     fn follow_links(&self) -> BTreeSet<String> {
         let mut followed = BTreeSet::new();
         for values in [1, 2] {
             for source in operations(&self.document) {
                 for (status, spec) in source.spec["responses"].as_object().unwrap() {
-                    for (name, link) in spec["links"].as_object().into_iter().flatten() {
+                    let links = spec["links"].as_object().into_iter().flatten();
+                    for (name, link) in links.filter(|(name, _)| !name.ends_with(".Dunlin-Transaction")) {
                         self.write(values);
                         let response = self.send(source.example(""));
                         if response.status.as_str() == status {
@@ -215,7 +240,7 @@ impl Explorer {
 #[test]
 fn every_example_succeeds_and_every_response_matches_the_document() {
     let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(3, |dev| {
+    let cluster = Cluster::start_with_strong_namespace(3, |dev| {
         dev.arg("--data").arg(directory.path());
     });
     // One example creates a user, after which requests need credentials.
@@ -229,12 +254,16 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
     let document = cluster.send(Request::raw(Method::GET, "/openapi.json")).json().unwrap();
     assert_eq!(document["openapi"], "3.1.0");
     let explorer = Explorer { cluster, document, authorization };
-    let linked = explorer.follow_links();
+    let linked = &explorer.follow_links() | &explorer.follow_transaction_links();
     let mut token = String::new();
     let operations = operations(&explorer.document);
     assert!(operations.len() > 30);
     for operation in operations {
-        let response = explorer.send_checked(&operation, operation.example(&token));
+        let request_for = |token: &str| match operation.path.starts_with("/transactions/") {
+            true => operation.example(&explorer.begin("")),
+            false => operation.example(token),
+        };
+        let response = explorer.send_checked(&operation, request_for(&token));
         assert!(response.status.is_success(), "{} {}", operation.method, operation.path);
         if (operation.method, operation.path) == ("post", "/admin/tokens") {
             token = response.json().unwrap()["id"].as_str().unwrap().to_owned();
@@ -246,7 +275,7 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
                 assert!(linked.contains(&link), "{link} has neither an example nor a link that supplies it");
                 continue;
             };
-            let request = operation.example(&token);
+            let request = request_for(&token);
             explorer.send_checked(&operation, with(request, parameter["in"].as_str().unwrap(), name, &text(example)));
         }
     }

@@ -14,7 +14,13 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts `nodes` nodes and waits until all are ready. `configure` can add arguments and environment variables.
+    /// All keys are eventual.
     pub(crate) fn start(nodes: usize, configure: impl FnOnce(&mut Command)) -> Cluster {
+        Cluster::start_with_strong_namespace(nodes, |dev| configure(dev.args(["--consistency", "eventual"])))
+    }
+
+    /// Like [`Cluster::start`], but with the default of `dunlin dev`: the keys under `strong/` are strong.
+    pub(crate) fn start_with_strong_namespace(nodes: usize, configure: impl FnOnce(&mut Command)) -> Cluster {
         let mut command = dunlin();
         command.args(["dev", "--nodes", &nodes.to_string(), "--http-port", "0"]);
         configure(&mut command);

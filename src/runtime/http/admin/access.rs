@@ -1,5 +1,6 @@
 //! `/admin/namespaces`, `/admin/users` and `/admin/tokens`.
 
+use super::strong;
 use crate::policy::{KeyPrefix, Namespace, PolicyError};
 use crate::replication::Failure;
 use crate::runtime::http::audit::with_change;
@@ -25,15 +26,15 @@ const MAX_BODY_BYTES: usize = 64 << 10;
     (status = 200, description = "All namespaces", body = Namespaces),
 ))]
 pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
-    let rules = request.state.service.authenticator().rules();
-    let namespaces =
-        rules.namespaces.iter().map(|(prefix, settings)| NamespaceInfo { prefix: prefix.clone(), settings: *settings });
-    response::json(StatusCode::OK, &Namespaces { namespaces: namespaces.collect() })
+    response::json(StatusCode::OK, &Namespaces { namespaces: strong::namespaces(&request.state.service) })
 }
 
 /// Create or replace a namespace
 ///
 /// A namespace holds the settings for all keys with a prefix. If several prefixes match a key, only the longest applies.
+///
+/// `"consistency": "strong"` requires a prefix without keys, and all nodes must be up. It is permanent, and also applies to
+/// all longer prefixes. The response is sent once the namespace is usable.
 #[utoipa::path(
     put, path = "/admin/namespaces/{prefix}", tag = "access",
     params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
@@ -45,19 +46,25 @@ pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Probl
     let prefix = prefix(&request)?;
     // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
     let fields: Map<String, Value> = parse_json(&body.value)?;
-    if let Some(unknown) = fields.keys().find(|name| !Namespace::FIELDS.contains(&name.as_str())) {
+    let known = [&Namespace::FIELDS[..], &["consistency"]].concat();
+    if let Some(unknown) = fields.keys().find(|name| !known.contains(&name.as_str())) {
         let detail = format!("unknown namespace setting {unknown:?}");
-        return Err(Problem::new(Code::ParameterUnknown, detail).allowed(Namespace::FIELDS));
+        return Err(Problem::new(Code::ParameterUnknown, detail).allowed(known));
     }
-    let NamespaceRequest(settings) = parse_json(&body.value)?;
+    let NamespaceRequest { consistency, settings } = parse_json(&body.value)?;
     // An impossible quorum would make every request in the namespace fail.
     let replicas = request.state.service.core().status().replicas;
     if [settings.r, settings.w].into_iter().flatten().any(|quorum| quorum.of(replicas).is_none()) {
         return Err(Failure::QuorumTooLarge { replicas }.into());
     }
+    // The switch to strong consistency is permanent, so the settings are validated before it.
+    AccessAdmin::check_namespace(&settings)?;
+    strong::set_consistency(&request, &prefix, consistency, &settings).await?;
     admin.set_namespace(&prefix, &settings).await?;
-    let change = json!({"namespace": prefix, "rules": settings});
-    Ok(with_change(response::json(StatusCode::OK, &NamespaceInfo { prefix, settings }), change))
+    let mut change = Map::from_iter([("namespace".into(), json!(prefix)), ("rules".into(), json!(settings))]);
+    change.extend(consistency.map(|consistency| ("consistency".into(), json!(consistency))));
+    let info = strong::namespace_info(&request.state.service, prefix, settings);
+    Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
 }
 
 /// Remove a namespace
@@ -68,6 +75,7 @@ pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Probl
 )]
 pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Problem> {
     let (admin, prefix) = (admin(&request)?, prefix(&request)?);
+    strong::check_removal(&request.state.service, &prefix)?;
     admin.remove_namespace(&prefix).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"namespace": prefix, "removed": true})))
 }

@@ -5,5 +5,6 @@ mod backup;
 mod layout;
 mod routes;
 mod status;
+mod strong;
 
 pub(super) use routes::routes;

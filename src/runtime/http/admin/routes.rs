@@ -1,6 +1,6 @@
 //! The operator routes, with their roles and error codes.
 
-use super::{access, backup, layout, status};
+use super::{access, backup, layout, status, strong};
 use crate::runtime::auth::Role;
 use crate::runtime::http::protocol::endpoint::{Endpoint, KEY};
 use crate::runtime::http::protocol::problem::Code;
@@ -15,6 +15,7 @@ const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
 const LAYOUT_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed];
 const PERSIST_ERRORS: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
 const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull];
+const STRONG_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::PreconditionFailed, Code::OutcomeUnknown];
 const NAME_ERRORS: &[Code] = &[Code::KeyEncoding];
 const REMOVE_ADMIN_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 
@@ -36,8 +37,15 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(layout::apply_changes)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::pause_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::resume_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
+        Route::new(ADMIN, routes!(strong::force_recovery)).errors(&[BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS]),
         Route::new(ADMIN, routes!(access::list_namespaces)),
-        Route::new(ADMIN, routes!(access::set_namespace)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(access::set_namespace)).errors(&[
+            NAME_ERRORS,
+            BODY_ERRORS,
+            POLICY_ERRORS,
+            STRONG_ERRORS,
+            &[Code::NamespaceNotEmpty],
+        ]),
         Route::new(ADMIN, routes!(access::remove_namespace)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(access::list_users)),
         Route::new(ADMIN, routes!(access::set_user)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),

@@ -10,18 +10,26 @@ use crate::ring::{
 };
 use crate::runtime::auth::Grant;
 use crate::runtime::cluster::layout_service::transfer_mode_schema;
+use crate::runtime::settings::Consistency;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
 /// The settings of a namespace.
 #[derive(Debug, Deserialize)]
-pub(crate) struct NamespaceRequest(pub(crate) Namespace);
+pub(crate) struct NamespaceRequest {
+    pub(crate) consistency: Option<Consistency>,
+    #[serde(flatten)]
+    pub(crate) settings: Namespace,
+}
 
 /// A prefix with its settings.
 #[derive(Debug, Serialize)]
 pub(crate) struct NamespaceInfo {
     pub(crate) prefix: KeyPrefix,
+    /// Omitted for the default, eventual consistency.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) consistency: Option<Consistency>,
     #[serde(flatten)]
     pub(crate) settings: Namespace,
 }
@@ -85,6 +93,19 @@ pub(crate) struct Staged {
 pub(crate) struct Applied {
     /// The version of the new layout.
     pub(crate) layout_version: u64,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RecoveryRequest {
+    /// Must be true.
+    pub(crate) accept_data_loss: bool,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Recovered {
+    /// All later writes have a higher revision.
+    pub(crate) base_revision: u64,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -210,6 +231,10 @@ fn namespace_schema() -> ObjectBuilder {
         .property(
             "blind_writes",
             one_of(&["overwrite", "sibling", "reject"], "Handling of a write without a context or condition"),
+        )
+        .property(
+            "consistency",
+            one_of(&["eventual", "strong"], "If omitted in a request, it is kept or inherited from a shorter prefix"),
         )
         .property("ttl_ms", field(Type::Integer, "Default time to live in milliseconds").minimum(Some(1)))
         .property("r", field(Type::String, "Default read quorum: a number, `one`, `quorum` or `all`"))

@@ -84,6 +84,9 @@ pub(crate) struct BatchResult {
     /// Entity tag of the current state. Only present with an error status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) etag: Option<String>,
+    /// Revision of a strong key. It grows with each write of the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) acks: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,7 +113,7 @@ pub(crate) struct BatchResult {
 }
 
 /// Keeps at most `MAX_BATCH_OPERATIONS + 1` operations: enough to detect an oversized batch without allocating all of it.
-fn bounded_operations<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<BatchOperation>, D::Error> {
+pub(super) fn bounded_operations<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<BatchOperation>, D::Error> {
     struct Operations;
 
     impl<'de> Visitor<'de> for Operations {

@@ -8,4 +8,5 @@ pub(super) mod batch;
 pub(super) mod problem;
 pub(super) mod status;
 pub(super) mod timestamp;
+pub(super) mod transaction;
 pub(super) mod value;

@@ -35,6 +35,12 @@ pub(crate) enum Code {
     NotReady,
     OutcomeUnknown,
     DiskFull,
+    NotStrong,
+    NamespaceNotEmpty,
+    Locked,
+    TransactionConflict,
+    TransactionNotFound,
+    TransactionTooLarge,
 }
 
 /// An error (RFC 9457). The optional fields depend on `code`.
@@ -133,6 +139,14 @@ impl Code {
             Code::NotReady => ("not_ready", Status::SERVICE_UNAVAILABLE, "Node is not ready"),
             Code::OutcomeUnknown => ("outcome_unknown", Status::GATEWAY_TIMEOUT, "Timed out waiting for a quorum"),
             Code::DiskFull => ("disk_full", Status::INSUFFICIENT_STORAGE, "Disk is full"),
+            Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
+            Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
+            Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),
+            Code::TransactionConflict => ("transaction_conflict", Status::CONFLICT, "Transaction conflict"),
+            Code::TransactionNotFound => ("transaction_not_found", Status::NOT_FOUND, "Transaction not found"),
+            Code::TransactionTooLarge => {
+                ("transaction_too_large", Status::PAYLOAD_TOO_LARGE, "Transaction is too large")
+            }
         }
     }
 }

@@ -85,6 +85,9 @@ pub(crate) struct Item {
     modified: Timestamp,
     /// Number of concurrent values.
     siblings: usize,
+    /// Revision of a strong key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
     /// With `values=true`: a context token that covers all values.
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
@@ -176,6 +179,7 @@ impl Item {
             content_type: item.content_type,
             modified: Timestamp(item.modified),
             siblings: item.sibling_count,
+            revision: item.revision,
             context,
             value,
             value_b64,

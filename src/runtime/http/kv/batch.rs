@@ -59,7 +59,7 @@ impl ValueBudget<'_> {
 }
 
 /// The `key` and `key_b64` fields of an operation. Its result repeats them.
-type KeyFields = (Option<String>, Option<String>);
+pub(super) type KeyFields = (Option<String>, Option<String>);
 
 /// Run several operations in one request
 ///
@@ -75,7 +75,8 @@ type KeyFields = (Option<String>, Option<String>);
 )]
 pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> {
     let (service, limits) = (&request.state.service, &request.state.limits);
-    let options = KeyQuery::parse(&BATCH, request.head.uri.query())?.options;
+    let options =
+        headers::in_transaction(KeyQuery::parse(&BATCH, request.head.uri.query())?.options, &request.head.headers)?;
     let received = request.read_body(limits.max_batch_bytes).await?;
     let batch: Batch = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
     let max = limits.max_batch_operations;
@@ -112,7 +113,7 @@ fn malformed(reason: &str) -> Problem {
 }
 
 /// Converts an operation for the service. The outer error rejects the whole batch; the inner one fails only this operation.
-fn parse(
+pub(super) fn parse(
     operation: BatchOperation,
     options: RequestOptions,
 ) -> Result<(KeyFields, Result<Operation, Problem>), String> {
@@ -151,7 +152,7 @@ fn parse(
 }
 
 /// Returns the bytes of the field `name` or `name_b64`. Exactly one of them must be present.
-fn decode(name: &str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, String> {
+pub(super) fn decode(name: &str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, String> {
     match (text, encoded) {
         (Some(text), None) => Ok(text.into_bytes()),
         (None, Some(encoded)) => {

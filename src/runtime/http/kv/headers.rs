@@ -1,8 +1,10 @@
 //! Parsing of the request headers of a key: context, conditions and value attributes.
 
 use super::query;
+use crate::replication::TransactionId;
 use crate::runtime::http::protocol::problem::{Code, Problem};
-use crate::runtime::http::protocol::response::{CONTEXT, META_PREFIX, TTL};
+use crate::runtime::http::protocol::response::{CONTEXT, META_PREFIX, TRANSACTION, TTL};
+use crate::runtime::service::RequestOptions;
 use crate::runtime::service::{
     AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl, ValueAttributes,
 };
@@ -56,6 +58,17 @@ pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<
     let content_type = headers.get(CONTENT_TYPE).map(text);
     ValueAttributes::new(content_type.as_deref(), metadata(headers), ttl)
         .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))
+}
+
+/// Adds the transaction that `Dunlin-Transaction` names to `options`. An invalid id is an error, because the request
+/// would otherwise take effect at once.
+pub(super) fn in_transaction(options: RequestOptions, headers: &HeaderMap) -> Result<RequestOptions, Problem> {
+    let mut ids = headers.get_all(TRANSACTION).iter();
+    match (ids.next(), ids.next()) {
+        (None, _) => Ok(options),
+        (Some(id), None) => Ok(RequestOptions { transaction: Some(text(id).parse::<TransactionId>()?), ..options }),
+        (Some(_), Some(_)) => Err(Problem::invalid_parameter("Dunlin-Transaction", "is repeated", &["once"])),
+    }
 }
 
 /// Converts an attribute error, given the names that the request uses for the content type and the metadata.

@@ -6,7 +6,7 @@ use crate::runtime::http::json::timestamp::Timestamp;
 use crate::runtime::http::json::value::{metadata_of, text_or_base64};
 use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{
-    self, ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, Response, SIBLINGS,
+    self, ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, Response, SIBLINGS,
 };
 use crate::runtime::service::{Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse};
 use axum::response::IntoResponse;
@@ -20,6 +20,7 @@ pub(super) struct KeyResponse {
     pub(super) status: StatusCode,
     pub(super) payload: Payload,
     pub(super) token: Option<ResponseToken>,
+    pub(super) revision: Option<u64>,
     pub(super) acks: Option<Acks>,
     pub(super) modified: Option<Timestamp>,
     pub(super) expires_at: Option<Timestamp>,
@@ -60,10 +61,11 @@ impl KeyResponse {
         condition: Option<ConditionMode>,
     ) -> KeyResponse {
         match result {
-            Ok(WriteResponse { created, context, acks, written_at, expires_at }) => KeyResponse {
+            Ok(WriteResponse { created, context, acks, written_at, expires_at, revision }) => KeyResponse {
                 status: if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT },
                 token: Some(ResponseToken::Context(context)),
-                acks: Some(acks),
+                revision,
+                acks: acks.counted(),
                 modified: Some(Timestamp(written_at)),
                 expires_at: expires_at.map(Timestamp),
                 condition,
@@ -78,6 +80,7 @@ impl KeyResponse {
         let mut result = BatchResult {
             status: self.status.as_u16(),
             etag: self.token.as_ref().filter(|_| self.status.as_u16() >= 400).map(ResponseToken::etag),
+            revision: self.revision,
             acks: self.acks.map(|acks| acks.to_string()),
             hinted: self.acks.filter(|acks| acks.hinted > 0).map(|acks| acks.hinted.to_string()),
             modified: self.modified,
@@ -139,6 +142,9 @@ impl IntoResponse for KeyResponse {
             if let ResponseToken::Context(context) = token {
                 response::set(&mut response, CONTEXT, context);
             }
+        }
+        if let Some(revision) = self.revision {
+            response::set(&mut response, REVISION, revision);
         }
         if let Some(acks) = self.acks {
             set_acks(&mut response, acks);

@@ -1,5 +1,6 @@
 //! `GET /kv`: one page of keys as JSON, or a stream of all keys as NDJSON.
 
+use super::headers;
 use super::list_query::{ListQuery, encode_cursor};
 use crate::runtime::http::json::value::{Item, Page};
 use crate::runtime::http::protocol::accept::{Accept, NDJSON};
@@ -41,7 +42,8 @@ pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> 
         let problem = Problem::new(Code::NotAcceptable, "a listing is available only as JSON or NDJSON");
         return Err(problem.allowed(["application/json", NDJSON]));
     }
-    let ListQuery { request, limit } = ListQuery::parse(head.uri.query(), state.limits.max_page_keys)?;
+    let ListQuery { mut request, limit } = ListQuery::parse(head.uri.query(), state.limits.max_page_keys)?;
+    request.options = headers::in_transaction(request.options, &head.headers)?;
     let prefix = request.prefix.clone();
     let mut listing = state.service.list(&caller, request)?;
     let first = listing.next_page(limit.unwrap_or(if is_ndjson { CHUNK_ITEMS } else { DEFAULT_LIMIT })).await?;

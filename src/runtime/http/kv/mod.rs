@@ -11,9 +11,11 @@ mod parameters;
 mod query;
 mod read;
 mod routes;
+mod transactions;
+mod txn;
 mod value;
 
 pub use batch::MAX_BATCH_VALUE_BYTES;
 pub use read::MAX_CONFLICT_BYTES;
-pub(super) use routes::routes;
+pub(super) use routes::{routes, transaction_routes};
 pub(super) use value::{handle_key, key_endpoint};

@@ -5,24 +5,32 @@ use crate::runtime::auth::Role;
 use crate::runtime::http::protocol::endpoint::Example::{FromResponse, Value};
 use crate::runtime::http::protocol::endpoint::{Endpoint, Example, KEY, Kind, Location, Parameter, Scope};
 
-pub(super) const GET: Endpoint =
-    per_key("get", Role::Read, &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, SIBLING, RESOLVE, IF_MATCH, IF_NONE_MATCH]);
+pub(super) const GET: Endpoint = per_key(
+    "get",
+    Role::Read,
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, SIBLING, RESOLVE, IF_MATCH, IF_NONE_MATCH, TRANSACTION],
+);
 pub(super) const HEAD: Endpoint = Endpoint { operation: "head", ..GET };
 pub(super) const PUT: Endpoint = per_key(
     "put",
     Role::Write,
-    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, CONTEXT, IF_MATCH, IF_NONE_MATCH, TTL_HEADER, METADATA],
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, CONTEXT, IF_MATCH, IF_NONE_MATCH, TTL_HEADER, METADATA, TRANSACTION],
 );
-pub(super) const DELETE: Endpoint =
-    per_key("delete", Role::Write, &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, CONTEXT, IF_MATCH, IF_NONE_MATCH]);
+pub(super) const DELETE: Endpoint = per_key(
+    "delete",
+    Role::Write,
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, CONTEXT, IF_MATCH, IF_NONE_MATCH, TRANSACTION],
+);
 /// The generated key can have any prefix, so the caller needs write access to all keys.
 pub(super) const POST: Endpoint = Endpoint {
     parameters: &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, IF_NONE_MATCH, TTL_HEADER, METADATA],
     ..Endpoint::new("post", Role::Write)
 };
 pub(super) const LIST: Endpoint =
-    per_key("list", Role::Read, &[PREFIX, START, LIMIT, CURSOR, VALUES, R, SLOPPY, TIMEOUT]);
-pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT]);
+    per_key("list", Role::Read, &[PREFIX, START, LIMIT, CURSOR, VALUES, R, SLOPPY, TIMEOUT, TRANSACTION]);
+pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION]);
+pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[TIMEOUT]);
+pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
 
 const R: Parameter = query(
     "r",
@@ -86,6 +94,12 @@ const CONTEXT: Parameter = header(
     Kind::Text,
     FromResponse { operation_id: "get_value", status: 200, expression: "$response.header.Dunlin-Context" },
     "Context token from an earlier response. The write replaces exactly the values that the token covers.",
+);
+const TRANSACTION: Parameter = header(
+    "Dunlin-Transaction",
+    Kind::Text,
+    FromResponse { operation_id: "begin_transaction", status: 201, expression: "$response.body#/id" },
+    "Makes the request part of an interactive transaction. The keys must be strong. A listing must be within the exclusive prefix.",
 );
 const IF_MATCH: Parameter = header(
     "If-Match",

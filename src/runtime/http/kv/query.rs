@@ -89,7 +89,7 @@ fn quorum(name: &str, value: &str) -> Result<Quorum, Problem> {
 
 /// Parses a duration from 1 to `max_ms` milliseconds. The API accepts only a subset of humantime's syntax: one integer,
 /// followed by `ms`, `s`, `m`, `h`, `d`, or nothing for `default_unit`.
-fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u64) -> Result<u64, Problem> {
+pub(super) fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u64) -> Result<u64, Problem> {
     let duration = match value.trim_start_matches(|c: char| c.is_ascii_digit()) {
         "" => humantime::parse_duration(&format!("{value}{default_unit}")).ok(),
         "ms" | "s" | "m" | "h" | "d" => humantime::parse_duration(value).ok(),

@@ -31,7 +31,7 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
             ..Problem::new(Code::PreconditionFailed, "If-Match does not match the current ETag").into()
         },
     };
-    KeyResponse { acks: Some(read.acks), ..response }
+    KeyResponse { acks: read.acks.counted(), revision: read.revision(), ..response }
 }
 
 fn representation(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValueService) -> KeyResponse {

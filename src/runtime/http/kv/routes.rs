@@ -1,14 +1,17 @@
 //! The key-value routes, with their error codes and response headers.
 
-use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT};
-use super::{batch, list, value};
+use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, TRANSACTIONS, TXN};
+use super::{batch, list, transactions, txn, value};
 use crate::runtime::http::protocol::problem::Code;
 use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use utoipa_axum::routes;
 
 const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, Code::PreconditionFailed];
 const QUORUM_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
-const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull];
+const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked];
+const TRANSACTION_ERRORS: &[Code] =
+    &[Code::NotStrong, Code::TransactionNotFound, Code::TransactionTooLarge, Code::TooManyRequests];
+const STEP_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TransactionNotFound, Code::OutcomeUnknown];
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -17,22 +20,95 @@ pub(crate) fn routes() -> Vec<Route> {
                 KEY_ERRORS,
                 CONDITION_ERRORS,
                 QUORUM_ERRORS,
+                TRANSACTION_ERRORS,
                 &[Code::NotFound, Code::NotAcceptable, Code::Siblings],
             ])
-            .headers(&[CONTEXT, ETAG, RESPONSES, HINTED_RESPONSES, MODIFIED, EXPIRES_AT, SIBLINGS, METADATA, EXPLAIN]),
+            .headers(&[
+                CONTEXT,
+                ETAG,
+                CONSISTENCY,
+                REVISION,
+                RESPONSES,
+                HINTED_RESPONSES,
+                MODIFIED,
+                EXPIRES_AT,
+                SIBLINGS,
+                METADATA,
+                EXPLAIN,
+            ]),
         Route::unrouted::<value::PutValue>(PUT)
-            .errors(&[KEY_ERRORS, CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, &[Code::Siblings]])
-            .headers(&[CONTEXT, ETAG, COPIES, HINTED_COPIES, WRITTEN_AT, EXPIRES_AT, CONDITION, EXPLAIN]),
+            .errors(&[
+                KEY_ERRORS,
+                CONDITION_ERRORS,
+                BODY_ERRORS,
+                QUORUM_ERRORS,
+                WRITE_ERRORS,
+                TRANSACTION_ERRORS,
+                &[Code::Siblings],
+            ])
+            .headers(&[
+                CONTEXT,
+                ETAG,
+                CONSISTENCY,
+                REVISION,
+                COPIES,
+                HINTED_COPIES,
+                WRITTEN_AT,
+                EXPIRES_AT,
+                CONDITION,
+                EXPLAIN,
+            ]),
         Route::unrouted::<value::DeleteValue>(DELETE)
-            .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS])
-            .headers(&[CONTEXT, ETAG, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
+            .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
+            .headers(&[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
         Route::new(LIST, routes!(list::list_keys))
-            .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable]])
+            .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound]])
             .headers(&[NEXT]),
         Route::new(POST, routes!(value::post_value))
-            .errors(&[CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS])
-            .headers(&[LOCATION, CONTEXT, ETAG, COPIES, HINTED_COPIES, WRITTEN_AT, EXPIRES_AT, CONDITION, EXPLAIN]),
-        Route::new(BATCH, routes!(batch::run_batch)).errors(&[BODY_ERRORS, &[Code::ParameterInvalid]]),
+            .errors(&[CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
+            .headers(&[
+                LOCATION,
+                CONTEXT,
+                ETAG,
+                CONSISTENCY,
+                REVISION,
+                COPIES,
+                HINTED_COPIES,
+                WRITTEN_AT,
+                EXPIRES_AT,
+                CONDITION,
+                EXPLAIN,
+            ]),
+        Route::new(BATCH, routes!(batch::run_batch))
+            .errors(&[BODY_ERRORS, &[Code::ParameterInvalid, Code::TransactionNotFound]]),
+    ]
+}
+
+pub(crate) fn transaction_routes() -> Vec<Route> {
+    let refusals = &[Code::ParameterInvalid, Code::NotStrong, Code::Locked, Code::DiskFull];
+    vec![
+        Route::new(TXN, routes!(txn::run_txn)).errors(&[
+            KEY_ERRORS,
+            BODY_ERRORS,
+            QUORUM_ERRORS,
+            refusals,
+            &[Code::TransactionTooLarge],
+        ]),
+        Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))
+            .errors(&[BODY_ERRORS, QUORUM_ERRORS, refusals, &[Code::TooManyRequests]])
+            .headers(&[TRANSACTION_LOCATION]),
+        Route::new(TRANSACTIONS, routes!(transactions::list_transactions))
+            .errors(&[&[Code::ParameterInvalid, Code::OutcomeUnknown]]),
+        Route::new(TRANSACTIONS, routes!(transactions::begin_nested))
+            .errors(&[STEP_ERRORS, &[Code::TransactionTooLarge]]),
+        Route::new(TRANSACTIONS, routes!(transactions::roll_back)).errors(&[STEP_ERRORS]),
+        Route::new(TRANSACTIONS, routes!(transactions::commit)).errors(&[
+            STEP_ERRORS,
+            QUORUM_ERRORS,
+            refusals,
+            &[Code::TransactionConflict],
+        ]),
+        Route::new(TRANSACTIONS, routes!(transactions::abort_transaction)).errors(&[STEP_ERRORS]),
     ]
 }
 
@@ -52,6 +128,13 @@ const ETAG: ResponseHeader = header(
     &[200, 201, 204, 304, 404, 409, 412],
     "The context token in quotes, for `If-Match` and `If-None-Match`. With 412 it covers no values.",
 );
+const CONSISTENCY: ResponseHeader = header("Dunlin-Consistency", &[], "`strong` if the key is in a strong namespace");
+const REVISION: ResponseHeader = header(
+    "Dunlin-Revision",
+    &[200, 201, 204, 304, 406, 412],
+    "Revision of a strong key. It grows with each write of the key, also across a delete. Absent for uncommitted writes.",
+);
+const TRANSACTION_LOCATION: ResponseHeader = header("Location", &[201], "Path of the transaction");
 const RESPONSES: ResponseHeader = header("Dunlin-Acks", READ, "Number of replicas that responded, as `count/N`");
 const HINTED_RESPONSES: ResponseHeader =
     header("Dunlin-Hinted", READ, "Number of fallback nodes that responded, if any");
@@ -70,7 +153,7 @@ const SIBLINGS: ResponseHeader = header(
 const METADATA: ResponseHeader = header("Dunlin-Meta-*", &[200], "Metadata stored with the value. `*` is any name.");
 const CONDITION: ResponseHeader = header(
     "Dunlin-Condition",
-    &[201, 204, 400, 409, 412, 503, 504, 507],
+    &[201, 204, 400, 404, 409, 412, 413, 423, 429, 503, 504, 507],
     "How the condition was checked. With `best-effort`, racing writes have one winner while the cluster is healthy. During a fault several can succeed, and become siblings.",
 );
 const EXPLAIN: ResponseHeader = header(

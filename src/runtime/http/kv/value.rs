@@ -11,15 +11,16 @@ use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::endpoint::Endpoint;
 use crate::runtime::http::protocol::path;
 use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::protocol::response::{self, CONSISTENCY, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::http::state::HttpState;
 use crate::runtime::service::{GetRequest, Reply, WriteRequest, WriteResponse};
+use crate::runtime::settings::Consistency;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::body::Incoming;
-use hyper::header::LOCATION;
+use hyper::header::{HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -68,6 +69,7 @@ pub(crate) async fn handle_key(
 async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
     let KeyQuery { options, selection, .. } = KeyQuery::parse(&GET, head.uri.query())?;
     let preconditions = headers::preconditions(&head.headers)?;
+    let options = headers::in_transaction(options, &head.headers)?;
     let reply = state.service.get(caller, GetRequest { key, options, preconditions, selection }).await;
     let mut response = match reply.result {
         Ok(read) => {
@@ -78,6 +80,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
         }
         Err(error) => Problem::from(error).into_response(),
     };
+    set_consistency(&mut response, reply.consistency);
     explain::set(&mut response, reply.explanation, &state.service);
     Ok(response)
 }
@@ -104,6 +107,7 @@ async fn put_value(
 ) -> Result<Response, Problem> {
     let KeyQuery { options, ttl, .. } = KeyQuery::parse(endpoint, head.uri.query())?;
     let preconditions = headers::preconditions(&head.headers)?;
+    let options = headers::in_transaction(options, &head.headers)?;
     let put = state.service.prepare_put(caller, WriteRequest { key, options, preconditions })?;
     let attributes = headers::attributes(&head.headers, ttl)?;
     // `received` holds its share of the body budget until the write completes.
@@ -116,7 +120,7 @@ async fn put_value(
     (status = 204, description = "The key was deleted, or it had no value"),
 ))]
 async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
-    let options = KeyQuery::parse(&DELETE, head.uri.query())?.options;
+    let options = headers::in_transaction(KeyQuery::parse(&DELETE, head.uri.query())?.options, &head.headers)?;
     let preconditions = headers::preconditions(&head.headers)?;
     Ok(write_response(state.service.delete(caller, WriteRequest { key, options, preconditions }).await, state))
 }
@@ -140,6 +144,13 @@ pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem>
 
 fn write_response(reply: Reply<WriteResponse>, state: &HttpState) -> Response {
     let mut response = KeyResponse::of_write(reply.result, reply.condition).into_response();
+    set_consistency(&mut response, reply.consistency);
     explain::set(&mut response, reply.explanation, &state.service);
     response
+}
+
+fn set_consistency(response: &mut Response, consistency: Consistency) {
+    if consistency == Consistency::Strong {
+        response::set(response, CONSISTENCY, const { HeaderValue::from_static("strong") });
+    }
 }

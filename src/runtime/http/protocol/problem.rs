@@ -1,7 +1,11 @@
 //! Error responses, and the mapping of service errors to them.
 
 use super::response::{self, RETRY_AFTER_SECONDS, Response};
-use crate::replication::Failure;
+use crate::base::KeyPrefix;
+use crate::base::limits::{
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES,
+};
+use crate::replication::{Failure, TransactionError};
 use crate::runtime::auth::{AccessDenied, AuthError};
 pub(crate) use crate::runtime::http::json::problem::Code;
 use crate::runtime::http::json::problem::{Limit, ProblemDetails};
@@ -92,7 +96,7 @@ impl IntoResponse for Problem {
         let mut response = response::with_body(self.status(), "application/problem+json", response::to_json(&self.0));
         match self.status() {
             StatusCode::UNAUTHORIZED => response::set(&mut response, WWW_AUTHENTICATE, CHALLENGE),
-            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+            StatusCode::LOCKED | StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                 response::set(&mut response, RETRY_AFTER, RETRY_AFTER_SECONDS);
             }
             _ => {}
@@ -143,6 +147,10 @@ impl From<ServiceError> for Problem {
                 let remedy = "send the Dunlin-Context of a read, If-Match, or If-None-Match: * for a new key";
                 Problem::new(Code::PreconditionRequired, format!("{detail}; {remedy}")).not_applied().not_retryable()
             }
+            ServiceError::QuorumOfStrongKey(name) => {
+                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
+            }
+            ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
             ServiceError::PreconditionFailed { .. } => Problem::new(Code::PreconditionFailed, detail).not_applied(),
             ServiceError::Failed { failure, coordinator: None, .. } => failure.into(),
@@ -196,7 +204,38 @@ impl From<Failure> for Problem {
             ),
             Failure::TooManySiblings { limit } => sibling_limit(limit, "siblings"),
             Failure::SiblingsTooLarge { limit } => sibling_limit(limit, "bytes of siblings"),
+            Failure::Transaction(error) => error.into(),
         }
+    }
+}
+
+impl From<TransactionError> for Problem {
+    fn from(error: TransactionError) -> Problem {
+        let detail = error.to_string();
+        let exceeds = |code, limit: usize| Problem::new(code, format!("{detail}; the limit is {limit}")).limit(limit);
+        let problem = match error {
+            TransactionError::Locked(_) => return Problem::transient(Code::Locked, detail),
+            TransactionError::Contended => {
+                return Problem::transient(Code::Overloaded, detail + "; nothing was written");
+            }
+            TransactionError::TooManyOpen => return Problem::transient(Code::TooManyRequests, detail),
+            TransactionError::NotStrong(key) => {
+                let prefix =
+                    KeyPrefix::new(key.as_bytes().split_inclusive(|byte| *byte == b'/').next().unwrap_or_default());
+                let remedy = format!("create one with `dunlin namespace set '{prefix}' --consistency strong`");
+                Problem::new(Code::NotStrong, format!("{detail}; {remedy}"))
+            }
+            TransactionError::Conflict => Problem::new(Code::TransactionConflict, detail),
+            TransactionError::NotFound => Problem::new(Code::TransactionNotFound, detail),
+            TransactionError::NotExclusive => {
+                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("prefix".into()))
+            }
+            TransactionError::TooManyKeys => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_KEYS),
+            TransactionError::TooManyBytes => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_BYTES),
+            TransactionError::TooDeep => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_DEPTH),
+            TransactionError::ValueTooLarge => exceeds(Code::ValueTooLarge, MAX_TRANSACTION_VALUE_BYTES),
+        };
+        problem.not_applied().not_retryable()
     }
 }
 

@@ -26,7 +26,7 @@ const COMMON_ERRORS: &[Code] = &[
 /// The headers that every route can return.
 const COMMON_HEADERS: &[ResponseHeader] = &[
     ResponseHeader { name: "Dunlin-Node", statuses: &[], description: "Name of the node that sent the response" },
-    ResponseHeader { name: "Retry-After", statuses: &[429, 503], description: "Seconds to wait before retrying" },
+    ResponseHeader { name: "Retry-After", statuses: &[423, 429, 503], description: "Seconds to wait before retrying" },
     ResponseHeader { name: "WWW-Authenticate", statuses: &[401], description: "The supported authentication schemes" },
 ];
 
@@ -41,6 +41,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
     components(schemas(ProblemDetails, Siblings)),
     tags(
         (name = "kv", description = "Read, write and list keys"),
+        (name = "transactions", description = "Atomic operations on several strong keys"),
         (name = "status", description = "Health checks, metrics and cluster state"),
         (name = "layout", description = "Add, remove and reweight nodes"),
         (name = "access", description = "Namespaces, users and tokens"),
@@ -179,7 +180,7 @@ fn links(source: &Route, status: u16, routes: &[Route]) -> Map<String, Value> {
                 continue;
             }
             let mut parameters = json!({format!("{}.{name}", location_name(*location)): expression});
-            if target.path.ends_with("{key}") {
+            if source.path.ends_with("{key}") && target.path.ends_with("{key}") {
                 set(&mut parameters, "path.key", json!("$request.path.key"));
             }
             for id in target.methods().map(|method| operation_id(target, method)) {

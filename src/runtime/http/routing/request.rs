@@ -28,7 +28,7 @@ pub(crate) struct ApiRequest {
 }
 
 impl ApiRequest {
-    /// Returns the part of the path that matched the trailing `{name}`, still percent-encoded. axum's `Path` extractor is
+    /// Returns the part of the path from the `{name}` parameter to its end, still percent-encoded. axum's `Path` extractor is
     /// unsuitable because it requires UTF-8 and accepts malformed escapes.
     pub(crate) fn raw_path_parameter(&self) -> &str {
         self.head.uri.path().get(self.prefix_len..).unwrap_or_default()

@@ -20,7 +20,8 @@ pub(crate) struct OpenApiDocument(pub(crate) Bytes);
 
 /// One method on one path. A GET route also serves HEAD.
 pub(crate) struct Route {
-    /// The OpenAPI path template. A trailing `{name}` matches the rest of the raw path, which may be empty.
+    /// The OpenAPI path template. A trailing `{name}` matches the rest of the raw path, which may be empty, unless
+    /// a route continues after that parameter. It then matches one segment.
     pub(super) path: String,
     pub(super) method: &'static str,
     pub(super) endpoint: Endpoint,

@@ -48,11 +48,16 @@ impl Api {
     pub(crate) fn new(routes: Vec<Route>) -> Api {
         let document = OpenApiDocument(openapi::document(&routes).to_string().into());
         let (mut router, mut permissions) = (Router::new(), Vec::new());
+        let templates: Vec<String> = routes.iter().map(|route| route.path.clone()).collect();
         for route in routes {
             permissions.extend(route.methods().map(|method| (method, route.path.clone(), route.endpoint.role)));
             let Some(handler) = route.handler else { continue };
             let prefix = route.path.split('{').next().unwrap_or_default();
             let handler = handler.route_layer(from_fn_with_state((route.endpoint, prefix.len()), admit));
+            if is_segment(&route.path, templates.iter()) {
+                router = router.route(&route.path, handler);
+                continue;
+            }
             if prefix != route.path {
                 // An axum wildcard does not match the empty string, so the bare prefix is registered as well.
                 router = router.route(&format!("{prefix}{{*rest}}"), handler.clone());
@@ -103,10 +108,26 @@ impl Api {
     }
 
     fn allowed_methods(&self, path: &str) -> Vec<&'static str> {
-        let matches =
-            |template: &str| template.split_once('{').map_or(path == template, |(prefix, _)| path.starts_with(prefix));
+        let matches = |template: &str| match template.split_once('{') {
+            None => path == template,
+            Some(_) if is_segment(template, self.permissions.iter().map(|(_, template, _)| template)) => {
+                let fits = |(pattern, segment): (&str, &str)| {
+                    pattern == segment || (pattern.starts_with('{') && !segment.is_empty())
+                };
+                template.split('/').count() == path.split('/').count()
+                    && template.split('/').zip(path.split('/')).all(fits)
+            }
+            Some((prefix, _)) => path.starts_with(prefix),
+        };
         self.permissions.iter().filter(|(_, template, _)| matches(template)).map(|(method, ..)| *method).collect()
     }
+}
+
+/// Returns whether the parameter of `template` matches one path segment, because one of `all` templates continues after it.
+fn is_segment<'a>(template: &str, mut all: impl Iterator<Item = &'a String>) -> bool {
+    template
+        .split_once('{')
+        .is_some_and(|(prefix, _)| all.any(|other| other.starts_with(prefix) && other.contains("}/")))
 }
 
 /// Runs the admission checks of an endpoint and, if they pass, its handler.

@@ -19,8 +19,9 @@ use hyper::{Request, StatusCode};
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-static API: LazyLock<Api> =
-    LazyLock::new(|| Api::new([kv::routes(), admin::routes(), docs::routes()].into_iter().flatten().collect()));
+static API: LazyLock<Api> = LazyLock::new(|| {
+    Api::new([kv::routes(), kv::transaction_routes(), admin::routes(), docs::routes()].into_iter().flatten().collect())
+});
 
 /// Returns the method, OpenAPI path template and minimum role of every route.
 pub fn permissions() -> &'static [(&'static str, String, Role)] {

@@ -12,6 +12,7 @@ pub(super) struct PartitionMetrics {
     record_bytes: Gauge,
     residual_contexts: Gauge,
     clock_gaps: Gauge,
+    missing_votes: Gauge,
 }
 
 impl PartitionMetrics {
@@ -22,6 +23,8 @@ impl PartitionMetrics {
         registry.register("residual_contexts", leftovers, self.residual_contexts.clone());
         let gaps = "Ranges of writes missing from the partition clocks, which anti-entropy will fetch";
         registry.register("clock_gaps", gaps, self.clock_gaps.clone());
+        let votes = "Partitions of this node in which it does not vote on strong keys";
+        registry.register("missing_votes", votes, self.missing_votes.clone());
     }
 
     pub(super) fn observe(&self, status: &ClusterStatus) {
@@ -30,5 +33,6 @@ impl PartitionMetrics {
         self.record_bytes.set(sum(|held| held.bytes));
         self.residual_contexts.set(sum(|held| held.leftovers as u64));
         self.clock_gaps.set(sum(|held| held.gaps as u64));
+        self.missing_votes.set(gauge(status.missing_votes as u64));
     }
 }

@@ -1,7 +1,7 @@
 //! Metrics for the outcomes of quorum reads and writes.
 
 use super::thread_family::{Count, ThreadFamily};
-use crate::replication::{Failure, Outcome};
+use crate::replication::{Failure, Outcome, TransactionError};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::registry::Registry;
 
@@ -38,6 +38,8 @@ fn name_of(outcome: &Outcome) -> Option<&'static str> {
             Failure::Overloaded => "overloaded",
             Failure::NotReady => "not_ready",
             Failure::DiskFull => "disk_full",
+            Failure::Transaction(TransactionError::Contended) => "overloaded",
+            Failure::Transaction(_) => return None,
             Failure::QuorumTooLarge { .. } | Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. } => {
                 return None;
             }

@@ -110,6 +110,7 @@ pub(crate) fn status() -> ClusterStatus {
         bootstrap: Some(BootstrapStatus { percent: 40, keys_total: 9, seconds_left: Some(12), ..Default::default() }),
         transfers: vec![TransferStatus { owner: "n2".into(), copies: 3, bytes: 70, ..TransferStatus::default() }],
         transfer_idle_seconds: 4,
+        missing_votes: 0,
         ready: true,
         reasons: Vec::new(),
         rows: Arc::new(rows.collect()),

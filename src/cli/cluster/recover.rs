@@ -1,0 +1,53 @@
+//! `dunlin cluster recover`: forced recovery of strong keys.
+
+use crate::cli::process::exit::Failure;
+use crate::cli::remote::admin::{AdminArgs, text};
+use crate::client::Method;
+use serde_json::{Value, json};
+use std::io::{self, IsTerminal};
+
+const WARNING: &str = "\
+A forced recovery rebuilds the state of all strong keys from the disks that remain.
+
+  - Acknowledged writes that were only on the lost disks, or that are newer than a restored backup, are lost.
+  - A transaction can be left partially applied.
+  - A write whose outcome was unknown can take effect.
+
+Strong keys are unavailable until it completes. Eventual keys are not affected.";
+
+/// Make strong keys usable again after most replicas have lost their disks
+///
+/// Use it after a restore of the whole cluster, or when `dunlin cluster status` keeps reporting missing votes although
+/// all nodes are up. It can lose acknowledged writes and parts of transactions, so start the nodes instead if their
+/// disks still exist. Revisions keep increasing.
+#[derive(clap::Args)]
+pub(crate) struct Recover {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+impl Recover {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        eprintln!("{WARNING}\n");
+        if !self.force && !is_confirmed()? {
+            return Err(Failure::usage("nothing was changed; pass --force to accept the possible loss"));
+        }
+        let body = json!({"accept_data_loss": true}).to_string();
+        let recovered: Value = self.admin.request(Method::POST, "/admin/recover", Some(body))?;
+        let revision = recovered.get("base_revision").map(text).unwrap_or_default();
+        self.admin.show(&recovered, &format!("recovered; new revisions are above {revision}\n"))
+    }
+}
+
+fn is_confirmed() -> Result<bool, Failure> {
+    if !io::stdin().is_terminal() {
+        return Ok(false);
+    }
+    eprint!("Type 'recover' to continue: ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(|error| Failure::new(format!("cannot read the answer: {error}")))?;
+    Ok(answer.trim() == "recover")
+}

@@ -1,0 +1,145 @@
+//! The consistency of namespaces, and `POST /admin/recover`.
+
+use super::access::parse_json;
+use crate::policy::{BlindWrites, KeyPrefix, Namespace};
+use crate::runtime::http::audit::with_change;
+use crate::runtime::http::json::admin::{NamespaceInfo, Recovered, RecoveryRequest};
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::service::KeyValueService;
+use crate::runtime::settings::Consistency;
+use crate::runtime::strong::{StrongAdmin, StrongAdminError};
+use hyper::StatusCode;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+const MAX_BODY_BYTES: usize = 1 << 10;
+
+/// Force the recovery of strong keys
+///
+/// Use it after a restore of the whole cluster, or after a majority of the replicas of a partition have lost their disks.
+/// Acknowledged writes that were only on the lost disks are lost, and transactions may be left partially applied. All
+/// nodes must be up. The response is sent once strong keys are usable again.
+#[utoipa::path(
+    post, path = "/admin/recover", tag = "layout",
+    request_body(content = RecoveryRequest, example = json!({"accept_data_loss": true})),
+    responses((status = 200, description = "The recovery is complete", body = Recovered)),
+)]
+pub(super) async fn force_recovery(request: ApiRequest) -> Result<Response, Problem> {
+    let RecoveryRequest { accept_data_loss } = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
+    if !accept_data_loss {
+        let reason = "must confirm that acknowledged writes and parts of transactions may be lost";
+        return Err(Problem::invalid_parameter("accept_data_loss", reason, &["true"]));
+    }
+    let base_revision = admin(&request)?.force_recovery(&request.state.service).await?;
+    let change = json!({"forced_recovery": base_revision});
+    Ok(with_change(response::json(StatusCode::OK, &Recovered { base_revision }), change))
+}
+
+/// Returns the namespaces in the policies, and the strong prefixes that have no settings, sorted by prefix.
+pub(super) fn namespaces(service: &KeyValueService) -> Vec<NamespaceInfo> {
+    let strong = service.core().consistency().strong_prefixes();
+    let mut all: BTreeMap<KeyPrefix, Namespace> =
+        strong.into_iter().map(|prefix| (prefix, Namespace::default())).collect();
+    all.extend(service.authenticator().rules().namespaces.iter().map(|(prefix, settings)| (prefix.clone(), *settings)));
+    all.into_iter().map(|(prefix, settings)| namespace_info(service, prefix, settings)).collect()
+}
+
+pub(super) fn namespace_info(service: &KeyValueService, prefix: KeyPrefix, settings: Namespace) -> NamespaceInfo {
+    let consistency = Some(service.core().consistency().of(prefix.as_bytes()));
+    NamespaceInfo { prefix, consistency: consistency.filter(|found| *found == Consistency::Strong), settings }
+}
+
+/// Checks the `requested` consistency against the current one and the settings, and makes the prefix strong if requested.
+pub(super) async fn set_consistency(
+    request: &ApiRequest,
+    prefix: &KeyPrefix,
+    requested: Option<Consistency>,
+    settings: &Namespace,
+) -> Result<(), Problem> {
+    let service = &request.state.service;
+    match (requested, service.core().consistency().of(prefix.as_bytes())) {
+        (None | Some(Consistency::Eventual), Consistency::Eventual) => Ok(()),
+        (Some(Consistency::Eventual), Consistency::Strong) => {
+            let strong = service.core().consistency().strong_prefixes();
+            let outer =
+                strong.into_iter().find(|outer| prefix.as_bytes().starts_with(outer.as_bytes())).unwrap_or_default();
+            let detail = if outer == *prefix {
+                format!(
+                    "the namespace {prefix:?} is strong and cannot become eventual again; copy its keys to another prefix"
+                )
+            } else {
+                format!(
+                    "the namespace {prefix:?} cannot be eventual, because it is inside the strong namespace {outer:?}"
+                )
+            };
+            Err(invalid("consistency", detail))
+        }
+        (None, Consistency::Strong) => check_settings(prefix, settings),
+        (Some(Consistency::Strong), _) => {
+            check_settings(prefix, settings)?;
+            let is_inside = |inner: &KeyPrefix| inner != prefix && inner.as_bytes().starts_with(prefix.as_bytes());
+            let inner = namespaces(service).into_iter().filter(|inner| is_inside(&inner.prefix)).collect::<Vec<_>>();
+            inner.iter().try_for_each(|inner| check_settings(&inner.prefix, &inner.settings))?;
+            Ok(admin(request)?.make_strong(service, prefix).await?)
+        }
+    }
+}
+
+/// Fails if removing the namespace would suggest that its keys become eventual.
+pub(super) fn check_removal(service: &KeyValueService, prefix: &KeyPrefix) -> Result<(), Problem> {
+    if !service.core().consistency().strong_prefixes().contains(prefix) {
+        return Ok(());
+    }
+    let detail = format!(
+        "the namespace {prefix:?} is strong and cannot be removed, because strong keys never become eventual again; to reset its settings, set it without any"
+    );
+    Err(invalid("prefix", detail))
+}
+
+/// Rejects the settings that apply only to eventual keys.
+fn check_settings(prefix: &KeyPrefix, settings: &Namespace) -> Result<(), Problem> {
+    let (majority, no_siblings) = ("always use a majority of the replicas", "have no siblings");
+    let given = [
+        ("r", settings.r.is_some(), majority),
+        ("w", settings.w.is_some(), majority),
+        ("sloppy", settings.sloppy.is_some(), majority),
+        ("conflicts", settings.conflicts.is_some(), no_siblings),
+        ("blind_writes", settings.blind_writes == Some(BlindWrites::Sibling), no_siblings),
+    ];
+    given.into_iter().find(|(_, is_given, _)| *is_given).map_or(Ok(()), |(name, _, reason)| {
+        Err(invalid(
+            name,
+            format!("the setting {name} of the namespace {prefix:?} does not apply to strong keys, which {reason}"),
+        ))
+    })
+}
+
+fn invalid(name: &str, detail: String) -> Problem {
+    Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
+}
+
+fn admin(request: &ApiRequest) -> Result<&StrongAdmin, Problem> {
+    request
+        .state
+        .strong
+        .as_ref()
+        .ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+}
+
+impl From<StrongAdminError> for Problem {
+    fn from(error: StrongAdminError) -> Problem {
+        use StrongAdminError as Error;
+        let detail = error.to_string();
+        match error {
+            Error::NotEmpty(_) | Error::WrittenDuringSwitch(_) => Problem::new(Code::NamespaceNotEmpty, detail),
+            Error::NotDurable | Error::NothingToRecover => Problem::new(Code::ParameterInvalid, detail),
+            Error::NodesDown(_) => Problem::transient(Code::TooFewReplicas, detail),
+            Error::ChangeInProgress => Problem::transient(Code::NotReady, detail),
+            Error::Incomplete => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),
+            Error::Layout(error) => error.into(),
+            Error::Listing(error) => error.into(),
+        }
+    }
+}

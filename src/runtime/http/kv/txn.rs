@@ -1,0 +1,102 @@
+//! `POST /txn`: a one-shot transaction.
+
+use super::batch::{self, KeyFields, decode};
+use super::key_response::KeyResponse;
+use super::parameters::TXN;
+use super::query::KeyQuery;
+use super::read;
+use crate::base::Key;
+use crate::replication::Comparison;
+use crate::runtime::http::json::batch::{BatchOperation, BatchResult};
+use crate::runtime::http::json::transaction::{Txn, TxnComparison, TxnResults};
+use crate::runtime::http::protocol::accept::Accept;
+use crate::runtime::http::protocol::path;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response, TRANSACTION};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::service::{
+    Operation, OperationReply, RequestOptions, TransactionRequest, TransactionResponse, Transactions,
+};
+use crate::runtime::settings::MAX_BATCH_OPERATIONS;
+use hyper::StatusCode;
+use serde_json::json;
+
+/// Run a one-shot transaction
+///
+/// Evaluates the comparisons and executes one branch, all atomically. All keys must be strong, and each is authorized on
+/// its own. Conflicts with other transactions are retried until the timeout.
+#[utoipa::path(
+    post, path = "/txn", tag = "transactions",
+    request_body(content = Txn, example = json!({
+        "if": [{"key": "strong/greeting", "exists": false}],
+        "then": [{"op": "put", "key": "strong/greeting", "value": "hello"}],
+        "else": [{"op": "get", "key": "strong/greeting"}]
+    })),
+    responses((status = 200, description = "One of the branches was executed", body = TxnResults)),
+)]
+pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
+    let (service, limits) = (&request.state.service, &request.state.limits);
+    let timeout_ms = KeyQuery::parse(&TXN, request.head.uri.query())?.options.timeout_ms;
+    if request.head.headers.contains_key(TRANSACTION) {
+        let reason = "cannot be used here, because a one-shot transaction commits at once";
+        return Err(Problem::invalid_parameter("Dunlin-Transaction", reason, &["/kv/<key>", "/kv", "/batch"]));
+    }
+    let received = request.read_body(limits.max_batch_bytes).await?;
+    let txn: Txn = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
+    let max = limits.max_batch_operations.min(MAX_BATCH_OPERATIONS);
+    if txn.comparisons.len().max(txn.then.len()).max(txn.otherwise.len()) > max {
+        let detail = format!("each list of a transaction may have at most {max} entries");
+        return Err(Problem::new(Code::TransactionTooLarge, detail).limit(max));
+    }
+    let comparisons = txn.comparisons.into_iter().enumerate().map(comparison).collect::<Result<_, _>>()?;
+    let ((then_keys, then), (else_keys, otherwise)) = (branch("then", txn.then)?, branch("else", txn.otherwise)?);
+    let transactions = Transactions::new(service, &request.caller, timeout_ms);
+    let TransactionResponse { succeeded, replies } =
+        transactions.execute(TransactionRequest { comparisons, then, otherwise }).await?;
+    let keys = if succeeded { then_keys } else { else_keys };
+    let results = keys.into_iter().zip(replies).map(|((key, key_b64), reply)| {
+        let response = match reply {
+            OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
+            OperationReply::Read(reply) => {
+                reply.result.map_or_else(KeyResponse::from, |read| read::render(&read, &Accept::default(), service))
+            }
+        };
+        BatchResult { key, key_b64, ..response.into_batch_result() }
+    });
+    let mut response = response::json(StatusCode::OK, &TxnResults { succeeded, results: results.collect() });
+    response::set_untrusted(&mut response);
+    Ok(response)
+}
+
+fn malformed(reason: &str) -> Problem {
+    let allowed = json!({
+        "if": [{"key": "or key_b64", "...": "one of value, value_b64, revision, exists"}],
+        "then": [{"op": "get, put or delete", "key": "or key_b64", "...": "for put: value or value_b64, content_type, ttl, metadata"}],
+        "else": "like then",
+    });
+    Problem::new(Code::RequestMalformed, format!("invalid transaction: {reason}")).allowed(allowed)
+}
+
+fn comparison((index, given): (usize, TxnComparison)) -> Result<(Key, Comparison), Problem> {
+    let invalid = |reason: String| malformed(&format!("if[{index}] {reason}"));
+    let TxnComparison { key, key_b64, value, value_b64, revision, exists } = given;
+    let key = path::parse_key(decode("key", key, key_b64).map_err(invalid)?)?;
+    let comparison = match (value.is_some() || value_b64.is_some(), revision, exists) {
+        (true, None, None) => Comparison::Value(decode("value", value, value_b64).map_err(invalid)?.into()),
+        (false, Some(revision), None) => Comparison::Revision(revision),
+        (false, None, Some(true)) => Comparison::Exists,
+        (false, None, Some(false)) => Comparison::Revision(0),
+        _ => return Err(invalid("needs exactly one of value, value_b64, revision and exists".into())),
+    };
+    Ok((key, comparison))
+}
+
+/// Parses the operations of a branch. Unlike in a batch, one invalid operation rejects the whole request.
+fn branch(name: &str, operations: Vec<BatchOperation>) -> Result<(Vec<KeyFields>, Vec<Operation>), Problem> {
+    let parse = |(index, operation): (usize, BatchOperation)| {
+        let parsed = batch::parse(operation, RequestOptions::default());
+        let (key, operation) = parsed.map_err(|reason| malformed(&format!("{name}[{index}] {reason}")))?;
+        Ok((key, operation?))
+    };
+    operations.into_iter().enumerate().map(parse).collect()
+}

@@ -1,0 +1,289 @@
+//! Which keys are strong, and how a request reaches them.
+
+use super::core_handle::CoreHandle;
+use super::error::{ServiceError, failed};
+use super::request::RequestOptions;
+use crate::base::{Key, KeyPrefix, WallTime};
+use crate::causal::{Actor, Dot};
+use crate::control::LiveLayouts;
+use crate::replication::{
+    Command, Failure, InteractiveOperation, InteractiveRequest, ListCommand, Outcome, Quorum, Sloppiness,
+    StrongCommand, StrongOperation, StrongOutcome, TransactionId,
+};
+use crate::runtime::auth::Caller;
+use crate::runtime::settings::Consistency;
+use crate::store::{KeyPage, PageEnd};
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a request checks whether its keys have finished switching to strong consistency.
+const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The strong prefixes of the node's layouts. Lookups take no lock. Clones share the state.
+#[derive(Debug, Clone, Default)]
+pub struct ConsistencyMap {
+    /// The setting `cluster.consistency`.
+    configured: Consistency,
+    prefixes: Arc<ArcSwap<Prefixes>>,
+}
+
+#[derive(Debug, Default)]
+struct Prefixes {
+    /// The prefixes of the newest layout.
+    strong: Vec<KeyPrefix>,
+    /// The prefixes that all nodes treat as strong (switch rule).
+    usable: Vec<KeyPrefix>,
+}
+
+fn covers(prefixes: &[KeyPrefix], key: &[u8]) -> bool {
+    prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+}
+
+impl ConsistencyMap {
+    /// Creates the map. If `configured` is strong, no key is eventual, even before the layouts say so.
+    pub fn new(configured: Consistency, layouts: &LiveLayouts) -> ConsistencyMap {
+        let map = ConsistencyMap { configured, prefixes: Arc::default() };
+        map.update(layouts);
+        map
+    }
+
+    /// Adopts the prefixes of `layouts`.
+    pub fn update(&self, layouts: &LiveLayouts) {
+        let (oldest, newest) = (layouts.oldest(), layouts.newest());
+        let is_recovering = oldest.strong_generation() != newest.strong_generation();
+        let usable = if is_recovering { Vec::new() } else { oldest.strong.prefixes.clone() };
+        self.prefixes.store(Arc::new(Prefixes { strong: newest.strong.prefixes.clone(), usable }));
+    }
+
+    /// Returns the consistency of `key`. For a prefix, it is strong only if all keys with that prefix are.
+    pub fn of(&self, key: &[u8]) -> Consistency {
+        if covers(&self.prefixes.load().strong, key) { Consistency::Strong } else { self.configured }
+    }
+
+    /// Returns the prefixes that were made strong.
+    pub fn strong_prefixes(&self) -> Vec<KeyPrefix> {
+        self.prefixes.load().strong.clone()
+    }
+
+    /// Returns whether `key` is strong on all nodes.
+    pub fn is_usable(&self, key: &[u8]) -> bool {
+        covers(&self.prefixes.load().usable, key)
+    }
+
+    /// Waits until none of `keys` is between eventual and strong, and returns what remains of the timeout.
+    ///
+    /// Nodes learn at slightly different times that a switch has ended. Waiting makes a new namespace usable through
+    /// every node as soon as one node reports it.
+    pub(super) async fn await_switch(&self, keys: &[&[u8]], timeout_ms: u64) -> Result<u64, Failure> {
+        let is_switching = || keys.iter().any(|key| !self.is_usable(key) && self.of(key) == Consistency::Strong);
+        if !is_switching() {
+            return Ok(timeout_ms);
+        }
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_millis(timeout_ms / 2) {
+            tokio::time::sleep(SWITCH_POLL_INTERVAL).await;
+            if !is_switching() {
+                return Ok(timeout_ms.saturating_sub(started.elapsed().as_millis() as u64));
+            }
+        }
+        Err(Failure::NotReady)
+    }
+}
+
+/// Returns the revision that a dot stands for, or `None` if the write is eventual or not committed.
+pub(super) fn revision_of(dot: Dot) -> Option<u64> {
+    (dot.actor == Actor::STRONG).then_some(dot.counter)
+}
+
+/// Returns the time at which the front end evaluates expiry. For a strong key only the core does, because this node's
+/// clock could hide a value that another node still returns (strong-expiry rule).
+pub(super) fn expiry_time(consistency: Consistency, now: WallTime) -> WallTime {
+    match consistency {
+        Consistency::Eventual => now,
+        Consistency::Strong => WallTime(0),
+    }
+}
+
+/// An interactive transaction, and the caller that uses it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Session {
+    id: TransactionId,
+    user: String,
+}
+
+impl Session {
+    pub(super) fn new(id: TransactionId, caller: &Caller) -> Session {
+        Session { id, user: caller.name().to_owned() }
+    }
+
+    pub(super) async fn run(&self, core: &CoreHandle, operation: InteractiveOperation, timeout_ms: u64) -> Outcome {
+        let request = InteractiveRequest { id: self.id, user: Some(self.user.clone()), operation };
+        core.execute_strong(StrongCommand { operation: StrongOperation::Continue(request), timeout_ms }).await
+    }
+}
+
+/// How a request for one key is executed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Mode {
+    Eventual,
+    Strong,
+    Transaction(Session),
+}
+
+impl Mode {
+    /// Fails if the request has an option that does not apply to its key.
+    pub(super) fn of(
+        core: &CoreHandle,
+        caller: &Caller,
+        key: &Key,
+        options: &RequestOptions,
+    ) -> Result<Mode, ServiceError> {
+        let mode = match (options.transaction, core.consistency().of(key.as_bytes())) {
+            (Some(id), _) => Mode::Transaction(Session::new(id, caller)),
+            (None, Consistency::Strong) => Mode::Strong,
+            (None, Consistency::Eventual) => return Ok(Mode::Eventual),
+        };
+        let given = [("r", options.r.is_some()), ("w", options.w.is_some()), ("sloppy", options.sloppiness.is_some())];
+        match given.into_iter().find(|(_, is_given)| *is_given) {
+            Some((name, _)) => Err(ServiceError::QuorumOfStrongKey(name)),
+            None => Ok(mode),
+        }
+    }
+
+    pub(super) fn consistency(&self) -> Consistency {
+        match self {
+            Mode::Eventual => Consistency::Eventual,
+            Mode::Strong | Mode::Transaction(_) => Consistency::Strong,
+        }
+    }
+
+    /// Executes a command for a strong key.
+    pub(super) async fn execute(&self, core: &CoreHandle, mut command: Command) -> Outcome {
+        let switched = core.consistency().await_switch(&[command.key.as_bytes()], command.options.timeout_ms).await;
+        command.options.timeout_ms = match switched {
+            Ok(timeout_ms) => timeout_ms,
+            Err(failure) => return Outcome::Failed(failure),
+        };
+        let Mode::Transaction(session) = self else { return core.execute(command).await };
+        session.run(core, InteractiveOperation::Key(command.key, command.operation), command.options.timeout_ms).await
+    }
+}
+
+/// Completes the candidates of a listing with the strong keys that the replicas may not have stored yet, and with the
+/// writes of the listing's transaction.
+#[derive(Debug)]
+pub(super) struct StrongCandidates {
+    session: Option<Session>,
+    /// Whether the client asked for one replica. It then accepts that recent writes are missing.
+    is_best_effort: bool,
+    /// `None` until the first page is fetched.
+    keys: Option<BTreeSet<Key>>,
+    needs_majority: bool,
+    own_writes: BTreeMap<Key, Outcome>,
+}
+
+impl StrongCandidates {
+    pub(super) fn new(caller: &Caller, options: &RequestOptions) -> StrongCandidates {
+        let session = options.transaction.map(|id| Session::new(id, caller));
+        let is_best_effort = options.r == Some(Quorum::Count(1)) && session.is_none();
+        StrongCandidates { session, is_best_effort, keys: None, needs_majority: false, own_writes: BTreeMap::new() }
+    }
+
+    /// Like [`CoreHandle::list`], with the additional candidates.
+    pub(super) async fn list(&mut self, core: &CoreHandle, mut command: ListCommand) -> Result<KeyPage, ServiceError> {
+        if self.keys.is_none() {
+            self.keys = Some(self.fetch(core, &command.query.prefix, command.options.timeout_ms).await?);
+        }
+        if self.needs_majority {
+            let (replicas, options) = (core.status().replicas, &mut command.options);
+            let is_minority = options.r.of(replicas).is_some_and(|r| r <= replicas / 2);
+            (options.r, options.sloppiness) =
+                (if is_minority { Quorum::Majority } else { options.r }, Sloppiness::Strict);
+        }
+        let (from, limit) = (command.query.from.clone(), command.query.limit);
+        let page = match core.list(command).await {
+            Outcome::Listed(page) => page,
+            other => return Err(unexpected(other, core)),
+        };
+        Ok(merged(page, self.keys.iter().flatten().filter(|key| key.as_bytes() >= from.as_ref()), limit))
+    }
+
+    /// Returns the result of reading `key` within the transaction, if the transaction has written it.
+    pub(super) fn own_write(&self, key: &Key) -> Option<Outcome> {
+        self.own_writes.get(key).cloned()
+    }
+
+    async fn fetch(
+        &mut self,
+        core: &CoreHandle,
+        prefix: &Bytes,
+        timeout_ms: u64,
+    ) -> Result<BTreeSet<Key>, ServiceError> {
+        if let Some(session) = &self.session {
+            match session.run(core, InteractiveOperation::ListWrites(prefix.clone()), timeout_ms).await {
+                Outcome::Strong(StrongOutcome::Writes(writes)) => self.own_writes = writes.into_iter().collect(),
+                other => return Err(unexpected(other, core)),
+            }
+        }
+        let strong = core.consistency().strong_prefixes();
+        let overlaps = |other: &&[u8]| other.starts_with(prefix) || prefix.starts_with(other);
+        let overlapping: Vec<&[u8]> = strong.iter().map(KeyPrefix::as_bytes).filter(overlaps).collect();
+        self.needs_majority = !overlapping.is_empty() && !self.is_best_effort;
+        if !self.needs_majority {
+            return Ok(BTreeSet::new());
+        }
+        let switched = core.consistency().await_switch(&overlapping, timeout_ms).await;
+        let timeout_ms = switched.map_err(|failure| failed(failure, core, None))?;
+        let operation = StrongOperation::ListUnstored { prefix: prefix.clone() };
+        match core.execute_strong(StrongCommand { operation, timeout_ms }).await {
+            Outcome::Strong(StrongOutcome::Keys(keys)) => {
+                Ok(keys.into_iter().chain(self.own_writes.keys().cloned()).collect())
+            }
+            other => Err(unexpected(other, core)),
+        }
+    }
+}
+
+/// Adds those of the ascending keys `more` that are within the range of `page`, and shortens it to `limit` keys.
+fn merged<'a>(mut page: KeyPage, more: impl Iterator<Item = &'a Key>, limit: usize) -> KeyPage {
+    let last = page.reach.through().cloned();
+    page.keys.extend(more.take_while(|key| last.as_ref().is_none_or(|last| *key <= last)).cloned());
+    page.keys.sort();
+    page.keys.dedup();
+    if page.keys.len() > limit {
+        page.keys.truncate(limit);
+        page.reach = page.keys.last().cloned().map_or(page.reach, PageEnd::Through);
+    }
+    page
+}
+
+/// Returns the error for an outcome that is not the success that a request expects.
+pub(super) fn unexpected(outcome: Outcome, core: &CoreHandle) -> ServiceError {
+    match outcome {
+        Outcome::Failed(failure) => failed(failure, core, None),
+        _ => ServiceError::UnexpectedOutcome { in_doubt: false },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(names: &str) -> Vec<Key> {
+        names.chars().map(|name| Key::new(name.to_string()).unwrap()).collect()
+    }
+
+    #[test]
+    fn merged_page_keeps_its_range_and_its_limit() {
+        let page =
+            |names, last| KeyPage { keys: keys(names), reach: keys(last).pop().map_or(PageEnd::End, PageEnd::Through) };
+        let more = keys("abcz");
+        assert_eq!(merged(page("bd", "e"), more.iter(), 9), page("abcd", "e"));
+        assert_eq!(merged(page("bd", ""), more.iter(), 9), page("abcdz", ""));
+        assert_eq!(merged(page("bd", ""), more.iter(), 3), page("abc", "c"));
+    }
+}

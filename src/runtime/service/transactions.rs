@@ -1,0 +1,207 @@
+//! One-shot and interactive transactions on strong keys.
+
+use super::consistency::{Session, expiry_time, unexpected};
+use super::error::{ServiceError, failed};
+use super::key_value::KeyValueService;
+use super::key_view::KeyView;
+use super::preconditions::Preconditions;
+use super::request::{Operation, Selection};
+use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+use crate::base::{Key, KeyPrefix};
+use crate::replication::{
+    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Outcome, StrongCommand,
+    StrongOperation, StrongOutcome, Transaction, TransactionId,
+};
+use crate::runtime::auth::{Caller, Role};
+use crate::runtime::settings::Consistency;
+
+/// The minimum default timeout for beginning an exclusive transaction, which locks its prefix in every partition.
+const EXCLUSIVE_TIMEOUT_MS: u64 = 10_000;
+
+/// Executes the transaction requests of one caller.
+#[derive(Debug)]
+pub struct Transactions<'a> {
+    service: &'a KeyValueService,
+    caller: &'a Caller,
+    timeout_ms: Option<u64>,
+}
+
+/// Comparisons, and the operations to execute atomically with them. The operations must have no preconditions.
+#[derive(Debug, Clone, Default)]
+pub struct TransactionRequest {
+    /// The conditions that select the branch.
+    pub comparisons: Vec<(Key, Comparison)>,
+    /// Executed in order if all comparisons are true.
+    pub then: Vec<Operation>,
+    /// Executed in order if any comparison is false.
+    pub otherwise: Vec<Operation>,
+}
+
+/// A committed one-shot transaction.
+#[derive(Debug)]
+pub struct TransactionResponse<'a> {
+    /// Whether all comparisons were true.
+    pub succeeded: bool,
+    /// One reply for each operation of the executed branch.
+    pub replies: Vec<OperationReply<'a>>,
+}
+
+/// A change of the nesting depth of an interactive transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransactionStep {
+    /// Opens a nested transaction.
+    Begin,
+    /// Discards the innermost transaction.
+    Rollback,
+    /// Commits all levels.
+    Commit,
+}
+
+impl<'a> Transactions<'a> {
+    /// Creates the service for `caller`. Without `timeout_ms`, the node's default timeout applies.
+    pub fn new(service: &'a KeyValueService, caller: &'a Caller, timeout_ms: Option<u64>) -> Self {
+        Transactions { service, caller, timeout_ms }
+    }
+
+    /// Executes a one-shot transaction. Requires the `read` or `write` role for each key of both branches.
+    pub async fn execute(&self, request: TransactionRequest) -> Result<TransactionResponse<'a>, ServiceError> {
+        let TransactionRequest { comparisons, then, otherwise } = request;
+        comparisons.iter().try_for_each(|(key, _)| self.caller.authorize(Role::Read, key.as_bytes()))?;
+        let (then, otherwise) = (self.branch(then)?, self.branch(otherwise)?);
+        let transaction = Transaction { comparisons, then, otherwise };
+        let operations = transaction.then.iter().chain(&transaction.otherwise).map(|(key, _)| key);
+        let keys: Vec<&[u8]> =
+            transaction.comparisons.iter().map(|(key, _)| key).chain(operations).map(Key::as_bytes).collect();
+        let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
+        let branches = [&transaction.then, &transaction.otherwise];
+        let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
+        let outcome = self.run(StrongOperation::Execute(transaction), timeout_ms).await;
+        self.service.metrics().count_quorum("transaction", &outcome);
+        match outcome {
+            Outcome::Strong(StrongOutcome::Executed { succeeded, results }) => {
+                let keys = if succeeded { then } else { otherwise };
+                let replies = keys.into_iter().zip(results).map(|(key, outcome)| self.reply(key, outcome)).collect();
+                Ok(TransactionResponse { succeeded, replies })
+            }
+            other => Err(unexpected(other, self.service.core())),
+        }
+    }
+
+    /// Starts an interactive transaction that expires after `ttl_ms` without use. An `exclusive` prefix requires the
+    /// `write` role for all its keys.
+    pub async fn begin(&self, ttl_ms: u64, exclusive: Option<KeyPrefix>) -> Result<TransactionId, ServiceError> {
+        let mut timeout_ms = self.timeout_ms();
+        if let Some(prefix) = &exclusive {
+            self.caller.authorize(Role::Write, prefix.as_bytes())?;
+            let allowed_ms = self.timeout_ms.unwrap_or(timeout_ms.max(EXCLUSIVE_TIMEOUT_MS));
+            timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;
+        }
+        let user = self.caller.name().to_owned();
+        match self.run(StrongOperation::Begin { user, ttl_ms, exclusive }, timeout_ms).await {
+            Outcome::Strong(StrongOutcome::Begun(id)) => Ok(id),
+            other => Err(unexpected(other, self.service.core())),
+        }
+    }
+
+    /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
+    pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
+        let operation = match step {
+            TransactionStep::Begin => InteractiveOperation::Begin,
+            TransactionStep::Rollback => InteractiveOperation::Rollback,
+            TransactionStep::Commit => InteractiveOperation::Commit,
+        };
+        let outcome = Session::new(id, self.caller).run(self.service.core(), operation, self.timeout_ms()).await;
+        if step == TransactionStep::Commit {
+            self.service.metrics().count_quorum("transaction", &outcome);
+        }
+        self.depth(outcome)
+    }
+
+    /// Discards all levels of a transaction. An admin may abort the transactions of other users.
+    pub async fn abort(&self, id: TransactionId) -> Result<(), ServiceError> {
+        let request = InteractiveRequest { id, user: self.restricted_to(), operation: InteractiveOperation::Abort };
+        self.depth(self.run(StrongOperation::Continue(request), self.timeout_ms()).await).map(drop)
+    }
+
+    /// Lists the caller's open transactions on all reachable nodes. An admin gets those of all users.
+    pub async fn list(&self) -> Result<Vec<OpenTransaction>, ServiceError> {
+        let user = self.restricted_to();
+        match self.run(StrongOperation::ListOpen, self.timeout_ms()).await {
+            Outcome::Strong(StrongOutcome::Open(mut open)) => {
+                open.retain(|transaction| user.as_ref().is_none_or(|user| *user == transaction.user));
+                Ok(open)
+            }
+            other => Err(unexpected(other, self.service.core())),
+        }
+    }
+
+    /// Returns the only user whose transactions the caller may see, or `None` for an admin.
+    fn restricted_to(&self) -> Option<String> {
+        self.caller.authorize(Role::Admin, b"").is_err().then(|| self.caller.name().to_owned())
+    }
+
+    fn timeout_ms(&self) -> u64 {
+        self.timeout_ms.unwrap_or(self.service.config().defaults.timeout_ms)
+    }
+
+    async fn await_switch(&self, keys: &[&[u8]], timeout_ms: u64) -> Result<u64, ServiceError> {
+        let core = self.service.core();
+        core.consistency().await_switch(keys, timeout_ms).await.map_err(|failure| failed(failure, core, None))
+    }
+
+    async fn run(&self, operation: StrongOperation, timeout_ms: u64) -> Outcome {
+        self.service.core().execute_strong(StrongCommand { operation, timeout_ms }).await
+    }
+
+    fn depth(&self, outcome: Outcome) -> Result<usize, ServiceError> {
+        match outcome {
+            Outcome::Strong(StrongOutcome::Depth(depth)) => Ok(depth),
+            other => Err(unexpected(other, self.service.core())),
+        }
+    }
+
+    fn branch(&self, operations: Vec<Operation>) -> Result<Vec<(Key, KeyOperation)>, ServiceError> {
+        operations.into_iter().map(|operation| self.authorize(operation)).collect()
+    }
+
+    fn authorize(&self, operation: Operation) -> Result<(Key, KeyOperation), ServiceError> {
+        let (role, key, preconditions, operation) = match operation {
+            Operation::Get(get) => (Role::Read, get.key, get.preconditions, KeyOperation::Get),
+            Operation::Delete(delete) => (Role::Write, delete.key, delete.preconditions, KeyOperation::Delete),
+            Operation::Put(put, attributes, value) => {
+                let limit = self.service.config().max_value_bytes;
+                if value.len() > limit {
+                    return Err(ServiceError::ValueTooLarge { limit });
+                }
+                let content = attributes.into_content(value, self.service.namespace(&put.key).ttl_ms);
+                (Role::Write, put.key, put.preconditions, KeyOperation::Put(content))
+            }
+        };
+        self.caller.authorize(role, key.as_bytes())?;
+        if preconditions == Preconditions::default() {
+            Ok((key, operation))
+        } else {
+            Err(ServiceError::ConditionInBranch)
+        }
+    }
+
+    fn reply(&self, key: Key, outcome: Outcome) -> OperationReply<'a> {
+        let (service, consistency) = (self.service, Consistency::Strong);
+        let secret = service.config().secrets.signing();
+        let result = match outcome {
+            Outcome::Read(read) => {
+                let view = KeyView::new(read.state, expiry_time(consistency, service.now()), &service.namespace(&key));
+                let acks = Acks { count: read.responses, replicas: read.replicas, hinted: read.hinted };
+                let result =
+                    Ok(ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, secret });
+                return OperationReply::Read(Reply { result, consistency, condition: None, explanation: None });
+            }
+            Outcome::Written(mut written) => {
+                written.created &= !written.live.is_empty();
+                Ok(WriteResponse::new(written, secret, &key))
+            }
+            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
+        };
+        OperationReply::Write(Reply { result, consistency, condition: None, explanation: None })
+    }
+}

@@ -1,0 +1,47 @@
+//! Errors of the administration of strong keys.
+
+use crate::base::KeyPrefix;
+use crate::runtime::cluster::layout_service::LayoutServiceError;
+use crate::runtime::service::ServiceError;
+
+/// The reason that a prefix did not become strong, or that a recovery failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StrongAdminError {
+    /// The prefix has this key. Nothing was changed.
+    #[error(
+        "only a prefix without keys can become strong, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
+    )]
+    NotEmpty(KeyPrefix),
+    /// The prefix is strong now, but this key was written before all nodes knew that.
+    #[error(
+        "the namespace is strong now, but the key {0:?} was written with eventual consistency during the switch and has no strong guarantees; stop the clients of this prefix, check its keys, and repeat this request"
+    )]
+    WrittenDuringSwitch(KeyPrefix),
+    /// A vote that a power failure can undo would break linearizability.
+    #[error("strong keys require storage.durability = fsync on all nodes")]
+    NotDurable,
+    /// These nodes, separated by commas, are unreachable. Nothing was changed.
+    #[error(
+        "all nodes must be up, but this node cannot reach {0}; start them, or remove them with `dunlin cluster leave NODE --dead`"
+    )]
+    NodesDown(String),
+    /// Another layout change did not finish in time. Nothing was changed.
+    #[error(
+        "a layout change is in progress; nothing was changed, so repeat the request when `dunlin cluster layout` shows one live version"
+    )]
+    ChangeInProgress,
+    /// The change was committed, but did not complete in time.
+    #[error(
+        "the change was committed but is not complete yet; it continues once all nodes are up and use storage.durability = fsync. `dunlin cluster status` shows the missing votes"
+    )]
+    Incomplete,
+    /// A recovery was requested in a cluster without strong keys.
+    #[error("the cluster has no strong namespace, so there is nothing to recover")]
+    NothingToRecover,
+    /// The layout could not be committed.
+    #[error(transparent)]
+    Layout(#[from] LayoutServiceError),
+    /// The keys of the prefix could not be listed.
+    #[error(transparent)]
+    Listing(#[from] ServiceError),
+}

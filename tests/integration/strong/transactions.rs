@@ -1,0 +1,161 @@
+//! One-shot and interactive transactions.
+
+use super::fixture::*;
+use crate::support::manual_cluster::Node;
+use crate::support::process::wait_for;
+use dunlin::client::{Method, Request, Response};
+use serde_json::{Value, json};
+
+#[test]
+fn transactions_are_atomic_isolated_and_usable_through_every_node() {
+    let (_cluster, nodes) = start(&["--node-shards", "2"]);
+    expect(200, make_strong(&nodes[0], "bank/"));
+    check_one_shot(&nodes);
+    check_invalid_requests(&nodes[1]);
+    check_nesting(&nodes);
+    check_conflict_and_expiry(&nodes);
+    check_exclusive(&nodes);
+    check_access(&nodes[0]);
+}
+
+fn write(key: &str, value: &str) -> Value {
+    json!({"op": "put", "key": key, "value": value})
+}
+
+fn begin(node: &Node, settings: &Value) -> String {
+    expect(201, node.send(post("/transactions", settings))).json().unwrap()["id"].as_str().unwrap().to_owned()
+}
+
+fn within(id: &str, request: Request) -> Request {
+    with_header(request, "dunlin-transaction", id)
+}
+
+fn step(id: &str, name: &str) -> Request {
+    post(&format!("/transactions/{id}/{name}"), &Value::Null)
+}
+
+#[track_caller]
+fn depth(response: Response) -> u64 {
+    expect(200, response).json().unwrap()["depth"].as_u64().unwrap()
+}
+
+fn check_one_shot([a, b, c]: &[Node; 3]) {
+    let before = revision(&a.send(put("bank/a", "10")));
+    let transfer = json!({
+        "if": [{"key": "bank/a", "value": "10"}, {"key": "bank/a", "revision": before}, {"key": "bank/b", "exists": false}],
+        "then": [write("bank/a", "7"), write("bank/b", "3")],
+        "else": [{"op": "get", "key": "bank/a"}, {"op": "get", "key": "bank/none"}],
+    });
+    let first = expect(200, b.send(post("/txn", &transfer))).json().unwrap();
+    assert_eq!(
+        [&first["succeeded"], &first["results"][0]["status"], &first["results"][1]["status"]],
+        [&json!(true), &json!(204), &json!(201)]
+    );
+    let read = c.send(get("bank/b"));
+    assert_eq!(first["results"][1]["revision"], revision(&read));
+    assert_eq!(value(read), "3");
+    let second = expect(200, c.send(post("/txn", &transfer))).json().unwrap();
+    assert_eq!(
+        [&second["succeeded"], &second["results"][0]["value"], &second["results"][1]["status"]],
+        [&json!(false), &json!("7"), &json!(404)]
+    );
+}
+
+fn check_invalid_requests(node: &Node) {
+    let with = |operation: Value| post("/txn", &json!({"then": [write("bank/a", "lost"), operation]}));
+    let detail = expect_problem(400, "not_strong", node.send(with(write("other/key", "x"))));
+    assert!(detail.contains("dunlin namespace set 'other/' --consistency strong"), "{detail}");
+    expect_problem(400, "request_malformed", node.send(with(json!({"op": "put", "key": "bank/b"}))));
+    expect_problem(
+        400,
+        "request_malformed",
+        node.send(with(json!({"op": "delete", "key": "bank/b", "if_match": "*"}))),
+    );
+    expect_problem(413, "value_too_large", node.send(with(write("bank/b", &"x".repeat((1 << 20) + 1)))));
+    let many: Vec<Value> = (0..129).map(|number| write(&format!("bank/{number}"), "x")).collect();
+    expect_problem(413, "transaction_too_large", node.send(post("/txn", &json!({"then": many}))));
+    expect_problem(400, "request_malformed", node.send(post("/txn", &json!({"if": [{"key": "bank/a"}]}))));
+    expect_problem(400, "request_malformed", node.send(post("/transactions", &json!({"tll": "1s"}))));
+    expect_problem(404, "transaction_not_found", node.send(within("unknown", put("bank/a", "lost"))));
+    expect(405, node.send(Request::raw(Method::GET, "/transactions/x/commit")));
+    assert_eq!(value(node.send(get("bank/a"))), "7");
+}
+
+fn check_nesting([a, b, c]: &[Node; 3]) {
+    let id = &begin(a, &Value::Null);
+    expect(204, b.send(within(id, put("bank/a", "outer"))));
+    assert_eq!(depth(c.send(step(id, "begin"))), 2);
+    expect(204, c.send(within(id, delete("bank/a"))));
+    expect(404, a.send(within(id, get("bank/a"))));
+    assert_eq!(depth(b.send(step(id, "rollback"))), 1);
+    assert_eq!(value(c.send(within(id, get("bank/a")))), "outer");
+    assert_eq!(depth(c.send(step(id, "begin"))), 2);
+    expect(200, b.send(within(id, post("/batch", &json!({"ops": [write("bank/b", "inner")]})))));
+    assert_eq!([value(a.send(get("bank/a"))), value(a.send(get("bank/b")))], ["7", "3"]);
+    expect_problem(400, "not_strong", a.send(within(id, put("other", "x"))));
+    expect(400, a.send(within(id, list("bank/"))));
+    let open = b.send(Request::raw(Method::GET, "/transactions")).json().unwrap();
+    assert_eq!([&open["transactions"][0]["id"], &open["transactions"][0]["depth"]], [&json!(id), &json!(2)]);
+    assert_eq!([depth(b.send(step(id, "commit"))), depth(c.send(step(id, "commit")))], [0, 0]);
+    assert_eq!([value(c.send(get("bank/a"))), value(c.send(get("bank/b")))], ["outer", "inner"]);
+    expect_problem(404, "transaction_not_found", a.send(within(id, get("bank/a"))));
+}
+
+fn check_conflict_and_expiry([a, b, c]: &[Node; 3]) {
+    let id = &begin(b, &Value::Null);
+    expect(200, a.send(within(id, get("bank/a"))));
+    expect(204, a.send(within(id, put("bank/b", "lost"))));
+    expect(204, c.send(put("bank/a", "changed")));
+    for node in [a, c] {
+        expect_problem(409, "transaction_conflict", node.send(step(id, "commit")));
+    }
+    assert_eq!(value(b.send(get("bank/b"))), "inner");
+    let brief = begin(c, &json!({"ttl": "50ms"}));
+    let open = || a.send(Request::raw(Method::GET, "/transactions")).json().unwrap()["transactions"].clone();
+    wait_for("the transaction to expire", || (open() == json!([])).then_some(()));
+    expect_problem(404, "transaction_not_found", a.send(step(&brief, "commit")));
+}
+
+fn check_exclusive([a, b, c]: &[Node; 3]) {
+    let id = &begin(a, &json!({"exclusive": "bank/"}));
+    let refused = b.send(put("bank/new", "lost"));
+    assert_eq!(refused.header("retry-after"), Some("1"));
+    expect_problem(423, "locked", refused);
+    expect_problem(423, "locked", c.send(post("/txn", &json!({"then": [write("bank/a", "lost")]}))));
+    assert_eq!(value(c.send(get("bank/a"))), "changed");
+    expect(201, b.send(within(id, put("bank/c", "x"))));
+    expect(204, b.send(within(id, delete("bank/a"))));
+    assert_eq!(listed_keys(c.send(within(id, list("bank/")))), ["bank/b", "bank/c"]);
+    assert_eq!(listed_keys(c.send(list("bank/"))), ["bank/a", "bank/b"]);
+    assert_eq!(depth(c.send(step(id, "commit"))), 0);
+    assert_eq!(listed_keys(b.send(list("bank/"))), ["bank/b", "bank/c"]);
+    expect(201, b.send(put("bank/new", "x")));
+}
+
+fn check_access(node: &Node) {
+    let by = |token: &str, request| node.send(with_header(request, "authorization", &format!("Bearer {token}")));
+    let create =
+        |grant: Value| Request::raw(Method::POST, "/admin/tokens").body(json!({"grants": [grant]}).to_string());
+    let secret = |response| expect(201, response).json().unwrap()["token"].as_str().unwrap().to_owned();
+    let admin = &secret(node.send(create(json!({"role": "admin"}))));
+    let [owner, other] = &[(); 2].map(|()| secret(by(admin, create(json!({"role": "write", "prefix": "bank/own/"})))));
+    for forbidden in [json!({"if": [{"key": "bank/b", "exists": true}]}), json!({"else": [write("bank/b", "lost")]})] {
+        expect(403, by(owner, post("/txn", &forbidden)));
+    }
+    expect(403, by(owner, post("/transactions", &json!({"exclusive": "bank/"}))));
+    let begun = expect(201, by(owner, post("/transactions", &Value::Null))).json().unwrap();
+    let id = begun["id"].as_str().unwrap();
+    let abort = || Request::raw(Method::DELETE, format!("/transactions/{id}"));
+    expect(403, by(owner, within(id, get("bank/b"))));
+    for (token, request) in
+        [(other, within(id, put("bank/own/key", "x"))), (other, abort()), (admin, step(id, "commit"))]
+    {
+        expect_problem(404, "transaction_not_found", by(token, request));
+    }
+    let open = |token: &String| {
+        by(token, Request::raw(Method::GET, "/transactions")).json().unwrap()["transactions"].as_array().unwrap().len()
+    };
+    assert_eq!([owner, other, admin].map(open), [1, 0, 1]);
+    expect(204, by(admin, abort()));
+    expect_problem(404, "transaction_not_found", by(owner, step(id, "commit")));
+}
