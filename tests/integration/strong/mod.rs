@@ -2,5 +2,6 @@
 
 mod faults;
 mod fixture;
+mod guide;
 mod keys;
 mod transactions;
