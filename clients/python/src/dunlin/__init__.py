@@ -9,6 +9,7 @@ from . import errors
 from ._async_client import AsyncClient
 from ._client import Client
 from ._delivery import Options
+from ._strong import Lock
 from .errors import DunlinError
 from .values import Condition, Delete, Entry, Get, Head, Listed, Put, Sibling, Written
 
@@ -22,6 +23,7 @@ __all__ = [
     "Get",
     "Head",
     "Listed",
+    "Lock",
     "Options",
     "Put",
     "Sibling",

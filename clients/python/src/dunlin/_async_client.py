@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 import httpx
@@ -11,6 +12,7 @@ import httpx
 from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Steps
 from ._operations import Page
+from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
 from .values import Condition, Delete, Entry, Head, Listed, Merge, Operation, Put, Result, Seen, Ttl, Value, Written
 
@@ -47,7 +49,7 @@ class AsyncClient(Connection):
         context: an earlier `Entry` or its token. The write supersedes only the values that it covers, and concurrent
         writes remain as siblings. By default, the write supersedes all current values.
         only_if: an `Entry` that must be unchanged, `Condition.ABSENT` or `Condition.PRESENT`. Raises
-        `PreconditionFailed` if the condition is false. Racing writers have one winner unless there is a fault.
+        `PreconditionFailed` if the condition is false. During a fault, only a strong key guarantees one winner.
         ttl: seconds, or a timedelta, until the value expires.
         """
         return await self._run(self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if)))
@@ -99,6 +101,72 @@ class AsyncClient(Connection):
         async for page in self._pages(prefix, start, values=True):
             for item in page.items:
                 yield entry_of_item(item)
+
+    @asynccontextmanager
+    async def transaction(
+        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+    ) -> AsyncIterator[AsyncClient]:
+        """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
+
+        It includes this client's requests from the current thread or task. New tasks inherit it.
+        A transaction can contain 63 nested blocks, not counting those that were discarded.
+        The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`.
+
+        ttl: how long the transaction survives without a request. The default is 30 seconds.
+        exclusive: a key prefix that is read-only for all other clients until the block ends.
+        """
+        level = Transaction(self._operations)
+        await self._run(level.begin(ttl, exclusive))
+        try:
+            with level.active():
+                yield self
+        except BaseException:
+            await self._run(level.discard())
+            raise
+        await self._run(level.keep())
+
+    async def transact(
+        self, body: Callable[[], Awaitable[T]], *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+    ) -> T:
+        """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
+
+        No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
+        """
+        reruns = Reruns(0.0 if self._operations.transaction.get() else self._operations.options.retry_for)
+        while True:
+            try:
+                async with self.transaction(ttl=ttl, exclusive=exclusive):
+                    return await body()
+            except Reruns.ERRORS as error:
+                await asyncio.sleep(reruns.pause_after(error))
+
+    @asynccontextmanager
+    async def lock(self, key: str | bytes, *, ttl: Ttl = 10.0, wait: Ttl | None = None) -> AsyncIterator[Lock]:
+        """Holds a lock on a strong key during a block, and renews it in the background.
+
+        Raises `LockLost` at the end of the block if another client may have held the lock too. A paused process can
+        lose a lock without noticing in time, so pass `Lock.revision` to the protected resource as a fencing token.
+
+        ttl: how long the lock outlives this process.
+        wait: how long to wait for another holder before raising `LockHeld`. The default is no limit.
+        """
+        lock, released = Lock(self._operations, key, ttl, wait), asyncio.Event()
+        while (pause := await self._run(lock._try_acquire())) is not None:
+            await asyncio.sleep(pause)
+
+        async def renew() -> None:
+            pause, release = lock._renewal_interval, asyncio.ensure_future(released.wait())
+            while not (await asyncio.wait([release], timeout=pause))[0] and not lock.lost:
+                pause = await self._run(lock._renew())
+            await release
+
+        renewer = asyncio.ensure_future(renew())
+        try:
+            yield lock
+        finally:
+            released.set()
+            await renewer
+            await self._run(lock._release())
 
     async def close(self) -> None:
         """Closes the connection pool, which clients from `with_options` share."""

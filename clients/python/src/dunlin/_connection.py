@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import copy
-import dataclasses
 import ssl
 from collections.abc import Iterable
 from os import PathLike
@@ -89,8 +88,7 @@ class Connection:
     def with_options(self: C, **changes: Unpack[OptionChanges]) -> C:
         """Returns a client with different `Options` that shares this pool, e.g. `db.with_options(w="all")`."""
         other = copy.copy(self)
-        options = dataclasses.replace(self._operations.options, **changes)
-        other._operations = dataclasses.replace(self._operations, options=options)
+        other._operations = self._operations.with_options(**changes)
         return other
 
     def _request(self, attempt: Attempt) -> dict[str, Any]:

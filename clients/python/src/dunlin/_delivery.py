@@ -121,13 +121,14 @@ class Nodes:
         self._failed[url] = time.monotonic()
 
 
-def deliver(request: Request, nodes: Nodes, options: Options) -> Steps[Response]:
+def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0) -> Steps[Response]:
     """Tries the nodes in order until one succeeds, and raises the last error otherwise.
 
-    A write is retried only if it certainly had no effect, or if `repeat_writes` is set.
+    A write is retried only if it certainly had no effect, or if `repeat_writes` is set. The first attempt starts
+    after `after` seconds.
     """
     last_start = time.monotonic() + options.retry_for
-    after, backoff, in_doubt = 0.0, INITIAL_BACKOFF_SECONDS, False
+    backoff, in_doubt = INITIAL_BACKOFF_SECONDS, False
     while True:
         retry_after = 0.0
         for url in nodes.ordered():

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from contextvars import ContextVar
+from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote, urlencode
 
+from . import errors
 from ._delivery import Nodes, Options, Request, Response, Steps, deliver
 from ._translation import (
     batch_item_of,
@@ -20,6 +22,7 @@ from ._translation import (
     path_of,
     put_attributes,
     result_of,
+    revision_of,
     sibling_of_response,
     written,
 )
@@ -57,29 +60,37 @@ class Operations:
 
     nodes: Nodes
     options: Options
+    transaction: ContextVar[str | None] = field(default_factory=lambda: ContextVar("dunlin_transaction", default=None))
+    """The id of the transaction that is active in the current thread or task."""
+    delay: float = 0.0
+    """Seconds to wait before each request."""
+
+    def with_options(self, **changes: Any) -> Operations:
+        """Returns the operations with different options."""
+        return replace(self, options=replace(self.options, **changes))
 
     def get(self, key: str | bytes) -> Steps[Entry]:
         """Reads a key."""
-        response = yield from self._send("GET", path_of(key), results=READ_STATUSES)
+        response = yield from self.send("GET", path_of(key), results=READ_STATUSES)
         if response.status == 409 and response.json().get("truncated"):
             # The envelope has a higher size limit than the 409 response.
-            response = yield from self._send("GET", path_of(key), headers={"accept": ENVELOPE}, results=READ_STATUSES)
+            response = yield from self.send("GET", path_of(key), headers={"accept": ENVELOPE}, results=READ_STATUSES)
             return entry_of(response.json())
         if response.status == 409:
             return entry_of(response.json())
         siblings = (sibling_of_response(response),) if response.status == 200 else ()
-        return Entry(key_text(key), context_of(response), siblings)
+        return Entry(key_text(key), context_of(response), siblings, revision=revision_of(response))
 
     def head(self, key: str | bytes) -> Steps[Head]:
         """Reads a key's context and metadata."""
         # A compressing proxy would change or drop Content-Length.
         identity = {"accept-encoding": "identity"}
-        newest = yield from self._send("HEAD", path_of(key), {"resolve": "newest"}, identity, results=READ_STATUSES)
+        newest = yield from self.send("HEAD", path_of(key), {"resolve": "newest"}, identity, results=READ_STATUSES)
         if newest.status == 404:
             return Head(key_text(key), context_of(newest), 0)
         siblings = int(newest.headers.get("dunlin-siblings", "1"))
         # With resolve=newest, the context may cover only the newest value.
-        covering = newest if siblings == 1 else (yield from self._send("HEAD", path_of(key), results=READ_STATUSES))
+        covering = newest if siblings == 1 else (yield from self.send("HEAD", path_of(key), results=READ_STATUSES))
         attributes = sibling_of_response(newest)
         return Head(
             key=key_text(key),
@@ -96,20 +107,20 @@ class Operations:
         """Writes a value."""
         headers, ttl = put_attributes(put)
         results = frozenset({201, 204})
-        response = yield from self._send("PUT", path_of(put.key), ttl, headers, body_of(put.value), results)
+        response = yield from self.send("PUT", path_of(put.key), ttl, headers, body_of(put.value), results)
         return written(put.key, response)
 
     def post(self, put: Put) -> Steps[Written]:
         """Writes a value under a generated key. `put.key` is ignored."""
         headers, ttl = put_attributes(put)
-        response = yield from self._send("POST", "/kv", ttl, headers, body_of(put.value), frozenset({201}))
+        response = yield from self.send("POST", "/kv", ttl, headers, body_of(put.value), frozenset({201}))
         # A proxy may make the location absolute. Generated keys contain no slash.
         return written(response.headers["location"].rpartition("/")[2], response)
 
     def delete(self, delete: Delete) -> Steps[Written]:
         """Deletes a key."""
         headers = conditions(delete)
-        response = yield from self._send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}))
+        response = yield from self.send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}))
         return written(delete.key, response)
 
     def resolve(self, key: str | bytes, merge: Merge) -> Steps[Entry]:
@@ -132,7 +143,7 @@ class Operations:
             body = json.dumps({"ops": [batch_item_of(operation) for operation in part]}).encode()
             writes = any(not isinstance(operation, Get) for operation in part)
             rounds = 1 + len(part) // BATCH_CONCURRENCY
-            response = yield from self._send("POST", "/batch", body=body, writes=writes, rounds=rounds)
+            response = yield from self.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
             output = response.json()["results"]
             results += [result_of(operation, members) for operation, members in zip(part, output, strict=True)]
         return results
@@ -141,11 +152,11 @@ class Operations:
         """Fetches one page of a listing."""
         parameters = {"prefix": key_bytes(prefix), "limit": PAGE_ITEMS, "values": "true" if values else "false"}
         parameters |= {"start": key_bytes(start)} if cursor is None else {"cursor": cursor}
-        response = yield from self._send("GET", "/kv", parameters)
+        response = yield from self.send("GET", "/kv", parameters)
         page = response.json()
         return Page(page["items"], page.get("next"))
 
-    def _send(
+    def send(
         self,
         method: str,
         path: str,
@@ -156,6 +167,10 @@ class Operations:
         writes: bool | None = None,
         rounds: int = 1,
     ) -> Steps[Response]:
+        """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
+        transaction = None if path.startswith("/transactions") else self.transaction.get()
+        if transaction is not None:
+            headers = {**(headers or {}), "dunlin-transaction": transaction}
         query = {**self._query_parameters(listing=path == "/kv" and method == "GET"), **(parameters or {})}
         for name, text in (headers or {}).items():
             if not re.fullmatch("[ -~]*", text):
@@ -169,7 +184,11 @@ class Operations:
             results=results,
             writes=method not in ("GET", "HEAD") if writes is None else writes,
         )
-        return (yield from deliver(request, self.nodes, self.options))
+        response = yield from deliver(request, self.nodes, self.options, self.delay)
+        # The 404 of a key without a value has a context. The response to a HEAD has no error code to check.
+        if transaction is not None and response.status == 404 and not context_of(response):
+            raise errors.TransactionNotFound("the transaction has ended or expired", status=404)
+        return response
 
     def _query_parameters(self, *, listing: bool) -> dict[str, Any]:
         r, w, sloppy = self.options.r, self.options.w, self.options.sloppy

@@ -41,10 +41,19 @@ def path_of(key: str | bytes) -> str:
     return "/kv/" + (path.replace(".", "%2E") if path in (".", "..") else path)
 
 
+def seconds_of(duration: Ttl) -> float:
+    """Returns a duration in seconds."""
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
 def milliseconds(duration: Ttl) -> str:
     """Formats a duration as a query parameter of at least 1 ms."""
-    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    return f"{max(1, round(seconds * 1000))}ms"
+    return f"{max(1, round(seconds_of(duration) * 1000))}ms"
+
+
+def bytes_field(name: str, key: str | bytes) -> dict[str, str]:
+    """Encodes a key or a prefix as a JSON field."""
+    return {f"{name}_b64": _base64(key_bytes(key))}
 
 
 def body_of(value: Value) -> bytes:
@@ -83,7 +92,7 @@ def conditions(write: Put | Delete) -> dict[str, str]:
 
 def batch_item_of(operation: Operation) -> dict[str, Any]:
     """Encodes an operation for a batch request."""
-    item: dict[str, Any] = {"key_b64": _base64(key_bytes(operation.key))}
+    item: dict[str, Any] = bytes_field("key", operation.key)
     if isinstance(operation, Get):
         return {"op": "get", **item}
     headers, ttl = put_attributes(operation) if isinstance(operation, Put) else (conditions(operation), {})
@@ -104,9 +113,15 @@ def context_of(response: Response) -> str:
     return response.headers.get("dunlin-context", "")
 
 
+def revision_of(response: Response) -> int | None:
+    """Returns the revision of a strong key."""
+    text = response.headers.get("dunlin-revision")
+    return None if text is None else int(text)
+
+
 def written(key: str | bytes, response: Response) -> Written:
     """Parses the response to a write."""
-    acks, _, replicas = response.headers["dunlin-acks"].partition("/")
+    acks, _, replicas = response.headers.get("dunlin-acks", "0/0").partition("/")
     return Written(
         key=key_text(key),
         context=context_of(response),
@@ -115,6 +130,7 @@ def written(key: str | bytes, response: Response) -> Written:
         replicas=int(replicas),
         hinted=int(response.headers.get("dunlin-hinted", "0")),
         expires_at=_time(response.headers.get("dunlin-expires-at")),
+        revision=revision_of(response),
     )
 
 
@@ -134,7 +150,9 @@ def sibling_of_response(response: Response) -> Sibling:
 def entry_of(envelope: Mapping[str, Any]) -> Entry:
     """Parses a siblings envelope or a 409 problem."""
     siblings = tuple(_sibling(sibling) for sibling in envelope["siblings"] if not sibling.get("truncated"))
-    return Entry(_key(envelope), envelope["context"], siblings, bool(envelope.get("truncated")))
+    return Entry(
+        _key(envelope), envelope["context"], siblings, bool(envelope.get("truncated")), envelope.get("revision")
+    )
 
 
 def listed(item: Mapping[str, Any]) -> Listed:
@@ -154,12 +172,12 @@ def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
     status, problem = members["status"], members.get("problem", {})
     if isinstance(operation, Get) and status in (200, 404):
         siblings = (_sibling(members),) if status == 200 else ()
-        return Entry(key_text(operation.key), members["context"], siblings)
+        return Entry(key_text(operation.key), members["context"], siblings, revision=members.get("revision"))
     if isinstance(operation, Get) and status == 409:
         return entry_of(problem)
     if status >= 400:
         return errors.from_answer(status, problem)
-    names = ["context", "acks", "hinted", "expires_at"]
+    names = ["context", "acks", "hinted", "expires_at", "revision"]
     headers = {"dunlin-" + name.replace("_", "-"): str(members[name]) for name in names if name in members}
     return written(operation.key, Response(status, headers, b""))
 

@@ -81,6 +81,38 @@ class MethodNotAllowed(InvalidRequest, code="method_not_allowed"):
     """The endpoint does not support the HTTP method."""
 
 
+class NotStrong(InvalidRequest, code="not_strong"):
+    """A transaction or a lock uses a key outside the strong namespaces."""
+
+
+class TransactionTooLarge(InvalidRequest, code="transaction_too_large"):
+    """The transaction exceeds `members["limit"]` keys, bytes or levels."""
+
+
+class NamespaceNotEmpty(DunlinError, code="namespace_not_empty"):
+    """A prefix that has keys cannot become strong."""
+
+
+class TransactionConflict(DunlinError, code="transaction_conflict"):
+    """A key changed after the transaction had read it. Nothing was written, so run the transaction again."""
+
+
+class TransactionNotFound(DunlinError, code="transaction_not_found"):
+    """The transaction has expired or was lost with its node. Nothing was written."""
+
+
+class Locked(DunlinError, code="locked"):
+    """An exclusive transaction has made the key read-only. Nothing was written."""
+
+
+class LockHeld(DunlinError):
+    """Another client held a lock for the whole waiting time."""
+
+
+class LockLost(DunlinError):
+    """A lock expired or was deleted before its block ended, so another client may have held it too."""
+
+
 class Unauthenticated(DunlinError, code="unauthenticated"):
     """Credentials are missing or invalid."""
 
@@ -130,7 +162,7 @@ class NotReady(Unavailable, code="not_ready"):
 
 
 class TooManyRequests(Unavailable, code="too_many_requests"):
-    """The node has too many pending password checks."""
+    """The node has too many pending password checks or open transactions."""
 
 
 class Unreachable(Unavailable):

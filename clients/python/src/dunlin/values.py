@@ -79,6 +79,8 @@ class Entry:
     """The values, newest first."""
     truncated: bool = False
     """Whether some values did not fit in the response. The context covers only those in `siblings`."""
+    revision: int | None = None
+    """The revision of a strong key's committed value."""
 
     def __bool__(self) -> bool:
         return bool(self.siblings)
@@ -141,6 +143,8 @@ class Written:
     hinted: int = 0
     """How many of `acks` are hints stored on fallback nodes."""
     expires_at: datetime | None = None
+    revision: int | None = None
+    """The revision of a strong key. A write within a transaction has neither a revision nor `acks`."""
 
 
 @dataclass(frozen=True)
