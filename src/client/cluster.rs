@@ -93,6 +93,11 @@ impl Cluster {
         Cluster { shared: Arc::clone(&self.shared), retry }
     }
 
+    /// Returns the retry policy.
+    pub fn retry_policy(&self) -> RetryPolicy {
+        self.retry
+    }
+
     /// Reads all values of a key.
     pub async fn get(&self, key: &[u8]) -> Result<ReadResult, RequestError> {
         let response = self.send(Request::get(key)).await?;

@@ -1,7 +1,7 @@
 //! Rust clients for the HTTP API.
 //!
 //! Applications should use [`Cluster`], which discovers nodes, routes requests by key and fails over. [`Client`] sends
-//! each request exactly once and is meant for tools and tests.
+//! each request exactly once and is meant for tools and tests. [`Transaction`] and [`Lock`] work on strong keys.
 //!
 //! Both distinguish a request that was never sent from one whose outcome is unknown. A write with an unknown outcome is
 //! retried only if the caller allows it.
@@ -9,19 +9,23 @@
 mod cluster;
 mod cluster_map;
 mod connection;
+mod lock;
 mod placement;
 mod read_result;
 mod request;
 mod request_error;
 mod retry;
 mod security;
+mod transaction;
 
 pub use cluster::{Cluster, RetryPolicy};
 pub use connection::{Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT};
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
+pub use lock::Lock;
 pub use placement::Placement;
 pub use read_result::{ReadResult, Sibling};
 pub use request::{Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};
 pub use retry::InDoubt;
 pub use security::Security;
+pub use transaction::{Transaction, TransactionOptions};
