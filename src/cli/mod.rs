@@ -17,6 +17,7 @@ mod inspect;
 mod process;
 mod remote;
 mod serve;
+mod strong;
 
 pub use data::kv;
 pub use remote::login;
@@ -52,6 +53,8 @@ enum Command {
     List(data::export::ListArgs),
     Export(data::export::ExportArgs),
     Import(data::import::ImportArgs),
+    Shell(strong::Shell),
+    Lock(strong::LockCommand),
     Serve(serve::Serve),
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -97,6 +100,11 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::List(args) => return data::list(&args),
         Command::Export(args) => return data::export(&args),
         Command::Import(args) => return data::import(&args),
+        Command::Shell(shell) => shell.run(),
+        Command::Lock(lock) => match lock.run() {
+            Ok(status) => return status,
+            Err(failure) => Err(failure),
+        },
         Command::Inspect(inspect) => inspect.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),

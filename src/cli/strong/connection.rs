@@ -1,0 +1,23 @@
+//! The connection options of commands that must outlast the failure of a node.
+
+use crate::cli::process::exit::Failure;
+use crate::cli::remote::DEFAULT_URL;
+use crate::cli::remote::login::LoginArgs;
+use crate::client::{ClientError, Cluster};
+
+#[derive(clap::Args)]
+pub(super) struct ConnectionArgs {
+    /// URL of any node; the other nodes are discovered
+    #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL, value_name = "URL")]
+    url: String,
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+impl ConnectionArgs {
+    pub(super) async fn connect(&self) -> Result<Cluster, Failure> {
+        let invalid = |error: ClientError| Failure::usage(error.to_string());
+        let security = self.login.client([self.url.as_str()]).map_err(invalid)?.security().clone();
+        Cluster::connect_with_security([self.url.as_str()], security).await.map_err(invalid)
+    }
+}

@@ -1,0 +1,140 @@
+//! Executes the commands of `dunlin shell`.
+
+use crate::client::{Cluster, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions};
+use serde_json::Value;
+use std::time::Duration;
+
+/// How long a transaction survives between two commands. A person may type slowly.
+const TRANSACTION_TTL: Duration = Duration::from_secs(600);
+
+const HELP: &str = "\
+get KEY             print the value of a key
+put KEY VALUE       write a value; quote words that contain spaces
+delete KEY          delete a key
+list [PREFIX]       print the keys with a prefix
+begin               begin a transaction, or a nested one
+begin PREFIX        begin a transaction that can list PREFIX, and makes it read-only for all other clients
+rollback            discard the innermost transaction
+commit              commit all open transactions
+exit                leave the shell, and discard the open transactions
+";
+
+/// The reason that a command failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CommandError {
+    #[error("{0}")]
+    Usage(&'static str),
+    #[error("invalid response: {0}")]
+    Response(String),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+/// A connection, and its open transaction with the nesting depth.
+pub(super) struct Session {
+    cluster: Cluster,
+    open: Option<(Transaction, u64)>,
+}
+
+impl Session {
+    pub(super) fn new(cluster: Cluster) -> Session {
+        Session { cluster, open: None }
+    }
+
+    pub(super) fn depth(&self) -> u64 {
+        self.open.as_ref().map_or(0, |(_, depth)| *depth)
+    }
+
+    /// Executes one command, and returns its output.
+    pub(super) async fn execute(&mut self, words: &[&str]) -> Result<String, CommandError> {
+        match words {
+            [] => Ok(String::new()),
+            ["help"] => Ok(HELP.into()),
+            ["get", key] => self.get(key).await,
+            ["put", key, value] => {
+                self.send(Request::put(key.as_bytes(), (*value).to_owned())).await.map(|_| "ok\n".into())
+            }
+            ["delete", key] => self.send(Request::delete(key.as_bytes())).await.map(|_| "ok\n".into()),
+            ["list"] => self.list("").await,
+            ["list", prefix] => self.list(prefix).await,
+            ["begin"] => self.begin(None).await,
+            ["begin", prefix] => self.begin(Some(prefix)).await,
+            ["rollback"] => self.rollback().await,
+            ["commit"] => {
+                let (transaction, _) = self.open.take().ok_or(CommandError::Usage("no transaction is open"))?;
+                transaction.commit().await?;
+                Ok("committed\n".into())
+            }
+            _ => Err(CommandError::Usage("unknown command, or wrong number of arguments; type `help`")),
+        }
+    }
+
+    /// Aborts the open transaction. Returns whether there was one.
+    pub(super) async fn abort(&mut self) -> bool {
+        let Some((transaction, _)) = self.open.take() else { return false };
+        // If the abort fails, the transaction expires.
+        let _ = transaction.abort().await;
+        true
+    }
+
+    async fn send(&self, request: Request) -> Result<Response, CommandError> {
+        Ok(match &self.open {
+            Some((transaction, _)) => transaction.send(request).await?,
+            None => self.cluster.send(request).await?,
+        })
+    }
+
+    async fn get(&self, key: &str) -> Result<String, CommandError> {
+        let read =
+            ReadResult::parse(&self.send(Request::get(key.as_bytes())).await?).map_err(CommandError::Response)?;
+        let values: String =
+            read.siblings.iter().map(|one| format!("{}\n", String::from_utf8_lossy(&one.value))).collect();
+        Ok(match read.siblings.len() + read.omitted {
+            0 => "(not found)\n".into(),
+            1 => values,
+            count => format!("({count} concurrent values)\n{values}"),
+        })
+    }
+
+    async fn list(&self, prefix: &str) -> Result<String, CommandError> {
+        let (mut keys, mut cursor) = (String::new(), Some(String::new()));
+        while let Some(next) = cursor {
+            let response =
+                self.send(Request::raw(Method::GET, "/kv").query("prefix", prefix).query("cursor", &next)).await?;
+            let page = response.json().ok_or_else(|| CommandError::Response("the page is not JSON".into()))?;
+            for item in page.get("items").and_then(Value::as_array).into_iter().flatten() {
+                let text = |name| item.get(name).and_then(Value::as_str);
+                let binary = || format!("(base64) {}", text("key_b64").unwrap_or_default());
+                keys.extend([text("key").map_or_else(binary, str::to_owned), "\n".into()]);
+            }
+            cursor = page.get("next").and_then(Value::as_str).map(str::to_owned);
+        }
+        Ok(keys)
+    }
+
+    async fn begin(&mut self, exclusive: Option<&str>) -> Result<String, CommandError> {
+        match (&mut self.open, exclusive) {
+            (Some(_), Some(_)) => return Err(CommandError::Usage("only the outermost transaction can have a prefix")),
+            (Some((transaction, depth)), None) => *depth = transaction.begin_nested().await?,
+            (None, _) => {
+                let options = TransactionOptions { ttl: Some(TRANSACTION_TTL), exclusive: exclusive.map(Vec::from) };
+                self.open = Some((Transaction::begin(&self.cluster, &options).await?, 1));
+            }
+        }
+        Ok(format!("depth {}\n", self.depth()))
+    }
+
+    async fn rollback(&mut self) -> Result<String, CommandError> {
+        match &mut self.open {
+            None => return Err(CommandError::Usage("no transaction is open")),
+            Some((_, 1)) => _ = self.abort().await,
+            // A failure may mean that the transaction is lost. Counting down still lets the user leave it.
+            Some((transaction, depth)) => {
+                let rolled_back = transaction.rollback().await;
+                *depth -= u64::from(!matches!(rolled_back, Err(RequestError::Unavailable(_))));
+                rolled_back?;
+            }
+        }
+        Ok(format!("depth {}\n", self.depth()))
+    }
+}

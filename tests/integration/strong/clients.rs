@@ -1,0 +1,81 @@
+//! The Rust client's transactions and locks, `dunlin lock` and `dunlin shell`.
+
+use super::fixture::*;
+use crate::support::manual_cluster::Node;
+use crate::support::process::{Process, dunlin, wait_for};
+use dunlin::client::{Cluster, RequestError, RetryPolicy, Transaction, TransactionOptions};
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+#[test]
+fn clients_and_commands_use_transactions_and_locks() {
+    let (_cluster, nodes) = start(&["--consistency", "strong", "--defaults-timeout", "30s"]);
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_reruns(nodes[0].url()));
+    check_lock(&nodes[1]);
+    check_shell(&nodes[2]);
+}
+
+async fn check_reruns(url: String) {
+    let patient = RetryPolicy {
+        attempt_timeout: Duration::from_secs(60),
+        retry_for: Duration::from_secs(60),
+        ..RetryPolicy::default()
+    };
+    let cluster = Cluster::connect([url]).await.unwrap().with_retry_policy(patient);
+    let (options, mut seen) = (TransactionOptions::default(), Vec::new());
+    cluster.put(b"key", "first").await.unwrap();
+    let append = async |transaction: &Transaction| {
+        let value = transaction.get(b"key").await?.value().unwrap().clone();
+        if seen.is_empty() {
+            cluster.put(b"key", "changed").await?;
+        }
+        seen.push(value.clone());
+        transaction.put(b"key", [&value[..], b"!"].concat()).await
+    };
+    Transaction::run(&cluster, &options, append).await.unwrap();
+    assert_eq!(seen, ["first", "changed"]);
+    let refused = RequestError::Unavailable("by the application".into());
+    let fail = async |transaction: &Transaction| transaction.delete(b"key").await.and(Err::<(), _>(refused.clone()));
+    assert_eq!(Transaction::run(&cluster, &options, fail).await, Err(refused));
+    assert_eq!(cluster.get(b"key").await.unwrap().value().unwrap(), "changed!");
+}
+
+fn lock(node: &Node, ttl: &str, script: &str) -> Command {
+    let mut command = dunlin();
+    command.args(["lock", "lock", "--url", &node.url(), "--ttl", ttl, "--", "sh", "-c", script]);
+    command
+}
+
+fn check_lock(node: &Node) {
+    let directory = tempfile::tempdir().unwrap();
+    let script = "echo $DUNLIN_LOCK_REVISION >> log; sleep 0.1; echo $DUNLIN_LOCK_REVISION >> log; exit 7";
+    let holders = [(); 3].map(|()| lock(node, "1h", script).current_dir(&directory).spawn().unwrap());
+    assert_eq!(holders.map(|mut holder| holder.wait().unwrap().code()), [Some(7); 3]);
+    let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
+    let mut revisions: Vec<u64> = log.lines().map(|line| line.parse().unwrap()).collect();
+    assert!(revisions.is_sorted(), "{log}");
+    revisions.dedup();
+    assert_eq!(revisions.len(), 3);
+
+    let mut holder = Process::start(lock(node, "5s", "echo started; sleep 600"));
+    wait_for("the command to start", || holder.log().contains("started").then_some(()));
+    expect(204, node.send(put("lock", "another holder")));
+    assert_eq!(wait_for("the command to be terminated", || holder.exit_status()).code(), Some(1));
+    assert_eq!(value(node.send(get("lock"))), "another holder");
+}
+
+fn check_shell(node: &Node) {
+    let run = |script: &str| {
+        let mut shell = dunlin();
+        shell.args(["shell", "--url", &node.url()]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut shell = shell.spawn().unwrap();
+        shell.stdin.take().unwrap().write_all(script.as_bytes()).unwrap();
+        let output = shell.wait_with_output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap().replace('\n', "|"))
+    };
+    let nested = "begin sh/\nput sh/a 'one two'\nbegin\ndelete sh/a\nget sh/a\nrollback\nlist sh/\ncommit\nget sh/a\n";
+    assert_eq!(run(nested), (0, "depth 1|ok|depth 2|ok|(not found)|depth 1|sh/a|committed|one two|".into()));
+    assert_eq!(run("begin\ndelete sh/a\nmistake\ncommit\n"), (1, "depth 1|ok|".into()));
+    assert_eq!(value(node.send(get("sh/a"))), "one two");
+}
