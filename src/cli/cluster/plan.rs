@@ -68,6 +68,7 @@ impl Plan {
             ("tls.authority_key", AUTHORITY_KEY_FILE.into()),
             ("tls.self_issued", "true".into()),
         ];
+        settings.extend(self.consistency_setting());
         let first = self.nodes.first();
         settings.extend(first.map(|node| ("node.peer_address", format!("0.0.0.0:{}", node.address.port()))));
         if first.is_some_and(|node| !node.https_names.is_empty()) {

@@ -46,7 +46,7 @@ impl StagedFile {
     }
 
     /// Returns the staged changes. They are rebased on `layout` if it has the nodes and replication factor that they were
-    /// staged on, because actor GC creates layout versions without an operator.
+    /// staged on, because actor GC and strong namespaces create layout versions that move no data.
     pub(super) fn get(&self, layout: &Layout) -> Option<StagedChanges> {
         let saved = self.saved.load_full()?;
         let is_equivalent = saved.nodes == nodes_of(layout) && saved.replicas == layout.replicas;

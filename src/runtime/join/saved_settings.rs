@@ -7,7 +7,7 @@ use crate::runtime::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, FOUNDING_FILE, JOINING_FILE, KEY_FILE, SETTINGS_FILE,
 };
 use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Settings, file_with};
+use crate::runtime::settings::{Consistency, Settings, file_with};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -67,6 +67,8 @@ impl UnsavedSettings {
         given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
         let gc_disabled = settings.cluster.actor_gc == crate::control::ActorGcMode::Never;
         given.extend(gc_disabled.then(|| ("cluster.actor_gc", "never".into())));
+        let is_strong = settings.cluster.consistency == Consistency::Strong;
+        given.extend(is_strong.then(|| ("cluster.consistency", "strong".into())));
         write_durably(&self.directory, SETTINGS_FILE, file_with(HEADING, &given).as_bytes())?;
         for marker in [JOINING_FILE, FOUNDING_FILE] {
             // A failure is harmless, because the settings file takes precedence.

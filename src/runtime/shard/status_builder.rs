@@ -41,7 +41,15 @@ impl StatusBuilder {
         let node = NodeStatus { id: view.me, name: name.to_owned() };
         let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
         let (consistency, votes) = Default::default();
-        Self { members, node, rows, rows_version: view.layout().version, progress: ProgressTracker::default(), consistency, votes }
+        Self {
+            members,
+            node,
+            rows,
+            rows_version: view.layout().version,
+            progress: ProgressTracker::default(),
+            consistency,
+            votes,
+        }
     }
 
     /// With [`Consistency::Strong`], the node is not ready until all keys are strong.
