@@ -27,6 +27,26 @@ pub(super) struct Namespace {
     pub(super) settings: Map<String, Value>,
 }
 
+impl Namespace {
+    pub(super) fn is_strong(&self) -> bool {
+        self.settings.get("consistency").is_some_and(|consistency| consistency == "strong")
+    }
+
+    /// Returns false for a prefix that was only made strong, as by `dunlin dev` or an interrupted restore.
+    pub(super) fn has_own_settings(&self) -> bool {
+        !self.is_strong() || self.settings.len() > 1
+    }
+
+    /// Makes the namespace strong, and returns the names of the settings that this removes.
+    pub(super) fn make_strong(&mut self) -> Vec<&'static str> {
+        self.settings.insert("consistency".into(), "strong".into());
+        let keeps_siblings = self.settings.get("blind_writes").is_some_and(|policy| policy == "sibling");
+        let eventual_only =
+            ["r", "w", "sloppy", "conflicts"].into_iter().chain(keeps_siblings.then_some("blind_writes"));
+        eventual_only.filter(|name| self.settings.remove(*name).is_some()).collect()
+    }
+}
+
 /// The number of items in a backup.
 #[derive(Debug, Serialize)]
 pub(super) struct Contents {

@@ -2,7 +2,8 @@
 //!
 //! 1. Verify the whole file, and check that the cluster has no keys.
 //! 2. Record the backup's id in the cluster. It lets the same restore continue after an interruption.
-//! 3. Create the namespaces, because some settings can be given only to an empty namespace.
+//! 3. Create the namespaces, because some settings can be given only to an empty namespace. If any is strong, force a
+//!    recovery, which raises the revisions above those of the old cluster, so that fencing tokens stay valid.
 //! 4. Import the keys.
 //! 5. Add the users and tokens and remove the id, in one atomic change. This comes last because it can invalidate the
 //!    operator's credentials, and the first user ends anonymous access.
@@ -73,7 +74,13 @@ impl VerifiedBackup {
         }
         let incomplete = |error: String| format!("{error}; the restore is incomplete, so run the same command again");
         send_json(session, Method::PUT, "/admin/restore", &json!({"backup": id})).await?;
+        let has_strong_keys = manifest.namespaces.iter().any(Namespace::is_strong);
         restore_namespaces(session, manifest.namespaces, &target.namespaces, existing).await.map_err(incomplete)?;
+        if has_strong_keys {
+            // A recovery loses nothing in a cluster whose quorums are intact.
+            let confirmation = json!({"accept_data_loss": true});
+            send_json(session, Method::POST, "/admin/recover", &confirmation).await.map_err(incomplete)?;
+        }
 
         let progress = ProgressBar::new(keys).with_finish(ProgressFinish::AndClear);
         let imported = import_lines(session, progress.wrap_iter(lines), &mut io::stderr()).await;
@@ -113,7 +120,18 @@ async fn restore_namespaces(
     existing: Existing,
 ) -> Result<(), String> {
     let replicas: usize = fetch_json(session, "/cluster", "/replicas").await?;
-    for Namespace { prefix, mut settings } in namespaces {
+    for mut namespace in namespaces {
+        let contains = |outer: &Namespace| namespace.prefix.as_bytes().starts_with(outer.prefix.as_bytes());
+        if present.iter().any(|outer| outer.is_strong() && contains(outer)) {
+            for name in namespace.make_strong() {
+                eprintln!(
+                    "namespace {:?} is strong in this cluster, so its setting {name} is left out",
+                    namespace.prefix
+                );
+            }
+        }
+        let is_strong = namespace.is_strong();
+        let Namespace { prefix, mut settings } = namespace;
         for (name, quorum) in settings.iter_mut().filter(|(name, _)| matches!(name.as_str(), "r" | "w")) {
             if quorum.as_str().and_then(|count| count.parse::<usize>().ok()).is_some_and(|count| count > replicas) {
                 eprintln!(
@@ -124,7 +142,14 @@ async fn restore_namespaces(
         }
         match present.iter().find(|namespace| namespace.prefix == prefix) {
             Some(namespace) if namespace.settings == settings => {}
-            Some(_) if existing == Existing::Refuse => report_kept("namespace", &prefix.to_string()),
+            Some(namespace) if existing == Existing::Refuse && is_strong && !namespace.is_strong() => {
+                return Err(format!(
+                    "namespace {prefix:?} is strong in the backup but not here; delete it, or pass --force"
+                ));
+            }
+            Some(namespace) if existing == Existing::Refuse && namespace.has_own_settings() => {
+                report_kept("namespace", &prefix.to_string());
+            }
             _ => {
                 let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
                 send_json(session, Method::PUT, &path, &settings).await?;

@@ -22,7 +22,7 @@ const MAX_ROUNDS: usize = 4;
 /// The outcome for a key that did not fail.
 pub(super) enum Replaced {
     Completely,
-    /// All values were written, but the namespace returns only the newest.
+    /// The key has several values, but the namespace returns only the newest.
     NewestOnly,
     /// All values had expired, so nothing was written.
     Expired,
@@ -67,6 +67,12 @@ pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced
 impl KeyWriter<'_> {
     async fn write_all(&self, live: &[&Sibling]) -> Result<Replaced, ReplaceError> {
         let key = self.key;
+        if let [newest, _, ..] = live
+            && self.send(|| Request::head(key)).await?.header("dunlin-consistency") == Some("strong")
+        {
+            // A strong key has one value, and readers must not see the older ones in passing.
+            return self.write_first(newest).await.map(|()| Replaced::NewestOnly);
+        }
         // Oldest first, so that the order by modification time is preserved.
         let mut siblings = live.iter().take(MAX_SIBLINGS).rev();
         let Some(oldest) = siblings.next() else { return Ok(Replaced::Expired) };

@@ -1,5 +1,6 @@
 //! Strong keys and transactions on real node processes.
 
+mod backup;
 mod clients;
 mod faults;
 mod fixture;
