@@ -563,12 +563,12 @@ impl Shard {
     /// Returns the number of partitions that this node owns in all live layouts without being one of their voters.
     pub(super) fn missing_votes(&self) -> usize {
         let (me, layouts) = (self.cx.me.node, &self.cx.view.layouts);
-        if layouts.oldest().strong_generation().is_none() {
+        if layouts.newest().strong_generation().is_none() {
             return 0;
         }
         let is_owned = |partition| layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
         let votes = |partition| {
-            self.store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.oldest()))
+            self.store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.newest()))
         };
         self.cx.shard_partitions().into_iter().filter(|partition| is_owned(*partition) && !votes(*partition)).count()
     }
