@@ -104,6 +104,10 @@ impl Strong {
             cx.emit(NodeEvent::Overloaded);
             return cx.fail(origin, Failure::Overloaded);
         }
+        // A skewed clock would hide live values (expiry rule).
+        if cx.view.time.is_measuring {
+            return cx.fail(origin, Failure::NotReady);
+        }
         self.executor.enter(cx, |io| {
             let (responder, outcome) = (io.clone(), run(Request::new(io, Duration::from_millis(timeout_ms))));
             io.spawn(async move { responder.respond(origin, outcome.await.unwrap_or_else(Outcome::Failed)) });

@@ -102,7 +102,9 @@ struct Proposer {
 
 /// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
 pub(super) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
-    if !cx.is_replica(partition) || cx.view.layouts.newest().strong_generation().is_none() {
+    let has_strong_keys = cx.view.layouts.newest().strong_generation().is_some();
+    // The proposer's clock decides when a key expires (strong-expiry rule).
+    if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {
         return Err(Failure::NotReady);
     }
     if store.space() == DiskSpace::ReserveOnly && step.new_bytes().is_some() {
