@@ -151,6 +151,7 @@ impl Process for Toy {
             Input::View(view) => self.view = view,
             Input::List { .. }
             | Input::Listed { .. }
+            | Input::Strong { .. }
             | Input::Store { .. }
             | Input::Relocated(_)
             | Input::Space(_)

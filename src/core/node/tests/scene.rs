@@ -350,6 +350,7 @@ impl Scene {
             Effect::Send { to, message } => {
                 self.in_flight.extend(to.into_iter().map(|to| Packet { from: at, to, message: message.clone() }));
             }
+            Effect::Loopback(message) => self.in_flight.extend([Packet { from: at, to: at, message }]),
             Effect::Append { shard, id, record } => test_node.appends.push_back((shard, id, record)),
             Effect::Read { shard, id, place, .. } => test_node.reads.push_back((shard, id, place)),
             Effect::RotateActor { actor } => test_node.rotations.push(actor),

@@ -91,6 +91,7 @@ impl Cluster {
                     let input = || Input::Message { from: at, message: message.clone() };
                     self.pending.extend(to.into_iter().map(|to| (to, input())));
                 }
+                Effect::Loopback(message) => self.pending.push_back((at, Input::Message { from: at, message })),
                 Effect::Append { shard, id, record } => {
                     let response = node.append(record);
                     self.pending.push_back((at, Input::Store { shard, id, response }));
