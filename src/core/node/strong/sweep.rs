@@ -30,6 +30,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of chores started per scan.
 const MAX_CHORES_PER_SCAN: usize = 128;
 
+/// Maximum number of partitions whose voter change is in progress. Without a limit, a slow node would get the repeated
+/// steps of all partitions faster than it serves them, and every round would time out.
+const MAX_VOTER_CHANGES: usize = 128;
+
 /// The unfinished work that one shard has observed, each with the time at which to act on it.
 #[derive(Debug, Default)]
 pub(super) struct Sweep(BTreeMap<Subject, Time>);
@@ -84,6 +88,13 @@ impl Sweep {
             due.extend((at <= now).then_some((at, subject, chore)));
         }
         due.sort_by_key(|(at, ..)| *at);
+        let mut changes =
+            self.0.iter().filter(|(subject, at)| matches!(subject, Subject::Voters(_)) && **at > now).count();
+        due.retain(|(_, subject, _)| {
+            let is_change = matches!(subject, Subject::Voters(_));
+            changes += usize::from(is_change);
+            !is_change || changes <= MAX_VOTER_CHANGES
+        });
         due.truncate(MAX_CHORES_PER_SCAN);
         self.0.extend(due.iter().map(|(_, subject, _)| (*subject, now + TIMEOUT)));
         if !self.0.is_empty() {
