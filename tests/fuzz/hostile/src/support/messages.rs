@@ -4,12 +4,14 @@ use dunlin::base::{ClusterId, HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
 use dunlin::paxos::Ballot;
 use dunlin::policy::Policies;
+use dunlin::register::{Attempt, KeyUpdate, RegisterBallot, RegisterVote};
 use dunlin::replication::{
     AntiEntropyMessage, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command, Condition,
     Eligibility, Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
     ListMessage, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest, PullResponse,
-    PulledObject, ReadReply, ReadRequest, ReadResult, Refusal, ReplicaCall, ReplicateRequest, RequestId, Run,
-    RunReport, StoreReply, VoterCoverage, Want, WriteId, WriteResult,
+    PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, RequestId,
+    Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongRequest, StrongResponse, TimeMessage,
+    VoterCoverage, Want, WriteId, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
@@ -123,7 +125,35 @@ pub(crate) fn messages() -> Vec<Message> {
     );
     let report = RunReport { recorded: Some(Run::default()), unreachable: vec![NodeId(3)], ..RunReport::default() };
     messages.push(Message::Run(Box::new(report)));
+    let time = TimeMessage::Response { sent_at: 1, wall: WallTime(1 << 40), cluster: None };
+    messages.extend([TimeMessage::Request { sent_at: 1 }, time].map(Message::Time));
+    messages.extend(strong_messages().into_iter().map(Message::Strong));
     messages
+}
+
+fn strong_messages() -> Vec<StrongMessage> {
+    let (partition, attempt) = (PartitionId(1), Attempt { started: 5, id: 6 });
+    let ballot = RegisterBallot { generation: 1, number: 2, proposer: 3 };
+    let content =
+        NewContent { value: b"new"[..].into(), content_type: "a/b".into(), metadata: Vec::new(), ttl_ms: Some(9) };
+    let steps = [
+        Step::Write { key: key("k"), content: Some(content.clone()), condition: Condition::Exists },
+        Step::Lock { key: key("k"), attempt, then: KeyUpdate::Put(content), otherwise: KeyUpdate::Keep },
+        Step::Record(attempt, RecordStep::Abort),
+    ];
+    let requests = [
+        StrongRequest::Prepare(partition, ballot),
+        StrongRequest::Accept(partition, Arc::default()),
+        StrongRequest::Read(key("k")),
+    ];
+    let proposals = steps.map(|step| StrongRequest::Propose { partition, step, timeout_ms: 50 });
+    let responses = [
+        StrongResponse::Promised { vote: RegisterVote::default(), stored: Some(dots()) },
+        StrongResponse::Rejected(ballot),
+        StrongResponse::Proposed(Ok(StepResult::KeyLocked(attempt))),
+    ];
+    let requests = requests.into_iter().chain(proposals).map(|request| StrongMessage::Request(1, request));
+    requests.chain(responses.map(|response| StrongMessage::Response(1, response))).collect()
 }
 
 fn request_messages() -> Vec<Message> {
