@@ -84,20 +84,32 @@ pub fn check_serializable(history: &StrongHistory) -> Option<Violation> {
     Some(Violation::new(Property::Serializability, detail))
 }
 
-impl<'a> Search<'a> {
-    /// A transaction with an unknown outcome took effect if one of its values was read. Otherwise its puts can be
-    /// ignored, because nothing depends on them.
-    fn new(history: &'a StrongHistory) -> Self {
-        let mut first_read: BTreeMap<u64, Time> = BTreeMap::new();
-        for transaction in &history.transactions {
-            for (value, end) in transaction.reads.iter().filter_map(|(_, value)| value.zip(transaction.end)) {
-                first_read.entry(value).and_modify(|first| *first = end.min(*first)).or_insert(end);
+/// Returns the time by which each transaction took effect, or `None` if it may not have. A transaction with an unknown
+/// outcome took effect before any transaction that read one of its values and took effect itself.
+fn latest_effect_times(transactions: &[ObservedTransaction]) -> Vec<Option<Time>> {
+    let mut writers = BTreeMap::new();
+    for (index, transaction) in transactions.iter().enumerate().filter(|(_, transaction)| transaction.end.is_none()) {
+        writers.extend(transaction.writes.iter().filter_map(|(_, value, _)| Some(((*value)?, index))));
+    }
+    let mut times: Vec<_> = transactions.iter().map(|transaction| transaction.end).collect();
+    let mut readers: Vec<_> = times.iter().enumerate().filter_map(|(index, time)| Some((index, (*time)?))).collect();
+    while let Some((reader, time)) = readers.pop() {
+        for writer in transactions[reader].reads.iter().filter_map(|(_, value)| writers.get(value.as_ref()?)) {
+            if times[*writer].is_none_or(|known| time < known) {
+                times[*writer] = Some(time);
+                readers.push((*writer, time));
             }
         }
+    }
+    times
+}
+
+impl<'a> Search<'a> {
+    /// The puts of a transaction that may not have taken effect can be ignored, because nothing depends on them.
+    fn new(history: &'a StrongHistory) -> Self {
         let (mut required, mut unknown_deletes) = (Vec::new(), Vec::new());
-        for transaction in &history.transactions {
-            let read_at = transaction.writes.iter().filter_map(|(_, value, _)| first_read.get(value.as_ref()?)).min();
-            match transaction.end.or(read_at.copied()) {
+        for (transaction, end) in history.transactions.iter().zip(latest_effect_times(&history.transactions)) {
+            match end {
                 Some(end) => required.push((transaction, end)),
                 None => {
                     // A put with a TTL also removes the previous value, even if it expires before any read.
@@ -191,6 +203,13 @@ mod tests {
         let delete_then_put = [put(0, None, None), put(2, Some(3), Some(1)), get(4, None), put(6, Some(7), Some(2))];
         assert!(passes(&delete_then_put));
         assert!(!passes(&[delete_then_put.as_slice(), &[get(8, None)]].concat()));
+    }
+
+    #[test]
+    fn read_proves_a_chain_of_transactions_with_unknown_outcomes() {
+        let replace = transaction(2, None, &[(0, Some(1))], &[(0, Some(2))]);
+        assert!(passes(&[put(0, None, Some(1)), replace.clone(), get(4, Some(2))]));
+        assert!(!passes(&[put(6, None, Some(1)), replace, get(4, Some(2))]));
     }
 
     #[test]
