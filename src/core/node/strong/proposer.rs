@@ -4,7 +4,7 @@
 
 use super::edit::Edit;
 use super::executor::Io;
-use super::voters::{Voters, first_register, next_voters};
+use super::voters::{Voters, first_register, has_lasting_voter_id, next_voters};
 use super::{read, replicate};
 use crate::base::{Mutation, Time, broken};
 use crate::causal::DotSet;
@@ -376,7 +376,8 @@ impl Proposer {
 
     /// Runs Paxos phase 2.
     async fn accept(&mut self, next: Arc<Register>, maintenance: Maintenance) -> Result<(), Failure> {
-        let owners = self.io.view().layouts.replicas(self.partition);
+        let layouts = Arc::clone(&self.io.view().layouts);
+        let owners = layouts.replicas(self.partition);
         let request = StrongRequest::Accept(self.partition, Arc::clone(&next));
         let mut call = self.io.call(&owners, request, self.phase_deadline());
         self.responders.clear();
@@ -402,7 +403,9 @@ impl Proposer {
                 }
             }
         }
-        let layouts = Arc::clone(&self.io.view().layouts);
+        self.responders.retain(|node, _| {
+            next.head.voters.contains_key(node) || has_lasting_voter_id(&layouts, self.partition, *node)
+        });
         if !next.voters_chosen || next_voters(&next, &layouts, self.partition, &self.responders).is_some() {
             self.maintenance = Maintenance::ChangeVoters;
         }

@@ -41,6 +41,15 @@ pub(super) fn next_voters(
     Some(voters)
 }
 
+/// Returns whether `node` keeps the voter id that it reports under `layouts`, so that it may become a voter.
+///
+/// A node discards its id when it gains or loses a partition. It has done so once it has acknowledged that layout.
+pub(super) fn has_lasting_voter_id(layouts: &LiveLayouts, partition: PartitionId, node: NodeId) -> bool {
+    let acknowledged = layouts.settled.max(layouts.oldest().version);
+    layouts.newest().is_primary(partition, node)
+        && layouts.owned_since(partition, node).is_some_and(|since| since <= acknowledged)
+}
+
 /// Returns the first register of a generation. `highest` is the highest register that any owner has, and `stored` the
 /// revisions that any owner has stored. `voters` holds the current voter ids of all owners.
 ///
