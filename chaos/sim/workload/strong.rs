@@ -324,7 +324,7 @@ impl StrongClients {
                 }
                 return None;
             }
-            (Job::Interactive(transaction), _) => return self.on_interactive_success(transaction, outcome, observed),
+            (Job::Interactive(transaction), _) => return self.on_interactive_success(transaction, outcome, &observed),
             _ => self.keys.fail(format!("unexpected outcome {outcome:?}")),
         }
         self.keys.record(observed);
@@ -335,7 +335,7 @@ impl StrongClients {
         &mut self,
         mut transaction: Box<Interactive>,
         outcome: &Outcome,
-        observed: ObservedTransaction,
+        observed: &ObservedTransaction,
     ) -> Option<Job> {
         let mut writes = transaction.levels.pop()?;
         match (transaction.last, outcome) {
@@ -360,7 +360,7 @@ impl StrongClients {
                 }
                 let reads = transaction.reads.into_iter().collect();
                 let writes = writes.into_iter().map(|(key, value)| (key, value, None)).collect();
-                self.keys.record(ObservedTransaction { start, reads, writes, ..observed });
+                self.keys.record(ObservedTransaction { start, reads, writes, ..*observed });
                 return None;
             }
             (sent, _) => self.keys.fail(format!("unexpected outcome {outcome:?} after {sent:?}")),

@@ -26,7 +26,11 @@ impl Loopback {
     /// Queues a message for its shards. Delivery is best effort, as between nodes: a full or closed queue drops it.
     pub(super) fn send(&self, message: Message) {
         match self.sharding.route_message(&message) {
-            Route::One(shard) => drop(self.queues.get(shard).map(|queue| queue.try_send(message))),
+            Route::One(shard) => {
+                if let Some(queue) = self.queues.get(shard) {
+                    drop(queue.try_send(message));
+                }
+            }
             Route::All => self.queues.iter().for_each(|queue| drop(queue.try_send(message.clone()))),
         }
     }

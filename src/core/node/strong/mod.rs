@@ -166,8 +166,7 @@ impl Strong {
     }
 
     pub(crate) fn on_sweep_timer(&mut self, cx: &mut Context, store: &LocalStore) {
-        let chores = self.sweep.scan(cx, store);
-        self.executor.enter(cx, |io| chores.into_iter().for_each(|chore| io.spawn(chore.run(io.clone()))));
+        self.sweep.scan(cx, store, &mut self.executor);
     }
 
     /// Must be called when a vote or the state of a replica has changed.

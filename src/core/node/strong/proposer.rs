@@ -62,7 +62,7 @@ pub(super) struct ProposerHandle(UnboundedSender<Input>);
 #[derive(Debug)]
 enum Input {
     /// A step, with the ballot that the local acceptor has promised.
-    Submit(Proposal, RegisterBallot),
+    Submit(Box<Proposal>, RegisterBallot),
     Stored(DotSet),
     NotStored(DotSet),
 }
@@ -144,7 +144,7 @@ impl Proposal {
 
 impl ProposerHandle {
     pub(super) fn submit(&self, proposal: Proposal, promised: RegisterBallot) {
-        self.send(Input::Submit(proposal, promised));
+        self.send(Input::Submit(Box::new(proposal), promised));
     }
 
     fn send(&self, input: Input) {
@@ -186,7 +186,7 @@ impl Proposer {
             }
             Input::Submit(proposal, promised) => {
                 self.highest_ballot = self.highest_ballot.max(promised);
-                self.queue.push_back(proposal);
+                self.queue.push_back(*proposal);
             }
             Input::NotStored(dots) => self.storing = self.storing.difference(&dots),
             Input::Stored(dots) => {

@@ -6,7 +6,7 @@
 
 use super::acceptor::may_vote;
 use super::commit;
-use super::executor::Io;
+use super::executor::{Executor, Io};
 use super::request::Request;
 use crate::base::limits::TRANSACTION_LEASE;
 use crate::base::{Key, Time};
@@ -15,7 +15,9 @@ use crate::node::local::LocalStore;
 use crate::register::{Attempt, Branch, Register, RegisterVote, TransactionRecord};
 use crate::replication::{RecordStep, Step};
 use crate::ring::PartitionId;
+use futures_util::FutureExt;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time between two scans while any register has work left.
@@ -27,16 +29,18 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Time limit of each step of a chore, and the time until the chore is repeated.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum number of chores started per scan.
-const MAX_CHORES_PER_SCAN: usize = 128;
+/// Maximum number of chores in progress. Without a limit, a slow node would get the repeated steps of all partitions
+/// faster than it serves them, and every round would time out.
+const MAX_RUNNING_CHORES: usize = 128;
 
-/// Maximum number of partitions whose voter change is in progress. Without a limit, a slow node would get the repeated
-/// steps of all partitions faster than it serves them, and every round would time out.
-const MAX_VOTER_CHANGES: usize = 128;
-
-/// The unfinished work that one shard has observed, each with the time at which to act on it.
+/// The unfinished work that one shard has observed.
 #[derive(Debug, Default)]
-pub(super) struct Sweep(BTreeMap<Subject, Time>);
+pub(super) struct Sweep {
+    /// The time at which to act on each subject.
+    due: BTreeMap<Subject, Time>,
+    /// Each chore in progress holds a clone.
+    running: Arc<()>,
+}
 
 /// Identifies unfinished work. Progress changes the identity, which restarts the wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,8 +75,8 @@ impl Sweep {
         }
     }
 
-    /// Returns the chores that are due, those that have waited longest first.
-    pub(super) fn scan(&mut self, cx: &mut Context, store: &LocalStore) -> Vec<Chore> {
+    /// Starts the chores that are due, those that have waited longest first.
+    pub(super) fn scan(&mut self, cx: &mut Context, store: &LocalStore, executor: &mut Executor) {
         let (mut found, blank) = (Found::new(), RegisterVote::default());
         for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
             let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);
@@ -82,25 +86,24 @@ impl Sweep {
             vote.accepted.iter().for_each(|register| find_work(cx, partition, register, &mut found));
         }
         let (now, mut due) = (cx.now.time, Vec::new());
-        self.0.retain(|subject, _| found.contains_key(subject));
+        self.due.retain(|subject, _| found.contains_key(subject));
         for (subject, (delay, chore)) in found {
-            let at = *self.0.entry(subject).or_insert(now + delay);
+            let at = *self.due.entry(subject).or_insert(now + delay);
             due.extend((at <= now).then_some((at, subject, chore)));
         }
-        due.sort_by_key(|(at, ..)| *at);
-        let mut changes =
-            self.0.iter().filter(|(subject, at)| matches!(subject, Subject::Voters(_)) && **at > now).count();
-        due.retain(|(_, subject, _)| {
-            let is_change = matches!(subject, Subject::Voters(_));
-            changes += usize::from(is_change);
-            !is_change || changes <= MAX_VOTER_CHANGES
-        });
-        due.truncate(MAX_CHORES_PER_SCAN);
-        self.0.extend(due.iter().map(|(_, subject, _)| (*subject, now + TIMEOUT)));
-        if !self.0.is_empty() {
+        // A layout change can affect every partition at once, and must not delay the end of a lease.
+        due.sort_by_key(|(at, subject, _)| (matches!(subject, Subject::Voters(_)), *at));
+        due.truncate(MAX_RUNNING_CHORES.saturating_sub(Arc::strong_count(&self.running) - 1));
+        self.due.extend(due.iter().map(|(_, subject, _)| (*subject, now + TIMEOUT)));
+        if !self.due.is_empty() {
             Self::schedule(cx);
         }
-        due.into_iter().map(|(_, _, chore)| chore).collect()
+        executor.enter(cx, |io| {
+            for (_, _, chore) in due {
+                let running = Arc::clone(&self.running);
+                io.spawn(chore.run(io.clone()).map(move |()| drop(running)));
+            }
+        });
     }
 }
 
