@@ -238,7 +238,7 @@ impl Control {
             detector,
             layouts,
             policies,
-            time_sync: TimeSync::default(),
+            time_sync: TimeSync::new(runs.clock_lag_ms()),
             progress,
             runs: RunTracker::new(me, runs, shards),
             view,
@@ -312,6 +312,9 @@ impl Control {
     fn update_time(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
         let voters: Vec<NodeId> = self.view.layout().nodes.iter().map(|node| node.id).collect();
         if let Some(time) = self.time_sync.estimate(now, &self.view.time, self.view.me, &voters) {
+            if let Some(skew_ms) = time.skews_ms.get(&self.view.me).filter(|_| time.is_confirmed(now.time)) {
+                self.runs.save_clock_lag(now.time, (*skew_ms).min(0).unsigned_abs());
+            }
             self.publish_view(View { time, ..(*self.view).clone() }, effects);
         }
     }

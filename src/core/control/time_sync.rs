@@ -37,6 +37,8 @@ pub(super) struct TimeSync {
     next_round: Time,
     /// When the node stops waiting for measurements. Set by the first update.
     wait_until: Option<Time>,
+    /// How far the wall clock was behind the cluster time before the restart, in milliseconds.
+    saved_lag_ms: u64,
 }
 
 /// The latest measurement of one peer.
@@ -50,6 +52,10 @@ struct Sample {
 }
 
 impl TimeSync {
+    pub(super) fn new(saved_lag_ms: u64) -> Self {
+        Self { saved_lag_ms, ..Self::default() }
+    }
+
     /// Returns when the next round of requests is due.
     pub(super) fn deadline(&self) -> Time {
         self.next_round
@@ -117,7 +123,11 @@ impl TimeSync {
             // The right clock is unknown, but TTLs work as long as all nodes use the same time. Keep the time that is
             // already in use. Prefer the earliest candidate, which expires no stored value early.
             let in_use = peers().filter_map(|peer| peer.cluster).chain(time.offset_ms).min();
-            in_use.or(median.filter(|_| has_waited && measured_at.is_some()))
+            // Without peers, assume that a slow clock is still slow, or new values would expire when the peers return.
+            // A fast clock gets no correction: it may have been fixed, and correcting it twice would have that effect.
+            let saved = offset_of(now.wall, now.time).saturating_add_unsigned(self.saved_lag_ms);
+            let fallback = if measured_at.is_some() { median } else { Some(saved).filter(|_| self.saved_lag_ms > 0) };
+            in_use.or(fallback.filter(|_| has_waited))
         };
         let confirmed_at = measured_at.unwrap_or(now.time).0;
         let confirmed_until = Time(confirmed_at - confirmed_at % CONFIRMATION_STEP_US) + MAX_AGE;
@@ -241,6 +251,20 @@ mod tests {
         cluster.elapsed = cluster.elapsed + STARTUP_WAIT;
         cluster.update(1);
         assert!(!cluster.hosts[1].time.is_measuring && !cluster.is_confirmed(1), "a lone node deletes nothing");
+    }
+
+    #[test]
+    fn lone_node_corrects_its_clock_by_the_lag_that_it_saved_until_its_peers_return() {
+        for (skew_ms, error_while_alone) in [(-HOUR, 0), (0, HOUR)] {
+            let mut cluster = Cluster::of(&[skew_ms, 0, 0]);
+            cluster.hosts[0].sync.saved_lag_ms = HOUR.unsigned_abs();
+            cluster.elapsed = cluster.elapsed + STARTUP_WAIT;
+            cluster.update(0);
+            assert_eq!(cluster.errors()[0], error_while_alone);
+            assert!(!cluster.is_confirmed(0), "a lone node deletes nothing");
+            cluster.round();
+            assert_eq!(cluster.errors(), [0, 0, 0]);
+        }
     }
 
     #[test]

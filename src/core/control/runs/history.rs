@@ -19,6 +19,8 @@ pub struct RunHistory {
     /// Set if the disk may have lost records that no peer has recorded.
     suspect: bool,
     peers: BTreeMap<NodeId, Run>,
+    /// How far the wall clock was behind the last confirmed cluster time, in milliseconds.
+    clock_lag_ms: u64,
 }
 
 impl RunHistory {
@@ -54,6 +56,14 @@ impl RunHistory {
     /// Returns the latest run that `peer` has reported.
     pub fn of_peer(&self, peer: NodeId) -> Option<Run> {
         self.peers.get(&peer).copied()
+    }
+
+    pub(crate) fn clock_lag_ms(&self) -> u64 {
+        self.clock_lag_ms
+    }
+
+    pub(super) fn set_clock_lag(&mut self, lag_ms: u64) {
+        self.clock_lag_ms = lag_ms;
     }
 
     pub(super) fn current(&self) -> Run {

@@ -2,6 +2,7 @@
 
 use super::history::RunHistory;
 use crate::base::{Mutation, NodeId, Time, broken};
+use crate::control::cluster_time::MAX_SKEW_MS;
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,6 +210,14 @@ impl RunTracker {
             Some(Rollback { shards: Some(_), .. }) => StoreCheck::RolledBack(self.rollbacks),
             Some(Rollback { shards: None, .. }) => StoreCheck::Pending,
             None => self.startup.check,
+        }
+    }
+
+    /// Saves how far the wall clock is behind the cluster time, if that has changed noticeably.
+    pub(crate) fn save_clock_lag(&mut self, now: Time, lag_ms: u64) {
+        if lag_ms.abs_diff(self.history.clock_lag_ms()) > MAX_SKEW_MS {
+            self.history.set_clock_lag(lag_ms);
+            self.saves.request(now);
         }
     }
 
