@@ -52,8 +52,8 @@ fn current_format_has_a_golden_directory() {
 
 #[test]
 fn oldest_supported_format_has_a_golden_directory() {
-    let oldest = golden().values().any(|(files, _)| formats(files).contains(&("manifest".to_owned(), 1)));
-    assert!(oldest, "no golden directory has manifest format 1");
+    let oldest = golden().values().any(|(files, _)| formats(files).contains(&("manifest".to_owned(), 2)));
+    assert!(oldest, "no golden directory has manifest format 2");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINMF";
 /// The current format version.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// Size limit for a manifest. Enough for 250,000 sealed segments or a million ranges of lost records.
 const MAX_MANIFEST_BYTES: usize = 16 << 20;
@@ -185,6 +185,6 @@ mod tests {
     #[test]
     fn unknown_format_is_not_reported_as_corruption() {
         let bytes = envelope::encode(MAGIC, FORMAT + 1, &[]);
-        assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(2)));
+        assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(3)));
     }
 }
