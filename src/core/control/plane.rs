@@ -1,6 +1,7 @@
 //! Combines the failure detector, peer connections, layouts and policies into one state machine.
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
+use super::cluster_time::MAX_SKEW_MS;
 use super::runs::{RunEffect, RunTracker};
 use super::time_sync::TimeSync;
 use super::{
@@ -313,7 +314,9 @@ impl Control {
         let voters: Vec<NodeId> = self.view.layout().nodes.iter().map(|node| node.id).collect();
         if let Some(time) = self.time_sync.estimate(now, &self.view.time, self.view.me, &voters) {
             if let Some(skew_ms) = time.skews_ms.get(&self.view.me).filter(|_| time.is_confirmed(now.time)) {
-                self.runs.save_clock_lag(now.time, (*skew_ms).min(0).unsigned_abs());
+                // Rounding avoids a disk write for each measurement.
+                let lag_ms = (*skew_ms).min(0).unsigned_abs();
+                self.runs.save_clock_lag(now.time, lag_ms - lag_ms % MAX_SKEW_MS);
             }
             self.publish_view(View { time, ..(*self.view).clone() }, effects);
         }

@@ -2,7 +2,6 @@
 
 use super::history::RunHistory;
 use crate::base::{Mutation, NodeId, Time, broken};
-use crate::control::cluster_time::MAX_SKEW_MS;
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -213,9 +212,9 @@ impl RunTracker {
         }
     }
 
-    /// Saves how far the wall clock is behind the cluster time, if that has changed noticeably.
+    /// Saves how far the wall clock is behind the cluster time, if that has changed.
     pub(crate) fn save_clock_lag(&mut self, now: Time, lag_ms: u64) {
-        if lag_ms.abs_diff(self.history.clock_lag_ms()) > MAX_SKEW_MS {
+        if lag_ms != self.history.clock_lag_ms() {
             self.history.set_clock_lag(lag_ms);
             self.saves.request(now);
         }
