@@ -40,7 +40,9 @@ fn namespace_schemas_list_every_setting() {
             let properties = document["components"]["schemas"][schema]["properties"].as_object().unwrap();
             let names: BTreeSet<&str> =
                 properties.keys().map(String::as_str).filter(|name| *name != "prefix").collect();
-            assert_eq!(names, BTreeSet::from(Namespace::FIELDS), "{schema}");
+            // The consistency is stored in the layout, not with the other settings.
+            let settings = Namespace::FIELDS.into_iter().chain(["consistency"]);
+            assert_eq!(names, settings.collect::<BTreeSet<_>>(), "{schema}");
         }
     });
 }
