@@ -19,8 +19,8 @@ use crate::runtime::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolic
 use crate::runtime::data_dir::runs::save_runs_with_retry;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::transport::Transport;
 use crate::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
+use crate::runtime::transport::{Duplicate, Transport};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -71,6 +71,8 @@ pub(super) struct ControlTask {
     policy_writer: PolicyWriter,
     /// Whether the saved policies take effect if no peer responds within [`SAVED_POLICIES_DELAY`].
     may_use_saved_policies: bool,
+    /// Whether a peer has shown that this process started from an outdated directory.
+    was_rolled_back: bool,
     saving_layouts: Saving,
     saving_policies: Saving,
     saving_runs: Saving,
@@ -100,6 +102,7 @@ impl ControlTask {
             may_use_saved_policies: saved.history == PolicyHistory::Synchronized,
             policy_writer: PolicyWriter::new(directory.clone(), saved),
             directory,
+            was_rolled_back: false,
             saving_layouts: None,
             saving_policies: None,
             saving_runs: None,
@@ -178,10 +181,12 @@ impl ControlTask {
         }
     }
 
-    /// Stops a node that finds its identity in use while it starts. A node that is already serving continues.
-    fn on_duplicate(&mut self, evidence: Option<String>) {
+    /// Stops a node that finds its identity in use while it starts. A node that is already serving continues,
+    /// unless it started from an outdated directory and the original has resumed at the address in the layout.
+    fn on_duplicate(&mut self, evidence: Option<Duplicate>) {
         let Some(evidence) = evidence else { return };
-        if self.control.view().store_check == StoreCheck::Confirmed {
+        let is_stale_copy = self.was_rolled_back && matches!(evidence, Duplicate::AtOwnAddress(_));
+        if self.control.view().store_check == StoreCheck::Confirmed && !is_stale_copy {
             return tracing::error!("{evidence}; {DUPLICATE_ADVICE}");
         }
         self.halted = Some(ServeError::IdentityTaken(format!("{evidence}; {DUPLICATE_ADVICE}")));
@@ -303,7 +308,10 @@ impl ControlTask {
                 ControlEffect::PersistRuns(history) => {
                     self.saving_runs = Some(tokio::spawn(save_runs_with_retry(self.directory.clone(), *history)));
                 }
-                ControlEffect::RolledBack { peer } => log_rollback(peer, self.control.members()),
+                ControlEffect::RolledBack { peer } => {
+                    self.was_rolled_back = true;
+                    log_rollback(peer, self.control.members());
+                }
                 ControlEffect::Policies(policies) => {
                     tracing::info!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);
@@ -376,8 +384,8 @@ enum Next {
     Publish,
     /// [`SAVED_POLICIES_DELAY`] has passed without a policy sync.
     UseSavedPolicies,
-    /// The transport has found another process with this node's identity, if there is a description.
-    Duplicate(Option<String>),
+    /// The transport has found another process with this node's identity, if there is evidence.
+    Duplicate(Option<Duplicate>),
     /// The layouts, policies or runs could not be saved.
     Failed(String),
 }

@@ -28,6 +28,7 @@ pub use quic::endpoint::TransportError;
 pub use quic::limits;
 pub use received::Received;
 
+pub(super) use peer::Duplicate;
 pub(super) use quic::accept::{Acceptor, JoinHandler, peer_of};
 pub(super) use quic::close::Close;
 pub(super) use quic::counters::Counters;

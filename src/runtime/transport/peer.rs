@@ -8,8 +8,8 @@ use super::quic::counters::Counters;
 use super::quic::dual_stack::DualStackEndpoint;
 use super::quic::endpoint::{DialError, dial};
 use super::quic::limits::{
-    BULK_FROM_BYTES, BULK_QUEUE_BYTES, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_BACKOFF,
-    KEEP_ALIVE, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
+    BULK_FROM_BYTES, BULK_QUEUE_BYTES, DUPLICATE_SEARCH_TIME, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT,
+    INITIAL_BACKOFF, KEEP_ALIVE, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
 };
 use crate::base::NodeId;
 use crate::runtime::process::aligned_timer::next_tick;
@@ -49,8 +49,19 @@ pub(crate) struct Dialler {
     pub(crate) names: PeerNames,
     pub(crate) epoch: u64,
     pub(crate) counters: Arc<Counters>,
-    /// Describes the evidence that another process has this node's identity, once there is any.
-    pub(crate) duplicate: watch::Sender<Option<String>>,
+    /// The strongest evidence that another process has this node's identity.
+    pub(crate) duplicate: watch::Sender<Option<Duplicate>>,
+}
+
+/// Evidence that another process has this node's identity.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Duplicate {
+    /// The peer at this address refused the connection.
+    #[error("the node at {0} is connected to another process with this node's identity")]
+    ConnectedToPeer(String),
+    /// The process responded at this node's address in the layout.
+    #[error("another process is running with this node's identity at {0}")]
+    AtOwnAddress(String),
 }
 
 /// Selects the stream for a frame.
@@ -180,9 +191,7 @@ impl Peer {
         }
         dialler.counters.failed_dials.add(1);
         if matches!(error, DialError::Connection(error) if Close::Duplicate.is_cause_of(error)) {
-            dialler.report_duplicate(format!(
-                "the node at {address} is connected to another process with this node's identity"
-            ));
+            dialler.report_duplicate(Duplicate::ConnectedToPeer(address.to_owned()));
         }
         dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.bulk.clear());
     }
@@ -230,18 +239,24 @@ impl Peer {
 impl Dialler {
     /// Dials an address of this node, and reports a duplicate if another process responds under its identity.
     /// `is_own_endpoint` returns whether the connection has arrived at this process instead.
+    ///
+    /// An address that does not respond is dialed for [`DUPLICATE_SEARCH_TIME`], because its process may be paused.
     pub(crate) async fn look_for_duplicate(self, address: String, is_own_endpoint: impl Fn() -> bool) {
-        let dialled = self.connect(&address).await;
+        let started = Instant::now();
+        let mut dialled = self.connect(&address).await;
+        while matches!(dialled, Err(DialError::Timeout(_))) && started.elapsed() < DUPLICATE_SEARCH_TIME {
+            dialled = self.connect(&address).await;
+        }
         if matches!(&dialled, Err(DialError::Connection(error)) if Close::OwnIdentity.is_cause_of(error))
             && !is_own_endpoint()
         {
-            self.report_duplicate(format!("another process is running with this node's identity at {address}"));
+            self.report_duplicate(Duplicate::AtOwnAddress(address));
         }
     }
 
-    /// Publishes the first evidence of a duplicate.
-    fn report_duplicate(&self, evidence: String) {
-        if self.duplicate.borrow().is_none() {
+    /// Publishes the first evidence of each kind. A process at this node's own address is the stronger one.
+    fn report_duplicate(&self, evidence: Duplicate) {
+        if self.duplicate.borrow().is_none() || matches!(evidence, Duplicate::AtOwnAddress(_)) {
             self.duplicate.send_replace(Some(evidence));
         }
     }

@@ -2,7 +2,7 @@
 
 use super::frame::Encoder;
 use super::inboxes::Inboxes;
-use super::peer::{Dialler, Links, Peer, Priority};
+use super::peer::{Dialler, Duplicate, Links, Peer, Priority};
 use super::peer_names::PeerNames;
 use super::queue::Pushed;
 use super::quic::accept::{Acceptor, JoinHandler};
@@ -62,7 +62,7 @@ pub struct Transport {
     links: Arc<watch::Sender<Links>>,
     banned: Arc<BTreeSet<NodeId>>,
     acceptor: Arc<Acceptor>,
-    duplicate: watch::Sender<Option<String>>,
+    duplicate: watch::Sender<Option<Duplicate>>,
     accepting: AbortHandle,
 }
 
@@ -215,8 +215,8 @@ impl Transport {
         self.links.subscribe()
     }
 
-    /// Returns a watch that describes the first evidence that another process has this node's identity.
-    pub(crate) fn duplicate(&self) -> watch::Receiver<Option<String>> {
+    /// Returns a watch of the evidence that another process has this node's identity.
+    pub(crate) fn duplicate(&self) -> watch::Receiver<Option<Duplicate>> {
         self.duplicate.subscribe()
     }
 

@@ -3,6 +3,7 @@
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{BlockingClient, wait_for};
 use dunlin::client::{Method, Request, Response};
+use rustix::process::Signal;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -186,6 +187,18 @@ fn stale_copy_exits_without_displacing_the_original() {
     assert_eq!(a.send(Request::raw(Method::GET, "/readyz")).status, 200);
     assert_readable(&b, group(0), "all");
     assert!(!a.log().contains(ROLLBACK_WARNING));
+
+    // The copy takes over from a paused original, and exits when the original resumes.
+    drop(a);
+    let [mut a] = start(&cluster, ["a"]);
+    a.signal(Signal::STOP);
+    let mut twin = at_free_port(&["--node-data-dir", copy.path().to_str().unwrap()]);
+    twin.wait_for_log(ROLLBACK_WARNING);
+    write(twin.wait_ready(), group(1), "2", &[]);
+    a.signal(Signal::CONT);
+    assert_eq!(wait_for("the copy to exit", || twin.exit_status()), Some(DUPLICATE_IDENTITY), "{}", a.log());
+    assert_readable(&a, 0..2 * KEYS, "all");
+    assert_eq!(a.exit_status(), None);
 
     // Without peers, the copy finds the original at its address in the layout.
     drop((a, b, c));

@@ -175,6 +175,10 @@ impl Node {
         assert!(self.0.terminate().success(), "{}", self.log());
     }
 
+    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
+        self.0.signal(signal);
+    }
+
     /// Returns the exit code if the node has exited. The code is `None` if a signal killed the node.
     pub(crate) fn exit_status(&mut self) -> Option<Option<i32>> {
         self.0.exit_status().map(|status| status.code())

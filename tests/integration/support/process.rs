@@ -89,10 +89,14 @@ impl Process {
         self.child.try_wait().unwrap()
     }
 
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
     /// Sends SIGTERM, unless the process has already exited, and waits for the exit.
     pub(crate) fn terminate(&mut self) -> ExitStatus {
         if self.exit_status().is_none() {
-            kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+            self.signal(Signal::TERM);
         }
         self.child.wait().unwrap()
     }

@@ -94,6 +94,9 @@ pub const DUPLICATE_CHECK_TIME: Duration = Duration::from_millis(1500);
 /// Interval at which the older connection is checked for signs of life during [`DUPLICATE_CHECK_TIME`].
 pub const DUPLICATE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long a starting process keeps dialing its own address in the layout, in case another process is paused there.
+pub const DUPLICATE_SEARCH_TIME: Duration = Duration::from_secs(120);
+
 /// After this long without an acknowledgement, the path is considered interrupted rather than congested. It exceeds any
 /// round-trip time on Earth.
 pub const TRICKLE_AFTER: Duration = Duration::from_millis(300);
