@@ -11,11 +11,15 @@ fn report(seed: u64) -> Report {
 }
 
 #[test]
-fn first_60_seeds_pass() {
+fn first_60_seeds_pass_and_cover_the_common_protocol_paths() {
+    let mut counters = Counters::default();
     for seed in 0..60 {
         let report = report(seed);
         assert!(report.passed(), "{report}");
+        counters.merge(&report.counters);
     }
+    // These seeds are fixed, so they need no margin for chance and must cover as much as 100 arbitrary seeds.
+    assert_eq!(missing_coverage(&counters, 100), Vec::<&str>::new(), "seen:\n{counters}");
 }
 
 #[test]
@@ -24,14 +28,6 @@ fn same_seed_gives_the_same_trace() {
         assert_eq!(report(seed).trace_hash, report(seed).trace_hash);
     }
     assert_ne!(report(1).trace_hash, report(2).trace_hash);
-}
-
-#[test]
-fn first_60_seeds_cover_the_common_protocol_paths() {
-    let mut counters = Counters::default();
-    (0..60).for_each(|seed| counters.merge(&report(seed).counters));
-    // These seeds are fixed, so they need no margin for chance and must cover as much as 100 arbitrary seeds.
-    assert_eq!(missing_coverage(&counters, 100), Vec::<&str>::new(), "seen:\n{counters}");
 }
 
 #[test]

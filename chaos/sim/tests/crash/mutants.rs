@@ -7,10 +7,8 @@ use dunlin_core::base::Mutation;
 use dunlin_core::base::mutation::activate;
 use std::panic::catch_unwind;
 
-/// Asserts that `test` passes normally and fails with `mutation`. Without the clean run, a test that always fails
-/// would appear to detect every mutation.
+/// Asserts that `test` fails with `mutation`. It must be a `#[test]` itself, which shows that it passes otherwise.
 fn assert_detected(mutation: Mutation, test: fn()) {
-    test();
     activate(Some(mutation));
     let outcome = catch_unwind(test);
     activate(None);
