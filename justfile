@@ -8,6 +8,10 @@ dev *args:
 test:
     cargo test --workspace
 
+# Test the export of traces. CI only type-checks this feature, because it needs a second build
+test-otlp:
+    cargo test --workspace --features otlp --test integration traces
+
 # Run every check that a change must pass
 ci:
     .ci/run
