@@ -172,8 +172,7 @@ pub enum ControlEffect {
         /// The message.
         message: TimeMessage,
     },
-    /// Durably replace the stored policies, then pass [`PolicyInput::Persisted`]. If the write fails, the process must
-    /// exit.
+    /// Durably replace the stored policies, as described for [`PolicyEffect::Persist`].
     PersistPolicies(Arc<Policies>),
     /// Send a [`crate::replication::Message::Run`], best effort.
     SendRun {

@@ -49,6 +49,9 @@ pub enum PolicyError {
          remove some namespaces, users or tokens first"
     )]
     Full,
+    /// The node cannot save the change.
+    #[error("the disk of this node is full, so the change was not made; free some space or use another node")]
+    DiskFull,
 }
 
 impl Policies {

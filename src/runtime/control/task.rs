@@ -42,7 +42,7 @@ const DUPLICATE_ADVICE: &str = "a copied data directory must not run alongside t
      add a node, join with an empty directory and a ticket from `dunlin cluster invite`";
 
 /// A file write in progress, if any.
-type Saving = Option<JoinHandle<Result<(), String>>>;
+type Saving<T = ()> = Option<JoinHandle<Result<T, String>>>;
 
 /// The control thread's handles to the rest of the node.
 pub(crate) struct ControlContext {
@@ -74,7 +74,7 @@ pub(super) struct ControlTask {
     /// Whether a peer has shown that this process started from an outdated directory.
     was_rolled_back: bool,
     saving_layouts: Saving,
-    saving_policies: Saving,
+    saving_policies: Saving<PolicyInput>,
     saving_runs: Saving,
     persist_stall: PersistStall,
     /// Pending layout requests by request number.
@@ -140,9 +140,9 @@ impl ControlTask {
                     Some(request) => Next::Request(request),
                     None => break,
                 },
-                next = saved(&mut self.saving_layouts, ControlInput::Persisted) => next,
-                next = saved(&mut self.saving_policies, ControlInput::Policies(PolicyInput::Persisted)) => next,
-                next = saved(&mut self.saving_runs, ControlInput::Runs(RunInput::Persisted)) => next,
+                next = saved(&mut self.saving_layouts, |()| ControlInput::Persisted) => next,
+                next = saved(&mut self.saving_policies, ControlInput::Policies) => next,
+                next = saved(&mut self.saving_runs, |()| ControlInput::Runs(RunInput::Persisted)) => next,
                 Ok(()) = duplicate.changed() => Next::Duplicate(duplicate.borrow_and_update().clone()),
                 Ok(()) = persist_stall.changed() => Next::Publish,
                 () = tokio::time::sleep_until(saved_policies_due), if self.may_use_saved_policies => Next::UseSavedPolicies,
@@ -269,8 +269,8 @@ impl ControlTask {
             Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.persist_stall.clone())));
     }
 
-    /// Saves the policies. A full disk is fatal here, because a node that waited would keep accepting revoked
-    /// credentials. A lack of file descriptors is brief, because the listener then sheds connections.
+    /// Saves the policies. It does not wait for a full disk, because the node would keep accepting revoked credentials.
+    /// A lack of file descriptors is brief, because the listener then sheds connections.
     fn persist_policies(&mut self, policies: Arc<Policies>) {
         self.saving_policies = Some(tokio::spawn(self.policy_writer.clone().save_with_retry(policies)));
     }
@@ -315,6 +315,7 @@ impl ControlTask {
                 ControlEffect::Policies(policies) => {
                     tracing::info!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);
+                    self.policy_writer.on_published(policies);
                     needs_publish = true;
                 }
                 ControlEffect::PoliciesSynced => {
@@ -390,12 +391,12 @@ enum Next {
     Failed(String),
 }
 
-/// Waits for the pending write and yields `persisted` as the next input. Never completes if no write is pending.
-async fn saved(saving: &mut Saving, persisted: ControlInput) -> Next {
+/// Waits for the pending write and converts its result to the next input. Never completes if no write is pending.
+async fn saved<T>(saving: &mut Saving<T>, input: fn(T) -> ControlInput) -> Next {
     let Some(task) = saving else { return std::future::pending().await };
     let saved = task.await.unwrap_or_else(|error| Err(format!("cannot save the cluster state: {error}")));
     *saving = None;
-    saved.map_or_else(Next::Failed, |()| Next::Input(persisted))
+    saved.map_or_else(Next::Failed, |result| Next::Input(input(result)))
 }
 
 fn log_rollback(peer: NodeId, members: &MemberTable) {

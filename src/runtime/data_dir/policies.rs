@@ -1,6 +1,7 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
 use super::identity::replace_file;
+use crate::control::PolicyInput;
 use crate::policy::Policies;
 use crate::runtime::process::error::{ServeError, kind_of};
 use crate::runtime::process::log_throttle::LogThrottle;
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,6 +23,9 @@ const FORMAT: u32 = 1;
 
 /// Interval between attempts to save while the process has no free file descriptor.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Interval between attempts to save policies that took effect while the disk was full.
+const FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Whether a node has ever had all policies of its cluster. Only then does the absence of users on its disk mean that
 /// the cluster had none.
@@ -46,6 +51,10 @@ pub(crate) struct PolicyWriter {
     directory: PathBuf,
     /// Locked during a write.
     saved: Arc<Mutex<SavedPolicies>>,
+    /// Whether the last attempt to save found the disk full.
+    is_full: Arc<AtomicBool>,
+    /// Counts the publications of policies, so that a retry ends once its policies are outdated.
+    published: Arc<AtomicU64>,
 }
 
 #[derive(Serialize)]
@@ -68,19 +77,31 @@ struct Header {
 impl PolicyWriter {
     /// Creates the writer for a file that holds `saved`.
     pub(crate) fn new(directory: PathBuf, saved: SavedPolicies) -> PolicyWriter {
-        PolicyWriter { directory, saved: Arc::new(Mutex::new(saved)) }
+        PolicyWriter {
+            directory,
+            saved: Arc::new(Mutex::new(saved)),
+            is_full: Arc::default(),
+            published: Arc::default(),
+        }
     }
 
     /// Saves the policies on a blocking thread, retrying for as long as the process has no free file descriptor.
-    pub(crate) async fn save_with_retry(self, policies: Arc<Policies>) -> Result<(), String> {
+    /// Returns the response for the policy replicator.
+    pub(crate) async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, String> {
         let mut throttle = LogThrottle::default();
         loop {
             let (writer, policies) = (self.clone(), Arc::clone(&policies));
             let saved = tokio::task::spawn_blocking(move || writer.save(&policies)).await;
-            let Err(error) = saved.map_err(|error| error.to_string())? else { return Ok(()) };
+            let Err(error) = saved.map_err(|error| error.to_string())? else { return Ok(PolicyInput::Persisted) };
             let why = ServeError::from_io(&self.directory.join(POLICIES_FILE), &error).to_string();
-            if kind_of(&error) != DiskErrorKind::TooManyOpenFiles {
-                return Err(why);
+            match kind_of(&error) {
+                DiskErrorKind::TooManyOpenFiles => {}
+                DiskErrorKind::Full => {
+                    tracing::error!(why, "cannot save a change to users, tokens or namespaces");
+                    self.is_full.store(true, Ordering::Relaxed);
+                    return Ok(PolicyInput::DiskFull);
+                }
+                _ => return Err(why),
             }
             if throttle.allows(Instant::now()) {
                 tracing::error!(why, "cannot save a change to users, tokens or namespaces; retrying");
@@ -89,10 +110,34 @@ impl PolicyWriter {
         }
     }
 
+    /// Must be called when `policies` take effect. If a full disk has kept them from being saved, retries in the
+    /// background.
+    pub(crate) fn on_published(&self, policies: Arc<Policies>) {
+        let (writer, number) = (self.clone(), self.published.fetch_add(1, Ordering::Relaxed) + 1);
+        if !self.is_full.load(Ordering::Relaxed) {
+            return;
+        }
+        let is_settled = move || {
+            let mut saved = writer.saved.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_needed =
+                writer.is_full.load(Ordering::Relaxed) && writer.published.load(Ordering::Relaxed) == number;
+            !is_needed || writer.save_locked(&mut saved, &policies).is_ok()
+        };
+        tokio::spawn(async move {
+            while tokio::task::spawn_blocking(is_settled.clone()).await.is_ok_and(|is_settled| !is_settled) {
+                tokio::time::sleep(FULL_RETRY_DELAY).await;
+            }
+        });
+    }
+
     /// Atomically replaces the saved policies.
     fn save(&self, policies: &Policies) -> io::Result<()> {
-        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        self.save_locked(&mut self.saved.lock().unwrap_or_else(PoisonError::into_inner), policies)
+    }
+
+    fn save_locked(&self, saved: &mut SavedPolicies, policies: &Policies) -> io::Result<()> {
         write(&self.directory, policies, saved.history)?;
+        self.is_full.store(false, Ordering::Relaxed);
         saved.policies = policies.clone();
         Ok(())
     }

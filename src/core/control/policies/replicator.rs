@@ -81,6 +81,9 @@ pub enum PolicyInput {
     },
     /// The last [`PolicyEffect::Persist`] is durable.
     Persisted,
+    /// The last [`PolicyEffect::Persist`] has found the disk full. Local writes are refused. Changes from peers take
+    /// effect anyway, because they may revoke credentials, and the driver must save the published policies once it can.
+    DiskFull,
     /// The complete set of peers that are up.
     Peers(BTreeSet<NodeId>),
     /// The deadline has passed.
@@ -97,8 +100,8 @@ pub enum PolicyEffect {
         /// The message.
         message: PolicyMessage,
     },
-    /// Durably replace the stored policies, then pass [`PolicyInput::Persisted`]. At most one write is in flight. If it
-    /// fails, the process must exit.
+    /// Durably replace the stored policies, then pass [`PolicyInput::Persisted`] or [`PolicyInput::DiskFull`]. At most
+    /// one write is in flight. After any other failure, the process must exit.
     Persist(Arc<Policies>),
     /// Apply these policies in place of the previous ones.
     Publish(Arc<Policies>),
@@ -157,6 +160,7 @@ impl PolicyReplicator {
             PolicyInput::Write { request, name, value } => self.write(now, request, vec![(name, value)], effects),
             PolicyInput::WriteAll { request, entries } => self.write(now, request, entries, effects),
             PolicyInput::Persisted => self.persisted(effects),
+            PolicyInput::DiskFull => self.on_disk_full(effects),
             PolicyInput::Peers(peers) => self.set_peers(peers, effects),
             PolicyInput::Tick => {}
         }
@@ -258,6 +262,19 @@ impl PolicyReplicator {
         send(to, message, effects);
         let deferred = std::mem::take(&mut self.deferred_by_saving);
         self.release(deferred, effects);
+    }
+
+    fn on_disk_full(&mut self, effects: &mut Vec<PolicyEffect>) {
+        if !self.deferred_by_saving.iter().any(|deferred| matches!(deferred, Deferred::Written(_))) {
+            return self.persisted(effects);
+        }
+        // This also discards the unsaved changes from peers, which gossip brings again.
+        (self.state, self.saving) = (Arc::clone(&self.saved), None);
+        for deferred in self.deferred_by_saving.drain(..).chain(self.deferred.drain(..)) {
+            if let Deferred::Written(request) = deferred {
+                effects.push(PolicyEffect::Written { request, result: Err(PolicyError::DiskFull) });
+            }
+        }
     }
 
     fn release(&mut self, deferred: Vec<Deferred>, effects: &mut Vec<PolicyEffect>) {

@@ -98,6 +98,24 @@ impl Cluster {
 }
 
 #[test]
+fn full_disk_refuses_a_local_write_but_not_a_change_from_a_peer() {
+    let mut cluster = Cluster::new(2, 1.0);
+    cluster.write(1, "revoked", Some("token"));
+    let message = PolicyMessage::Document(cluster.disks[1].clone().into());
+    let (now, node) = (Now { time: cluster.now, wall: WallTime(1) }, &mut cluster.replicators[0]);
+    let mut on_full_disk = |input| {
+        let mut effects = Vec::new();
+        [input, PolicyInput::DiskFull].into_iter().for_each(|input| node.handle(now, input, &mut effects));
+        effects
+    };
+    let effects = on_full_disk(PolicyInput::Write { request: 7, name: "local".into(), value: Some("x".into()) });
+    let refusal = PolicyEffect::Written { request: 7, result: Err(crate::policy::PolicyError::DiskFull) };
+    assert_eq!(effects[1..], [refusal]);
+    on_full_disk(PolicyInput::Message { from: NodeId(1), message });
+    assert_eq!(**node.policies(), cluster.disks[1]);
+}
+
+#[test]
 fn write_reaches_all_nodes_immediately() {
     let mut cluster = Cluster::new(40, 0.0);
     cluster.write(3, "user/a", Some("1"));

@@ -213,7 +213,7 @@ impl From<AccessError> for Problem {
                 Code::ParameterInvalid
             }
             AccessError::LastAdmin(_) => Code::PreconditionFailed,
-            AccessError::Policy(PolicyError::Full) => Code::DiskFull,
+            AccessError::Policy(PolicyError::Full | PolicyError::DiskFull) => Code::DiskFull,
             AccessError::ShuttingDown => Code::NotReady,
         };
         Problem::new(code, error.to_string())
