@@ -25,27 +25,34 @@ impl Estimate {
         if self.file_bytes > 0.0 { self.live_bytes / self.file_bytes } else { 1.0 }
     }
 
-    /// Samples the segment's key file and checks which sampled records are current.
-    pub(super) fn of<D: Disk>(
+    /// Samples the key files of `segments`, and checks with one call which sampled records are current.
+    pub(super) fn of_all<D: Disk>(
         source: &mut Source<D>,
-        segment: u32,
+        segments: Vec<u32>,
         random: &mut Random,
         is_current: CurrentCheck<'_>,
-    ) -> Result<Estimate, CompactionError> {
-        let file = source.key_file(segment)?;
-        let sampled = file.sample(random, SAMPLED_ENTRIES);
-        let sampled = sampled.map_err(|error| CompactionError::of_key_file(segment, error))?;
-        let to_check = sampled.iter().filter(|entry| entry.kind.may_be_indexed());
-        let records: Vec<RecordRef> = to_check.map(|entry| RecordRef::about(segment, entry)).collect();
-        let results = if records.is_empty() { Vec::new() } else { is_current(&records) };
-        let (mut results, mut live) = (results.into_iter(), 0);
-        for entry in &sampled {
-            let current = entry.kind.may_be_indexed() && results.next().unwrap_or(true);
-            live += if current || source.is_kept_unindexed(segment, entry) { u64::from(entry.length) } else { 0 };
+    ) -> Result<Vec<Estimate>, CompactionError> {
+        let (mut samples, mut records) = (Vec::new(), Vec::new());
+        for segment in segments {
+            let file = source.key_file(segment)?;
+            let sampled = file.sample(random, SAMPLED_ENTRIES);
+            let sampled = sampled.map_err(|error| CompactionError::of_key_file(segment, error))?;
+            let to_check = sampled.iter().filter(|entry| entry.kind.may_be_indexed());
+            records.extend(to_check.map(|entry| RecordRef::about(segment, entry)));
+            samples.push((segment, file.summary().entries, sampled));
         }
-        let each = live as f64 / sampled.len().max(1) as f64;
-        let live_bytes = each * file.summary().entries as f64;
-        let file_bytes = source.file_bytes(segment)? as f64;
-        Ok(Estimate { segment, live_bytes, file_bytes, uses_current_key: source.uses_current_key(segment) })
+        let mut results = if records.is_empty() { Vec::new() } else { is_current(&records) }.into_iter();
+        let mut estimates = Vec::new();
+        for (segment, entries, sampled) in samples {
+            let mut live = 0;
+            for entry in &sampled {
+                let current = entry.kind.may_be_indexed() && results.next().unwrap_or(true);
+                live += if current || source.is_kept_unindexed(segment, entry) { u64::from(entry.length) } else { 0 };
+            }
+            let live_bytes = live as f64 / sampled.len().max(1) as f64 * entries as f64;
+            let (file_bytes, uses_current_key) = (source.file_bytes(segment)? as f64, source.uses_current_key(segment));
+            estimates.push(Estimate { segment, live_bytes, file_bytes, uses_current_key });
+        }
+        Ok(estimates)
     }
 }

@@ -43,6 +43,8 @@ pub struct Compaction<D: Disk> {
     /// The segment number and generation of the output.
     number: (u32, u64),
     stage: Stage<D>,
+    /// The number of segments that one step estimates.
+    estimates_per_step: usize,
     /// The first error. It is permanent, because the failed step's progress is lost and a sync cannot be retried
     /// safely.
     failed: Option<CompactionError>,
@@ -92,7 +94,16 @@ impl<D: Disk> Compaction<D> {
         candidates.sort_by_key(|segment| !source.prioritized.contains(segment));
         candidates.truncate(MAX_ESTIMATED);
         let stage = Stage::Choosing { candidates, estimates: Vec::new() };
-        Compaction { source, options, random, number, stage, failed: None, retired }
+        Compaction { source, options, random, number, stage, estimates_per_step: 1, failed: None, retired }
+    }
+
+    /// Chooses the inputs among at most `segments` segments, which the first step estimates together. This suits a disk
+    /// whose reads cost less than a call of `is_current`.
+    pub fn estimate_at_once(&mut self, segments: usize) {
+        if let Stage::Choosing { candidates, .. } = &mut self.stage {
+            candidates.truncate(segments);
+            self.estimates_per_step = segments;
+        }
     }
 
     /// Takes the handles of the previous compaction's deleted inputs. Closing one frees its disk space and can take
@@ -128,8 +139,9 @@ impl<D: Disk> Compaction<D> {
     fn advance(&mut self, budget_bytes: usize, is_current: CurrentCheck<'_>) -> Result<Progress, CompactionError> {
         match &mut self.stage {
             Stage::Choosing { candidates, estimates } => {
-                if let Some(segment) = candidates.pop() {
-                    estimates.push(Estimate::of(&mut self.source, segment, &mut self.random, is_current)?);
+                let segments = candidates.split_off(candidates.len().saturating_sub(self.estimates_per_step));
+                if !segments.is_empty() {
+                    estimates.extend(Estimate::of_all(&mut self.source, segments, &mut self.random, is_current)?);
                     return Ok(Progress::More);
                 }
                 let estimates = mem::take(estimates);
