@@ -17,6 +17,7 @@ mod data_dir;
 pub mod http;
 pub mod join;
 pub mod maintenance;
+pub mod memory;
 pub mod platform;
 pub mod process;
 pub mod server;

@@ -14,6 +14,7 @@ use super::data_dir::runs::start_run;
 use super::http::{self, HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use super::join::JoinServer;
 use super::maintenance::unknown_files;
+use super::memory::fit_settings;
 use super::process::SHUTDOWN_TIMEOUT;
 pub use super::process::error::ServeError;
 use super::process::open_files::OpenFiles;
@@ -48,6 +49,7 @@ use tokio::sync::{mpsc, watch};
 /// `clock` is the local wall clock, from which the cluster time derives. Certificates are always validated against the
 /// system time.
 pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
+    let settings = fit_settings(settings);
     OpenFiles::raise().report(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
     let epoch: u64 = rand::random();
@@ -60,7 +62,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         authenticator: Arc::clone(&authenticator),
         settings: settings.storage.compression.clone(),
     };
-    let store = open_store(&settings, Arc::clone(&disk), Arc::new(compression), identity.layout.epoch)?;
+    let store = open_store(&settings, Arc::clone(&disk), Arc::new(compression), &identity)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards as usize);
     let (transport, received) = bind_transport(&settings, &identity, &tls, epoch, sharding)?;
     let (http, http_address) = listen(settings.node.http_address)?;
@@ -410,6 +412,7 @@ fn http_state(
         max_listings: limits.max_listings,
     });
     let mut state = HttpState::new(settings.node.name.clone(), service, limits);
+    state.set_durability(settings.storage.durability);
     let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());
     state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
     Ok(state)

@@ -172,7 +172,7 @@ fn invalid_value_error_has_location_and_allowed_values() {
         ("seeds = [\"a\"]", "each a host and a port"),
         ("[tls]\nallow_insecure_http = 1", "node.toml:6:23: tls.allow_insecure_http = 1: expected true or false"),
         ("[storage]\nsegment_bytes = \"64XB\"", "a size from 1MiB to 1GiB"),
-        ("[storage]\ndurability = \"maybe\"", "expected \"fsync\" or \"os\""),
+        ("[storage]\ndurability = \"maybe\"", "\"os\" or \"memory\""),
         ("[defaults]\nr = \"most\"", "\"quorum\""),
         ("[defaults]\ntimeout = 1.5", "defaults.timeout = 1.5: expected a duration from 1ms to 1m"),
         ("[log]\nlevel = { a = 1 }", "\"info\""),

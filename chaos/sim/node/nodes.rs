@@ -154,7 +154,9 @@ impl Nodes {
         let random = cx.stream(Stream::Layout).clone().fork();
         let policies = PolicyReplicator::new(id, self[node].metadata.recover_policies(), random)
             .with_initial_sync(self.iter().map(SimNode::id));
-        Control::new(id, layouts, policies, detector, runs, cx.config().shards).with_actor_gc(actor_gc)
+        Control::new(id, layouts, policies, detector, runs, cx.config().shards)
+            .with_actor_gc(actor_gc)
+            .with_durability(cx.config().durability)
     }
 
     fn layout_replicator(&self, cx: &mut Context, node: usize) -> LayoutReplicator {

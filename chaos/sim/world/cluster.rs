@@ -451,6 +451,9 @@ impl World {
             ControlEffect::SendRun { to, report } => transport.send(cx, nodes, node, &[to], Message::Run(report)),
             ControlEffect::PersistRuns(history) => nodes[node].after_io(cx, ProcessEvent::RunsDurable(history)),
             ControlEffect::RolledBack { .. } => check_rollback(cx, nodes, node),
+            ControlEffect::ModeConflict { peer, .. } => {
+                cx.fail(Property::ValidEffects, format!("node {node} reported that {peer} uses another storage mode"));
+            }
             ControlEffect::View(view) => {
                 check_confirmation(cx, &nodes[node], &view);
                 cx.record(node, "view", bit_mask(nodes.iter().map(|peer| view.is_up(peer.id()))), 0);

@@ -90,7 +90,9 @@ impl ControlMonitor {
 pub(super) fn check_rollback(cx: &mut Context, nodes: &mut Nodes, node: usize) {
     cx.count("rollback: detected");
     nodes[node].metadata.note_rollback_detected();
-    if nodes.disk_losses() == 0 && cx.config().durability == Durability::Fsync {
+    // In in-memory mode, the files that a rollback could affect are never lost.
+    let durability = cx.config().durability;
+    if durability == Durability::Memory || (nodes.disk_losses() == 0 && durability == Durability::Fsync) {
         cx.fail(Property::ValidEffects, format!("node {node} reported a rollback, but no disk has lost data"));
     }
 }

@@ -7,7 +7,7 @@ use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Partitioning;
-use crate::runtime::settings::{Consistency, HostPort, HostPortError, NAME_RULE, is_name};
+use crate::runtime::settings::{Consistency, Durability, HostPort, HostPortError, NAME_RULE, is_name};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -34,6 +34,9 @@ pub(crate) struct Init {
     /// Strong makes all keys strong once all nodes have started. With eventual, only those in strong namespaces are
     #[arg(long, default_value = "eventual")]
     consistency: Consistency,
+    /// Configure all nodes to keep keys and values in memory only
+    #[arg(long)]
+    memory: bool,
     /// Failure domain of each node, such as a rack or region; unlisted nodes share one zone
     #[arg(long, value_name = "NAME=ZONE,...", value_delimiter = ',', value_parser = named_zone)]
     zones: Vec<(String, String)>,
@@ -133,6 +136,7 @@ impl Init {
         }
         let mut plan = Plan::new(self.replicas as usize, partitioning);
         plan.consistency = self.consistency;
+        plan.durability = if self.memory { Durability::Memory } else { Durability::Fsync };
         let mut on_host: BTreeMap<&str, u16> = BTreeMap::new();
         for (name, address) in &self.nodes {
             let before = on_host.entry(address.host()).or_default();

@@ -3,7 +3,7 @@
 use super::files::{AUTHORITY_KEY_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE};
 use crate::base::{ClusterId, NodeId};
 use crate::ring::{Layout, LayoutError, LayoutNode, Partitioning};
-use crate::runtime::settings::{Consistency, HostPort};
+use crate::runtime::settings::{Consistency, Durability, HostPort};
 use std::net::SocketAddr;
 
 /// A new cluster whose files have not been written yet.
@@ -19,6 +19,8 @@ pub(crate) struct Plan {
     pub(crate) issuer: Option<String>,
     /// Whether all keys are strong.
     pub(crate) consistency: Consistency,
+    /// The storage mode of all nodes.
+    pub(crate) durability: Durability,
 }
 
 /// A node of a new cluster.
@@ -51,12 +53,17 @@ impl Plan {
             partitioning,
             nodes: Vec::new(),
             issuer: None,
+            durability: Durability::default(),
             consistency,
         }
     }
 
     fn consistency_setting(&self) -> Option<(&'static str, String)> {
         (self.consistency == Consistency::Strong).then(|| ("cluster.consistency", "strong".into()))
+    }
+
+    fn durability_setting(&self) -> Option<(&'static str, String)> {
+        (self.durability == Durability::Memory).then(|| ("storage.durability", "memory".into()))
     }
 
     /// Returns the (setting, value) pairs for a configuration file that all nodes share.
@@ -69,6 +76,7 @@ impl Plan {
             ("tls.self_issued", "true".into()),
         ];
         settings.extend(self.consistency_setting());
+        settings.extend(self.durability_setting());
         let first = self.nodes.first();
         settings.extend(first.map(|node| ("node.peer_address", format!("0.0.0.0:{}", node.address.port()))));
         if first.is_some_and(|node| !node.https_names.is_empty()) {
@@ -111,6 +119,7 @@ impl PlannedNode {
             ("membership.address", self.membership_listener.to_string()),
         ];
         settings.extend(plan.consistency_setting());
+        settings.extend(plan.durability_setting());
         if plan.issuer.as_ref() == Some(&self.name) {
             settings.push(("tls.authority_key", AUTHORITY_KEY_FILE.into()));
         }

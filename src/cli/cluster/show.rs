@@ -97,6 +97,11 @@ fn status_table(status: &Value) -> String {
         let remedy = "if this lasts while all nodes are up, most voters are lost: see `dunlin cluster recover --help`";
         let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing} ({remedy})");
     }
+    if let Some(memory) = status.get("memory").filter(|memory| !memory.is_null()) {
+        let [data, limit] = ["data_bytes", "limit_bytes"]
+            .map(|name| bytesize::ByteSize(memory.get(name).and_then(Value::as_u64).unwrap_or_default()));
+        let _ = writeln!(out, "in-memory mode: this node has {data} of data, and refuses puts at {limit}");
+    }
     array(status, "hints").iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
     out
 }

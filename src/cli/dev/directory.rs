@@ -5,7 +5,7 @@ use crate::cli::cluster::{AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, Plann
 use crate::ring::Partitioning;
 use crate::runtime::auth::ADMIN_TOKEN_FILE;
 use crate::runtime::process::reserved_port::ReservedPort;
-use crate::runtime::settings::{Consistency, HostPort, Settings, Sources};
+use crate::runtime::settings::{Consistency, Durability, HostPort, Settings, Sources};
 use crate::runtime::storage::disk::RealDisk;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -50,6 +50,7 @@ pub(super) struct DevDirectory {
     /// Keeps the nodes' ports reserved while the nodes are starting or down.
     ports: Vec<ReservedPort>,
     consistency: Consistency,
+    durability: Durability,
 }
 
 #[derive(PartialEq)]
@@ -64,12 +65,22 @@ impl DevDirectory {
         if let Some(directory) = named {
             fs::create_dir_all(&directory).map_err(path_error(&directory))?;
             let directory = directory.canonicalize().map_err(path_error(&directory))?;
-            return Ok(Self { directory, keep: Keep::Always, ports: Vec::new(), consistency: Consistency::Eventual });
+            return Ok(Self::at(directory, Keep::Always));
         }
         let name = format!("dunlin-dev-{:016x}", rand::random::<u64>());
         let directory = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&directory).map_err(path_error(&directory))?;
-        Ok(Self { directory, keep: Keep::WhileRunning, ports: Vec::new(), consistency: Consistency::Eventual })
+        Ok(Self::at(directory, Keep::WhileRunning))
+    }
+
+    fn at(directory: PathBuf, keep: Keep) -> Self {
+        Self { directory, keep, ports: Vec::new(), consistency: Consistency::Eventual, durability: Durability::Fsync }
+    }
+
+    /// Sets the storage mode of a cluster that [`Self::prepare`] creates. An existing cluster is refused if it lacks the
+    /// requested in-memory mode.
+    pub(super) fn set_durability(&mut self, durability: Durability) {
+        self.durability = durability;
     }
 
     /// Sets the consistency of a cluster that [`Self::prepare`] creates.
@@ -94,7 +105,10 @@ impl DevDirectory {
         self.ports = http_ports(count, http_port)?;
         let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
         if found == 0 {
-            create(&Plan { consistency: self.consistency, ..plan(&http)? }, &self.directory)?;
+            create(
+                &Plan { consistency: self.consistency, durability: self.durability, ..plan(&http)? },
+                &self.directory,
+            )?;
         }
         http.into_iter().enumerate().map(|(index, http)| self.node(index, http)).collect()
     }
@@ -115,6 +129,12 @@ impl DevDirectory {
         let text = fs::read_to_string(&file).map_err(path_error(&file))?;
         let settings = Sources { file: file.clone(), text: text.clone(), ..Sources::default() }.load();
         let settings = settings.map_err(|error| error.to_string())?;
+        if self.durability == Durability::Memory && settings.storage.durability != Durability::Memory {
+            let directory = self.directory.display();
+            return Err(format!(
+                "the cluster in {directory} keeps its data on disk; omit --memory, or choose another directory"
+            ));
+        }
         if settings.node.http_address != http {
             replace_file(&file, &with_http_address(&text, http))?;
         }

@@ -14,7 +14,7 @@ mod restarted;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::shutdown::Signals;
-use crate::runtime::settings::Consistency;
+use crate::runtime::settings::{Consistency, Durability};
 use directory::{DevDirectory, DevNode};
 pub(super) use local::LocalCluster;
 use process::{Exited, Processes};
@@ -44,12 +44,16 @@ pub(super) struct Dev {
     /// Strong makes all keys strong, and eventual creates no strong namespace [default: the keys under strong/ are strong]
     #[arg(long)]
     consistency: Option<Consistency>,
+    /// Keep keys and values in memory only. A cluster in DIR keeps the mode that it was created with
+    #[arg(long)]
+    memory: bool,
 }
 
 impl Dev {
     pub(super) fn run(self) -> Result<(), Failure> {
         let mut home = DevDirectory::open(self.data).map_err(Failure::new)?;
         home.set_consistency(self.consistency.unwrap_or_default());
+        home.set_durability(if self.memory { Durability::Memory } else { Durability::Fsync });
         let nodes = home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port).map_err(Failure::new)?;
         block_on(supervise(&nodes, self.consistency)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)
     }

@@ -13,6 +13,7 @@ pub(super) fn as_json(inspection: &Inspection) -> Value {
         let durability = match manifest.durability {
             Durability::Fsync => "fsync",
             Durability::Os => "os",
+            Durability::Memory => "memory",
         };
         let closed = manifest.closed == Closed::Cleanly;
         json!({"actor": manifest.actor.to_string(), "durability": durability, "closed_cleanly": closed})

@@ -40,6 +40,10 @@ pub(super) struct Serve {
     /// unless they are set. Repeat the same command to restart the node, even after the ticket has expired
     #[arg(long, value_name = "TICKET", env = "DUNLIN_JOIN", hide_env_values = true)]
     join: Option<String>,
+    /// Keep keys and values in memory only, like --storage-durability memory. All nodes of a cluster must use the same
+    /// mode. A node that creates a cluster remembers it, and passes it on to the nodes that join
+    #[arg(long, conflicts_with = "storage-durability")]
+    memory: bool,
     /// Exit when standard input is closed
     #[arg(long, hide = true)]
     exit_with_parent: bool,
@@ -49,12 +53,13 @@ pub(super) struct Serve {
 
 impl Serve {
     /// Runs the node with `clock` as its wall clock.
-    pub(super) fn run(self, clock: WallClock) -> Result<(), Failure> {
+    pub(super) fn run(mut self, clock: WallClock) -> Result<(), Failure> {
         if cfg!(feature = "mutants") {
             return Err(Failure::usage(
                 "this binary was built with the `mutants` feature, which injects bugs; it cannot run a node",
             ));
         }
+        self.overrides.0.extend(self.memory.then(|| ("storage-durability".into(), "memory".into())));
         let sources = match &self.config {
             Some(file) => {
                 Sources::of_process(file, self.overrides.0).map_err(|error| Failure::usage(error.to_string()))?

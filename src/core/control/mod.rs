@@ -34,5 +34,5 @@ pub use layouts::{
 };
 pub use plane::{Control, ControlEffect, ControlInput};
 pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
-pub use runs::{RunHistory, RunInput, StoreCheck};
+pub use runs::{ModeConflict, RunHistory, RunInput, StoreCheck};
 pub use view::{PeerState, View};

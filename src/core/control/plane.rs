@@ -2,7 +2,7 @@
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::cluster_time::MAX_SKEW_MS;
-use super::runs::{RunEffect, RunTracker};
+use super::runs::{ModeConflict, RunEffect, RunTracker};
 use super::time_sync::TimeSync;
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
@@ -14,6 +14,7 @@ use crate::membership::{Detector, DetectorEffect, DetectorInput, Identity, Membe
 use crate::policy::{Policies, PolicyError};
 use crate::replication::{LayoutMessage, LayoutTracker, PolicyMessage, RunReport, TimeMessage};
 use crate::ring::Layout;
+use crate::store::Durability;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -188,6 +189,13 @@ pub enum ControlEffect {
         /// The peer whose report started the recovery.
         peer: NodeId,
     },
+    /// Only one of this node and a peer keeps its data in memory. Repeated while they are connected.
+    ModeConflict {
+        /// The peer.
+        peer: NodeId,
+        /// The required reaction.
+        conflict: ModeConflict,
+    },
     /// Apply these policies in place of the previous ones.
     Policies(Arc<Policies>),
     /// The initial policy sync has completed. See [`PolicyEffect::Synced`].
@@ -253,6 +261,12 @@ impl Control {
     /// Sets the actor GC mode. The default is [`ActorGcMode::Never`].
     pub fn with_actor_gc(mut self, mode: ActorGcMode) -> Self {
         self.actor_gc = ActorGcProposer::new(mode);
+        self
+    }
+
+    /// Sets the store's mode. The default is [`Durability::Fsync`].
+    pub fn with_durability(mut self, durability: Durability) -> Self {
+        self.runs.set_durability(durability);
         self
     }
 
@@ -326,6 +340,7 @@ impl Control {
             match effect {
                 RunEffect::Send(to, report) => effects.push(ControlEffect::SendRun { to, report: Box::new(report) }),
                 RunEffect::Persist(history) => effects.push(ControlEffect::PersistRuns(Box::new(history))),
+                RunEffect::ModeConflict(peer, conflict) => effects.push(ControlEffect::ModeConflict { peer, conflict }),
                 RunEffect::RolledBack(peer) => {
                     effects.push(ControlEffect::RolledBack { peer });
                     self.run_layouts(now, LayoutInput::RolledBack, effects);

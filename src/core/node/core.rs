@@ -283,6 +283,17 @@ impl Node {
         self.shards.iter().map(|shard| shard.store().hints().memory_bytes()).sum()
     }
 
+    /// Returns the size of the current records and undelivered hints, with the memory that indexes them. Records count
+    /// with the index's lengths, which are rounded up by at most a quarter.
+    pub fn stored_bytes(&self) -> u64 {
+        let of_shard = |shard: &Shard| {
+            let indexes = shard.store().replicas().map(|(_, replica)| &replica.table().index);
+            let records: u64 = indexes.map(|index| index.record_bytes() + index.memory_bytes() as u64).sum();
+            records + shard.store().hints().total_bytes()
+        };
+        self.shards.iter().map(of_shard).sum()
+    }
+
     /// Returns the number of owned partitions in which this node does not vote on strong keys yet.
     pub fn missing_votes(&self) -> usize {
         self.shards.iter().map(Shard::missing_votes).sum()

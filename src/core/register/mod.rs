@@ -10,6 +10,6 @@ mod state;
 mod transaction;
 mod vote;
 
-pub use state::{KeyChange, PendingWrite, Register, revision_dot, revisions_up_to};
+pub use state::{KeyChange, PendingWrite, Register, revision_at, revision_dot, revisions_up_to};
 pub use transaction::{Attempt, Branch, KeyLock, KeyUpdate, TransactionRecord};
 pub use vote::{RegisterBallot, RegisterHead, RegisterVote, Stamp, VoterId};

@@ -2,11 +2,14 @@
 
 use super::transaction::{Attempt, KeyLock, TransactionRecord};
 use super::vote::{RegisterHead, Stamp};
-use crate::base::{Key, KeyPrefix};
+use crate::base::{Key, KeyPrefix, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Intervals, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// See [`revision_at`].
+const REVISIONS_PER_MS: u64 = 1024;
 
 /// The replicated state of one partition's strong keys, apart from the writes that are already stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -50,6 +53,12 @@ pub struct KeyChange {
 /// Returns the dot under which the write with this revision is stored.
 pub fn revision_dot(revision: u64) -> Dot {
     Dot { actor: Actor::STRONG, counter: revision }
+}
+
+/// Returns the revision at which a recovery at the time `wall` continues. It exceeds all earlier revisions unless a
+/// partition has sustained a million writes per second, and stays below 2^53, the limit of JSON parsers, until 2248.
+pub fn revision_at(wall: WallTime) -> u64 {
+    wall.0.saturating_mul(REVISIONS_PER_MS)
 }
 
 /// Returns the dots of the revisions 1 to `revision`.

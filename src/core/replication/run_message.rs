@@ -1,6 +1,7 @@
 //! The message with which nodes detect a data directory that was rolled back. See docs/internals/rollback.md.
 
 use crate::base::NodeId;
+use crate::store::Durability;
 use serde::{Deserialize, Serialize};
 
 /// How far a node's durable state has advanced. Both counters continue across restarts.
@@ -47,6 +48,10 @@ pub struct RunReport {
     pub admits: bool,
     /// The members to which a confirmed sender has no connection. The receiver need not wait for their reports.
     pub unreachable: Vec<NodeId>,
+    /// Whether the sender's disk is confirmed, so that it serves the cluster.
+    pub is_confirmed: bool,
+    /// The sender's storage mode. Nodes with incompatible modes do not admit each other.
+    pub durability: Durability,
     /// Whether the receiver must respond with a report.
     pub wants_response: bool,
 }

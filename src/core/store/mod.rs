@@ -48,7 +48,7 @@ pub use format::error::{OpenError, ReadError};
 pub use format::finding::{Finding, FindingKind};
 pub use format::location::{LostRecord, RecordLocation, RecordOwner, Relocation, Sequence};
 pub use format::manifest::{Durability, InitialState};
-pub use format::names::is_store_file;
+pub use format::names::{is_segment_file, is_store_file};
 pub(crate) use format::partition_meta::apply_to_vote;
 pub use format::record::{Body, HintBody, Record};
 pub use index::hash_index::Index;

@@ -5,7 +5,8 @@ use super::member_log::{MemberLog, name_of};
 use super::skew_log::SkewLog;
 use crate::base::NodeId;
 use crate::control::{
-    ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, PolicyInput, RunInput, StoreCheck,
+    ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, ModeConflict, PolicyInput, RunInput,
+    StoreCheck,
 };
 use crate::membership::{DetectorInput, MemberEvent, MemberTable};
 use crate::policy::{Policies, PolicyError};
@@ -17,14 +18,17 @@ use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};
 use crate::runtime::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
 use crate::runtime::data_dir::runs::save_runs_with_retry;
+use crate::runtime::data_dir::storage_mode::release_from_memory;
 use crate::runtime::process::error::ServeError;
+use crate::runtime::process::log_throttle::LogThrottle;
+use crate::runtime::settings::{Durability, Settings};
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
 use crate::runtime::transport::{Duplicate, Transport};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -84,16 +88,19 @@ pub(super) struct ControlTask {
     last_request: u64,
     log: MemberLog,
     skew_log: SkewLog,
+    durability: Durability,
+    mode_log: LogThrottle,
 }
 
 impl ControlTask {
     pub(super) fn new(
         control: Control,
         endpoint: DetectorEndpoint,
-        directory: PathBuf,
+        settings: &Settings,
         saved: SavedPolicies,
         context: ControlContext,
     ) -> Self {
+        let directory = settings.node.data_dir.clone();
         Self {
             endpoint: GossipGate::new(endpoint),
             control,
@@ -112,6 +119,8 @@ impl ControlTask {
             last_request: 0,
             log: MemberLog::default(),
             skew_log: SkewLog::default(),
+            durability: settings.storage.durability,
+            mode_log: LogThrottle::default(),
         }
     }
 
@@ -191,6 +200,30 @@ impl ControlTask {
         }
         self.halted = Some(ServeError::IdentityTaken(format!("{evidence}; {DUPLICATE_ADVICE}")));
         self.publish();
+    }
+
+    fn on_mode_conflict(&mut self, peer: NodeId, conflict: ModeConflict) {
+        let layout_name = self.control.view().layouts.newest().node(peer).map(|node| node.name.clone());
+        let name = layout_name.unwrap_or_else(|| peer.to_string());
+        let (theirs, ours, remedy) = match self.durability {
+            Durability::Memory => ("on disk", "in memory", "without --memory and"),
+            Durability::Fsync | Durability::Os => ("in memory", "on disk", "with --memory or"),
+        };
+        let problem = format!(
+            "node {name} keeps its data {theirs} and this node {ours}, but all nodes of a cluster must use the same mode"
+        );
+        match conflict {
+            ModeConflict::Exit => {
+                release_from_memory(&self.directory);
+                let why = format!("{problem}; start this node {remedy} storage.durability = \"memory\"");
+                self.halted = Some(ServeError::Refused(why));
+                self.publish();
+            }
+            ModeConflict::IgnorePeer if self.mode_log.allows(Instant::now()) => {
+                tracing::error!("{problem} (storage.durability); exchanging no data with that node");
+            }
+            ModeConflict::IgnorePeer => {}
+        }
     }
 
     fn begin(&mut self, effects: &mut Vec<ControlEffect>) {
@@ -312,6 +345,7 @@ impl ControlTask {
                     self.was_rolled_back = true;
                     log_rollback(peer, self.control.members());
                 }
+                ControlEffect::ModeConflict { peer, conflict } => self.on_mode_conflict(peer, conflict),
                 ControlEffect::Policies(policies) => {
                     tracing::info!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);

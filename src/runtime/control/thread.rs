@@ -43,9 +43,10 @@ impl ControlThread {
         let policies =
             PolicyReplicator::new(identity.node, identity.policies.clone(), entropy()).with_initial_sync(nodes);
         let control = Control::new(identity.node, layouts, policies, detector, runs, shards)
-            .with_actor_gc(settings.cluster.actor_gc);
+            .with_actor_gc(settings.cluster.actor_gc)
+            .with_durability(settings.storage.durability);
         let saved = SavedPolicies { policies: identity.policies.clone(), history: identity.policy_history };
-        let task = ControlTask::new(control, endpoint, directory.clone(), saved, context);
+        let task = ControlTask::new(control, endpoint, settings, saved, context);
         let thread = std::thread::Builder::new()
             .name("membership".into())
             .spawn(move || {

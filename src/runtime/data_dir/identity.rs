@@ -4,7 +4,7 @@ use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
 use super::runs::RUNS_FILE;
-use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
+use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, IN_MEMORY_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
 use crate::base::{ClusterId, NodeId, WallTime};
 use crate::control::LayoutState;
 use crate::policy::Policies;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 const LAYOUT_FILE: &str = "layout.json";
 
 /// Marks a data directory as part of a new cluster. The store removes the file when it is created.
-const GENESIS_FILE: &str = "genesis";
+pub(super) const GENESIS_FILE: &str = "genesis";
 
 /// The ids of the node and cluster that own the directory.
 const NODE_FILE: &str = "node";
@@ -54,6 +54,7 @@ pub(crate) fn is_own_file(name: &FileName) -> bool {
         INCARNATION_FILE,
         RUNS_FILE,
         ADDRESSES_FILE,
+        IN_MEMORY_FILE,
         SCRUB_POSITION_FILE,
         STAGED_CHANGES_FILE,
     ];

@@ -8,12 +8,16 @@ pub(crate) mod join_files;
 pub(crate) mod layouts;
 pub(crate) mod policies;
 pub(crate) mod runs;
+pub(crate) mod storage_mode;
 
 /// File with a bearer token that grants admin rights on this node. A new token is generated at each start.
 pub const ADMIN_TOKEN_FILE: &str = "admin-token";
 
 /// File with the id and membership address of each node that has moved since the layout was committed, one per line.
 pub(crate) const ADDRESSES_FILE: &str = "addresses";
+
+/// Empty file that marks the directory of a node in in-memory mode.
+pub(crate) const IN_MEMORY_FILE: &str = "in-memory";
 
 /// File with the number of the last segment that the current scrub pass has verified.
 pub(crate) const SCRUB_POSITION_FILE: &str = "scrub-position";

@@ -4,6 +4,7 @@ use super::peer::Peer;
 use super::protocol::path::percent_decoded;
 use super::protocol::response::Response;
 use crate::runtime::auth::{BearerToken, Caller};
+use crate::runtime::settings::Durability;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -23,6 +24,8 @@ pub(super) struct AuditLog {
     /// The current second in the high 40 bits, and the number of denied requests in that second in the low 24 bits.
     window: AtomicU64,
     suppressed: AtomicU64,
+    /// In in-memory mode, keys must not reach the log, which may be a file.
+    durability: Durability,
 }
 
 /// A response extension that describes an admin change. It is not sent to the client.
@@ -57,6 +60,10 @@ impl AuditEntry<'_> {
 }
 
 impl AuditLog {
+    pub(super) fn new(durability: Durability) -> Self {
+        Self { durability, ..Self::default() }
+    }
+
     /// Logs an admin request, whether or not it succeeded.
     pub(super) fn log_admin(&self, entry: &AuditEntry<'_>) {
         let AuditEntry { caller, peer, method, status, change, .. } = entry;
@@ -73,7 +80,13 @@ impl AuditLog {
         }
         let AuditEntry { caller, peer, method, status, .. } = entry;
         let (caller, status, suppressed) = (caller.name(), status.as_u16(), self.suppressed.swap(0, Ordering::Relaxed));
-        let path: String = entry.redacted_path().chars().take(MAX_PATH_CHARACTERS).collect();
+        let mut path: String = entry.redacted_path().chars().take(MAX_PATH_CHARACTERS).collect();
+        if self.durability == Durability::Memory
+            && !path.starts_with("/admin/")
+            && let Some((end, _)) = path.match_indices('/').nth(1)
+        {
+            path.replace_range(end.., "/...");
+        }
         tracing::warn!(target: "dunlin::audit", caller, address = %peer, %method, path, status, suppressed, "denied");
     }
 

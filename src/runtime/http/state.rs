@@ -9,7 +9,7 @@ use super::tls::HttpTls;
 use crate::runtime::cluster::layout_service::LayoutService;
 use crate::runtime::join::JoinServer;
 use crate::runtime::service::{AccessAdmin, KeyValueService};
-use crate::runtime::settings::HostPattern;
+use crate::runtime::settings::{Durability, HostPattern};
 use crate::runtime::strong::StrongAdmin;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
@@ -66,6 +66,11 @@ impl HttpState {
             audit: AuditLog::default(),
             draining: AtomicBool::new(false),
         }
+    }
+
+    /// Keeps keys out of the audit log if `durability` keeps them off the disk.
+    pub(crate) fn set_durability(&mut self, durability: Durability) {
+        self.audit = AuditLog::new(durability);
     }
 
     /// Starts a graceful shutdown: `/readyz` fails, and every response closes its connection.

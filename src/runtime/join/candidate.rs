@@ -289,6 +289,7 @@ impl Candidate {
         }
         let secrets = SECRET_FILES.iter().take(admission.token_secrets.len()).copied().collect::<Vec<_>>();
         let unsaved = UnsavedSettings::new(&self.directory, &admission.name, layout)
+            .with_durability(admission.durability)
             .with("node.seeds", seeds.join(","))
             .with("cluster.secret_file", secrets.join(","));
         if admission.authority_key.is_some() { unsaved.with_authority_key() } else { unsaved }

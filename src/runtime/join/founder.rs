@@ -98,7 +98,8 @@ impl Founder {
         write_durably(directory, secret_file, &rand::random::<[u8; 32]>())?;
         save_identity(directory, (id, cluster), &text)?;
         mark_as_new_cluster(directory, cluster)?;
-        let unsaved = UnsavedSettings::new(directory, &settings.node.name, &layout);
+        let unsaved =
+            UnsavedSettings::new(directory, &settings.node.name, &layout).with_durability(settings.storage.durability);
         Ok(unsaved.with("cluster.secret_file", secret_file.into()).with_authority_key())
     }
 }

@@ -3,6 +3,7 @@
 use super::ticket::Invitation;
 use crate::base::NodeId;
 use crate::policy::Policies;
+use crate::store::Durability;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -72,6 +73,8 @@ pub(super) struct Admission {
     pub(super) seeds: Vec<String>,
     /// The cluster's policies, including users and tokens.
     pub(super) policies: Arc<Policies>,
+    /// The issuer's storage mode. The new node adopts in-memory mode.
+    pub(super) durability: Durability,
 }
 
 impl JoinResponse {

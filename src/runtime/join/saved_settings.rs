@@ -7,7 +7,7 @@ use crate::runtime::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, FOUNDING_FILE, JOINING_FILE, KEY_FILE, SETTINGS_FILE,
 };
 use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Consistency, Settings, file_with};
+use crate::runtime::settings::{Consistency, Durability, Settings, file_with};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -43,6 +43,11 @@ impl UnsavedSettings {
     pub(super) fn with(mut self, name: &'static str, value: String) -> Self {
         self.given.push((name, value));
         self
+    }
+
+    /// Saves in-memory mode, which all nodes of a cluster share. The durable modes are each node's own choice.
+    pub(super) fn with_durability(self, durability: Durability) -> Self {
+        if durability == Durability::Memory { self.with("storage.durability", "memory".into()) } else { self }
     }
 
     /// Makes the node an issuer that passes the CA key on to the nodes that it admits.

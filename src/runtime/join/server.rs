@@ -9,7 +9,7 @@ use crate::base::{ClusterId, NodeId, WallTime};
 use crate::ring::Layout;
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Settings, is_name};
+use crate::runtime::settings::{Durability, Settings, is_name};
 use crate::runtime::tls::certificates::{Authority, CertificateError};
 use crate::runtime::transport::{Close, JoinHandler, Slots};
 use quinn::{Connection, VarInt};
@@ -35,6 +35,7 @@ pub(crate) struct JoinServer {
     shares_authority_key: bool,
     token_secrets: Vec<PathBuf>,
     banned: Vec<NodeId>,
+    durability: Durability,
     members: watch::Receiver<Arc<ClusterSnapshot>>,
     used_tickets: Mutex<UsedTickets>,
     slots: Slots,
@@ -81,6 +82,7 @@ impl JoinServer {
             authority_files: (settings.tls.ca.clone(), key_file.clone()),
             shares_authority_key: settings.tls.share_authority_key,
             token_secrets: settings.cluster.secret_file.clone(),
+            durability: settings.storage.durability,
             banned: settings.cluster.banned.clone(),
             members,
             used_tickets: Mutex::new(UsedTickets::open(&settings.node.data_dir)?),
@@ -192,6 +194,7 @@ impl JoinServer {
             layout,
             seeds: seeds(&members),
             policies: Arc::clone(&members.policies),
+            durability: self.durability,
         })
     }
 
@@ -351,6 +354,7 @@ mod tests {
             authority_files,
             shares_authority_key: false,
             token_secrets: vec![secret],
+            durability: Durability::Fsync,
             banned: vec![NodeId(13)],
             members: watch::channel(Arc::new(ClusterSnapshot::initial(view))).1,
             used_tickets: Mutex::new(UsedTickets::open(directory).unwrap()),

@@ -1,5 +1,6 @@
 //! Backs up the data directory of a running or stopped node. See docs/guide/backup.md.
 
+use crate::runtime::data_dir::IN_MEMORY_FILE;
 use crate::runtime::data_dir::identity::BACKED_UP_FILES;
 use crate::runtime::data_dir::join_files::JOINED_FILES;
 use crate::runtime::process::error::kind_of;
@@ -15,6 +16,10 @@ use std::path::Path;
 /// Files are hard-linked where possible and copied otherwise. The backup is durable when this function returns.
 pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
     let source = RealDisk::open_read_only(data)?;
+    if data.join(IN_MEMORY_FILE).exists() {
+        let why = "this node keeps its data in memory, so back up the cluster with --url instead";
+        return Err(failure("back up", data, &io::Error::other(why)).into());
+    }
     make(data, to).map_err(|error| failure("make", to, &error))?;
     let target = RealDisk::open(to)?;
     let beside: Vec<FileName> =

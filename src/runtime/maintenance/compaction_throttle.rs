@@ -55,7 +55,7 @@ impl CompactionThrottle {
     pub(super) fn pause(&self, spent: u64, clients: Clients, space: DiskSpace) -> Duration {
         let needed = self.written_per_second.saturating_mul(COPIED_PER_WRITTEN);
         let rate = match (clients, space) {
-            (Clients::Idle, _) | (_, DiskSpace::ReserveOnly) => self.max_rate,
+            (Clients::Idle, _) | (_, DiskSpace::CopiesOnly | DiskSpace::ReserveOnly) => self.max_rate,
             (Clients::Active, DiskSpace::Available) => needed.clamp(self.max_rate / MIN_RATE_DIVISOR, self.max_rate),
         };
         Duration::from_secs_f64(spent as f64 / rate.max(1) as f64)
@@ -66,7 +66,7 @@ impl CompactionThrottle {
     pub(super) fn pause_after_freeing(took: Duration, space: DiskSpace) -> Duration {
         match space {
             DiskSpace::Available => took.saturating_mul(PAUSE_FACTOR_AFTER_FREEING).min(MAX_PAUSE_AFTER_FREEING),
-            DiskSpace::ReserveOnly => Duration::ZERO,
+            DiskSpace::CopiesOnly | DiskSpace::ReserveOnly => Duration::ZERO,
         }
     }
 }

@@ -6,6 +6,7 @@ use super::compaction_throttle::CompactionThrottle;
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::base::Time;
 use crate::node::{ClientActivity, DiskSpace, Input};
+use crate::runtime::memory::MemoryBudget;
 use crate::runtime::storage::backend::{NodeDisk, NodeFile};
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::store::Progress;
@@ -24,12 +25,24 @@ const IDLE_CHECK_RATIO: u32 = 6;
 /// Bytes copied between pauses, a few milliseconds of work.
 const STEP_BYTES: usize = 256 << 10;
 
+/// In in-memory mode, the budget decides when to compact, and then any segment with noticeable garbage qualifies.
+const MEMORY_LIVE_SHARE: f64 = 0.95;
+
+/// In in-memory mode, the number of segments that a compaction chooses from. Writes may be waiting for it, so it queries
+/// the shards only once for all of them.
+const MEMORY_CANDIDATES: usize = 24;
+
+/// In in-memory mode, how often an idle compactor checks whether the node is stopping.
+const STOP_POLL: Duration = Duration::from_secs(1);
+
 /// The client activity and disk space that determine the compaction rate.
 pub(crate) struct NodeLoad {
     pub(crate) activity: ClientActivity,
     /// The origin of the core's monotonic time.
     pub(crate) started: Instant,
     pub(crate) space: watch::Receiver<DiskSpace>,
+    /// Present in in-memory mode, in which compaction runs on demand and at full speed.
+    pub(crate) memory: Option<Arc<MemoryBudget>>,
 }
 
 /// Decides which periodic checks can be skipped.
@@ -49,14 +62,14 @@ struct Compactor {
     metrics: Arc<Metrics>,
 }
 
-/// Starts the compaction thread with the given maximum rate. A rate of 0 disables compaction.
+/// Starts the compaction thread with the given maximum rate. A rate of 0 disables compaction on a disk.
 pub(crate) fn start(
     handle: MaintenanceHandle,
     bytes_per_second: u64,
     load: NodeLoad,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
-    if bytes_per_second > 0 {
+    if bytes_per_second > 0 || load.memory.is_some() {
         let throttle = CompactionThrottle::new(bytes_per_second, Instant::now());
         let compactor = Compactor { schedule: CheckSchedule::default(), handle, throttle, load, metrics };
         std::thread::Builder::new().name("compactor".into()).spawn(move || compactor.run())?;
@@ -66,7 +79,18 @@ pub(crate) fn start(
 
 impl Compactor {
     fn run(mut self) {
-        while self.handle.wait(CHECK_INTERVAL).and_then(|()| self.check()).is_ok() {}
+        match self.load.memory.clone() {
+            None => while self.handle.wait(CHECK_INTERVAL).and_then(|()| self.check()).is_ok() {},
+            Some(memory) => while self.serve_request(&memory).is_ok() {},
+        }
+    }
+
+    /// Waits for the budget to request compaction, and compacts until it is satisfied.
+    fn serve_request(&mut self, memory: &MemoryBudget) -> Result<(), Stopped> {
+        if memory.await_request(STOP_POLL) {
+            memory.reclaim(|| self.compact())?;
+        }
+        self.handle.wait(Duration::ZERO)
     }
 
     /// Compacts until no segment is worth compacting.
@@ -80,9 +104,16 @@ impl Compactor {
 
     /// Runs one compaction. Returns false if there was nothing to compact or the compaction did not finish.
     fn compact(&mut self) -> Result<bool, Stopped> {
-        let options = CompactionOptions { seed: rand::random(), lowest_live_share: DEFAULT_LIVE_SHARE };
+        let lowest_live_share = if self.load.memory.is_some() { MEMORY_LIVE_SHARE } else { DEFAULT_LIVE_SHARE };
+        let options = CompactionOptions { seed: rand::random(), lowest_live_share };
         let mut compaction = self.handle.with_log(move |log| log.begin_compaction(options))?;
         self.free(compaction.take_retired())?;
+        match &self.load.memory {
+            // The inputs of the previous compaction have counted as garbage until now.
+            Some(memory) if !memory.needs_compaction() => return Ok(false),
+            Some(_) => compaction.estimate_at_once(MEMORY_CANDIDATES),
+            None => {}
+        }
         loop {
             match compaction.step(STEP_BYTES, &mut |queries| self.handle.check_live(queries)) {
                 Ok(Progress::More) => self.wait_for_budget(compaction.spent_bytes())?,
@@ -117,7 +148,7 @@ impl Compactor {
 
     /// Closes unlinked files one at a time with pauses, because a device that is discarding blocks delays other I/O.
     fn free(&self, files: Vec<NodeFile>) -> Result<(), Stopped> {
-        for file in files {
+        for file in files.into_iter().filter(|_| self.load.memory.is_none()) {
             let begun = Instant::now();
             drop(file);
             let space = *self.load.space.borrow();
@@ -138,11 +169,14 @@ impl Compactor {
 
     /// Pauses after a step that cost `spent` bytes.
     fn wait_for_budget(&mut self, spent: u64) -> Result<(), Stopped> {
+        if self.load.memory.is_some() {
+            return Ok(());
+        }
         if self.throttle.is_due(Instant::now()) {
             let written = self.handle.with_log(|log| log.written_bytes())?;
             self.throttle.record_sample(Instant::now(), written);
         }
-        let NodeLoad { activity, started, space } = &self.load;
+        let NodeLoad { activity, started, space, .. } = &self.load;
         let now = Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX));
         let pause = self.throttle.pause(spent, activity.clients(now), *space.borrow());
         self.handle.wait(pause)

@@ -10,7 +10,7 @@ const MAX_NAMED: usize = 10;
 /// Logs the files that neither the store nor the runtime creates. They are not removed, because they may belong to an
 /// operator, the file system or a newer version.
 pub(crate) fn report(disk: &NodeDisk) {
-    let names = unknown(disk.list().unwrap_or_default());
+    let names = unknown(disk.directory().list().unwrap_or_default());
     if names.is_empty() {
         return;
     }

@@ -122,11 +122,17 @@ settings! {
         "Raise it for distant clients or large values."
     }
 
-    /// The on-disk log.
+    /// The log that stores the keys and values.
     storage: Storage {
-        /// When a write is acknowledged: after fdatasync (fsync), or once the operating system has it (os).
+        /// When a write is acknowledged: after fdatasync (fsync), once the operating system has it (os), or once it is in
+        /// the node's memory (memory). With memory, keys and values never reach the disk, and all nodes must use it.
         durability: Durability = "fsync", Bounds::NONE;
-        "Use os only for data that may be lost in a power failure."
+        "Use os only for data that may be lost in a power failure, and memory for data that may be lost when several \
+         nodes restart at once."
+        /// With durability memory, puts are refused (507) when the data on this node reaches this size. Garbage and
+        /// caches take up to half as much again.
+        max_memory_bytes: Size = "1GiB", Bounds::between(1 << 20, 1 << 44);
+        "Set it to at most half of the memory that the node may use, and to the same value on nodes of equal capacity."
         /// The size of a log segment. A larger record gets a segment big enough to hold it.
         segment_bytes: Size = "64MiB", Bounds::between(1 << 20, 1 << 30);
         "Lower it on small disks, because space is reclaimed one segment at a time."

@@ -56,7 +56,8 @@ impl Choice for Consistency {
 }
 
 impl Choice for Durability {
-    const CHOICES: &'static [(&'static str, Self)] = &[("fsync", Self::Fsync), ("os", Self::Os)];
+    const CHOICES: &'static [(&'static str, Self)] =
+        &[("fsync", Self::Fsync), ("os", Self::Os), ("memory", Self::Memory)];
 }
 
 impl Choice for Compression {

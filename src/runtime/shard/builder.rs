@@ -15,6 +15,7 @@ use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::maintenance::compactor::{self, NodeLoad};
 use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
 use crate::runtime::maintenance::scrubber;
+use crate::runtime::memory::{MemoryBudget, MemoryMeter};
 use crate::runtime::process::error::ServeError;
 use crate::runtime::service::{ConsistencyMap, CoreHandle, REQUEST_QUEUE_CAPACITY};
 use crate::runtime::settings::Settings;
@@ -68,8 +69,9 @@ impl Drivers {
         let shards = sharding.shards();
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
         let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));
-        let (storage, flusher) =
-            StorageHandle::start(&disk, log, &reader, shards, cache.records_bytes, &metrics).map_err(cannot_start)?;
+        let memory = disk.memory().map(|disk| Arc::new(MemoryBudget::new(Arc::clone(disk), settings, shards)));
+        let storage = StorageHandle::start(&disk, log, &reader, shards, cache.records_bytes, memory.clone(), &metrics);
+        let (storage, flusher) = storage.map_err(cannot_start)?;
 
         let (actor_gc, durability) = (settings.cluster.actor_gc, settings.storage.durability);
         let config = NodeConfig { actor_gc, durability, cached_versions: cache.versions, ..settings.repair.timings() };
@@ -78,7 +80,8 @@ impl Drivers {
         let started = parts.clock.started();
 
         let (space_sender, space) = watch::channel(DiskSpace::Available);
-        let load = NodeLoad { activity: node.client_activity(), started: started.into_std(), space: space.clone() };
+        let (activity, space) = (node.client_activity(), memory.as_ref().map_or(space, |memory| memory.space()));
+        let load = NodeLoad { activity, started: started.into_std(), space: space.clone(), memory: memory.clone() };
         let (senders, maintenance) = MaintenanceSenders::new(sharding);
         let threads = start_maintenance(settings, &flusher, &senders, &reader, load, &metrics).map_err(cannot_start)?;
         let space_monitor = SpaceMonitor::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics));
@@ -96,6 +99,7 @@ impl Drivers {
             cluster: parts.cluster,
             lifecycle: parts.lifecycle,
             space,
+            memory: memory.map(MemoryMeter::new),
             statuses: StatusAggregator::new(shards),
             metrics,
             loopback,

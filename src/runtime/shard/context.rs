@@ -7,6 +7,7 @@ use crate::node::DiskSpace;
 use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use crate::runtime::memory::MemoryMeter;
 use crate::runtime::service::ConsistencyMap;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::runtime::transport::Transport;
@@ -25,6 +26,8 @@ pub(super) struct ShardContext {
     pub(super) cluster: watch::Receiver<Arc<ClusterSnapshot>>,
     pub(super) lifecycle: watch::Receiver<Lifecycle>,
     pub(super) space: watch::Receiver<DiskSpace>,
+    /// Present in in-memory mode, in which its budget determines `space`.
+    pub(super) memory: Option<MemoryMeter>,
     pub(super) statuses: StatusAggregator,
     pub(super) metrics: Arc<Metrics>,
     pub(super) loopback: Loopback,

@@ -16,6 +16,7 @@ use crate::node::{Effect, Input, Node, StoreResponse};
 use crate::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use crate::runtime::cluster::snapshot::Lifecycle;
 use crate::runtime::maintenance::handle::MaintenanceRequest;
+use crate::runtime::memory::MemoryMeter;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::storage::flusher::FlushResponse;
 use crate::runtime::storage::handle::{StorageEvent, StorageHandle};
@@ -222,6 +223,9 @@ impl ShardDriver {
             }
         }
         self.storage.flush();
+        if self.context.memory.as_ref().is_some_and(MemoryMeter::is_due) {
+            self.report_memory();
+        }
         // Reuse the buffers, shrinking them after a burst.
         inputs.shrink_to(MAX_TURN_INPUTS);
         effects.shrink_to(MAX_TURN_INPUTS);
@@ -351,6 +355,7 @@ impl ShardDriver {
         self.clients.remove_cancelled();
         self.storage.shrink_cache_by(self.node.hint_memory_bytes());
         self.context.metrics.observe_in_flight(self.shard, self.clients.queue().counts());
+        self.report_memory();
         self.publish_status();
         if let Some(actor) = self.supervisor.as_mut().and_then(NodeSupervisor::take_rotation_retry) {
             self.rotate_actor(actor);
@@ -364,6 +369,8 @@ impl ShardDriver {
         if housekeeping.is_idle() {
             // Insert at the front, so that the first put after an idle period sees the current state.
             inputs.splice(..0, self.poll_disk_space());
+        } else if self.context.memory.is_some() {
+            inputs.splice(..0, self.take_space_change());
         }
         let needs_retry = self.supervisor.as_ref().is_some_and(NodeSupervisor::needs_rotation_retry);
         if !inputs.iter().all(is_routine) || self.is_bootstrapping || needs_retry {
@@ -376,6 +383,16 @@ impl ShardDriver {
         if let Some(supervisor) = &mut self.supervisor {
             supervisor.poll(&self.context);
         }
+        self.take_space_change()
+    }
+
+    fn report_memory(&mut self) {
+        if let Some(memory) = &mut self.context.memory {
+            memory.report(self.shard, self.node.stored_bytes());
+        }
+    }
+
+    fn take_space_change(&mut self) -> Option<Input> {
         let space = &mut self.context.space;
         space.has_changed().unwrap_or(false).then(|| Input::Space(*space.borrow_and_update()))
     }
@@ -415,7 +432,7 @@ mod tests {
     use crate::runtime::process::wall_clock::system_wall_clock;
     use crate::runtime::settings::Sources;
     use crate::runtime::shard::builder::{DriverParts, Drivers};
-    use crate::runtime::storage::disk::RealDisk;
+    use crate::runtime::storage::backend::NodeDisk;
     use crate::runtime::storage::flusher::FlushRequest;
     use crate::runtime::telemetry::metrics::Metrics;
     use crate::runtime::telemetry::status::ClusterStatus;
@@ -538,7 +555,7 @@ mod tests {
         cluster: watch::Receiver<Arc<ClusterSnapshot>>,
         lifecycle: watch::Receiver<Lifecycle>,
     ) -> Drivers {
-        let disk = Arc::new(RealDisk::open(directory).unwrap());
+        let disk = Arc::new(NodeDisk::open(directory).unwrap());
         let (fresh_actor, durability, codec) = (Actor(7), Durability::Fsync, CodecOptions::default());
         let options = OpenOptions { fresh_actor, segment_bytes: 1 << 20, durability, boot: 1, initial_state, codec };
         let store = open(Arc::clone(&disk), options).unwrap();

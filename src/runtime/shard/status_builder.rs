@@ -94,6 +94,7 @@ impl StatusBuilder {
             bootstrap,
             partitions_filling: node.bootstrapping.iter().map(|partition| partition.0).collect(),
             missing_votes: node.missing_votes,
+            memory: None,
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),

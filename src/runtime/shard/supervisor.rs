@@ -7,6 +7,7 @@ use crate::control::{ControlInput, View};
 use crate::node::DiskSpace;
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::maintenance::handle::StopOnDrop;
+use crate::runtime::memory::MemoryMeter;
 use crate::runtime::storage::backend::NodeDisk;
 use crate::runtime::storage::space_monitor::SpaceMonitor;
 use crate::runtime::telemetry::status::ClusterStatus;
@@ -55,7 +56,8 @@ impl NodeSupervisor {
     /// Publishes the node's status, once every shard has reported its own.
     pub(super) fn publish_status(&mut self, context: &ShardContext, view: &View) {
         if let Some((node, partitions)) = context.statuses.merged() {
-            self.status.send_replace(Arc::new(self.status_builder.status(view, &node, partitions)));
+            let (status, memory) = (self.status_builder.status(view, &node, partitions), context.memory.as_ref());
+            self.status.send_replace(Arc::new(ClusterStatus { memory: memory.map(MemoryMeter::status), ..status }));
         }
     }
 

@@ -1,66 +1,81 @@
 //! Chooses the disk that a node runs on, and opens the store on it.
-//!
-//! The rest of the runtime refers to the disk only as [`NodeDisk`], so another backend needs changes only here.
 
-use super::disk::RealDisk;
 use super::encryption::{encryption, key_variable};
+pub use super::node_disk::{NodeDisk, NodeFile};
 use crate::causal::Actor;
+use crate::runtime::data_dir::identity::NodeIdentity;
+use crate::runtime::data_dir::storage_mode::{check_durable, claim_for_memory};
 use crate::runtime::platform::platform;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::process::open_files::OpenFiles;
-use crate::runtime::settings::Settings;
+use crate::runtime::settings::{Durability, Settings};
 use crate::store::{
-    self, CodecOptions, CompressionChoice, Disk, InitialState, OpenError, OpenOptions, OpenOutcome, Opened, Recovered,
+    self, CodecOptions, CompressionChoice, Disk, DiskErrorKind, InitialState, OpenOptions, OpenOutcome, Opened,
+    Recovered,
 };
+use rustix::process::{Resource, Rlimit, setrlimit};
 use std::sync::Arc;
 
-/// The disk of a running node.
-pub type NodeDisk = RealDisk;
-
-/// An open file on a [`NodeDisk`].
-pub(crate) type NodeFile = <NodeDisk as Disk>::File;
-
-/// Opens the disk that the settings select.
+/// Locks the data directory, and opens the disk that the settings select.
 pub(crate) fn open_disk(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError> {
     let directory = &settings.node.data_dir;
-    let disk = RealDisk::open(directory).map_err(|error| ServeError::from_store(directory, &error.into()))?;
-    Ok(Arc::new(disk))
+    let disk = NodeDisk::open(directory).and_then(|disk| disk.lock().map(|()| disk));
+    let disk = disk.map_err(|error| match error.kind {
+        DiskErrorKind::Locked => ServeError::Refused(format!(
+            "{}: another process has locked this data directory; each node needs its own",
+            directory.display()
+        )),
+        _ => ServeError::from_store(directory, &error.into()),
+    })?;
+    if settings.storage.durability != Durability::Memory {
+        return check_durable(directory).map(|()| Arc::new(disk));
+    }
+    // A core dump would write all keys and values to the disk.
+    if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) }) {
+        tracing::warn!(%error, "cannot disable core dumps");
+    }
+    Ok(Arc::new(disk.in_memory()))
 }
 
-/// Locks and recovers the store on `disk`, or creates it. The store gets a new actor of `actor_epoch`.
+/// Recovers the store on `disk`, or creates it. The store gets a new actor.
 pub(crate) fn open_store(
     settings: &Settings,
     disk: Arc<NodeDisk>,
     compression: Arc<dyn CompressionChoice>,
-    actor_epoch: u64,
+    identity: &NodeIdentity,
 ) -> Result<Opened<NodeDisk>, ServeError> {
     let directory = &settings.node.data_dir;
     let encryption = encryption(&settings.storage.encryption_key_file, key_variable().as_deref())
         .map_err(|error| ServeError::Refused(error.to_string()))?;
-    let fresh_actor = Actor::from_random(actor_epoch, rand::random());
+    let (mut initial_state, mut fresh_actor) =
+        (InitialState::Bootstrapping, Actor::from_random(identity.layout.epoch, rand::random()));
+    let mut max_open_segments = OpenFiles::current().budget(settings).segments;
+    if disk.memory().is_some() {
+        let names = disk.directory().list().map_err(|error| ServeError::from_store(directory, &error.into()))?;
+        (initial_state, fresh_actor) = claim_for_memory(directory, &names, identity, fresh_actor)?;
+        max_open_segments = usize::MAX;
+    }
     let options = OpenOptions {
         fresh_actor,
         segment_bytes: u32::try_from(settings.storage.segment_bytes.0).unwrap_or(u32::MAX),
         durability: settings.storage.durability,
         boot: platform().boot_id(),
-        initial_state: InitialState::Bootstrapping,
+        initial_state,
         codec: CodecOptions { compression, encryption },
     };
     let opened = store::open(disk, options).and_then(|opened| opened.renew_actor(fresh_actor));
-    let opened = opened.map_err(|error| match error {
-        OpenError::Locked => ServeError::Refused(format!(
-            "{}: another process has locked this data directory; each node needs its own",
-            directory.display()
-        )),
-        error => ServeError::from_store(directory, &error),
-    })?;
-    opened.reader.set_max_open_segments(OpenFiles::current().budget(settings).segments);
-    log_recovery(&opened.recovered);
+    let opened = opened.map_err(|error| ServeError::from_store(directory, &error))?;
+    opened.reader.set_max_open_segments(max_open_segments);
+    log_recovery(&opened.recovered, settings);
     Ok(opened)
 }
 
-fn log_recovery(recovered: &Recovered) {
+fn log_recovery(recovered: &Recovered, settings: &Settings) {
     match recovered.outcome {
+        _ if settings.storage.durability == Durability::Memory => {
+            let limit = settings.storage.max_memory_bytes.0;
+            tracing::info!(actor = %recovered.actor, limit, "keeping keys and values in memory only");
+        }
         OpenOutcome::New => tracing::info!(actor = %recovered.actor, "new data directory"),
         OpenOutcome::SameActor => tracing::info!(actor = %recovered.actor, "data directory recovered"),
         OpenOutcome::NewActor { reason } => {

@@ -8,9 +8,10 @@ use super::batch_yield::{BatchYield, timed_yield};
 use super::log_jobs::LogJobs;
 use crate::causal::Actor;
 use crate::node::StoreResponse;
+use crate::runtime::memory::MemoryBudget;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::store::{AppendError, Body, Log, Record};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
@@ -65,17 +66,22 @@ pub(crate) enum FlushResponse {
 /// would keep both threads alive after the drivers have exited.
 const JOB_POLL: Duration = Duration::from_millis(20);
 
+/// In in-memory mode, how often the flusher checks whether compaction has caught up, and how long a batch waits at most.
+const COMPACTION_POLL: Duration = Duration::from_millis(1);
+const MAX_COMPACTION_WAIT: Duration = Duration::from_secs(1);
+
 /// Starts the flusher thread with one response channel per shard. The thread exits after `Close` or once the first
 /// shard's driver has exited.
 pub(crate) fn start(
     log: Log<NodeDisk>,
     results: Vec<UnboundedSender<FlushResponse>>,
+    memory: Option<Arc<MemoryBudget>>,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<Sender<FlushRequest>> {
     let (sender, requests) = channel();
     let results = ShardSenders(results);
-    let flusher =
-        Flusher { log, jobs: LogJobs::start()?, requests, shards: results, failing: BTreeSet::new(), metrics };
+    let (jobs, held, failing) = (LogJobs::start()?, VecDeque::new(), BTreeSet::new());
+    let flusher = Flusher { log, jobs, requests, held, memory, shards: results, failing, metrics };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
 }
@@ -84,6 +90,9 @@ struct Flusher {
     log: Log<NodeDisk>,
     jobs: LogJobs,
     requests: Receiver<FlushRequest>,
+    /// Requests that were received while appends waited for compaction. They precede those in `requests`.
+    held: VecDeque<FlushRequest>,
+    memory: Option<Arc<MemoryBudget>>,
     shards: ShardSenders,
     /// Shards with a failed append. Their later appends may depend on it, so they also fail until the shard resumes
     /// (failed-append rule).
@@ -124,6 +133,9 @@ impl Flusher {
         let mut batch_yield = BatchYield::default();
         while going.is_ok() {
             going = self.next().and_then(|first| {
+                if matches!(first, FlushRequest::Appends(_)) {
+                    self.await_compaction()?;
+                }
                 batch_yield.offer(timed_yield);
                 let batch = self.gather(first);
                 self.execute(batch)
@@ -138,8 +150,30 @@ impl Flusher {
         }
     }
 
+    /// Delays appends while an in-memory log has too much garbage. Work on the log overtakes them, because the compactor
+    /// depends on it.
+    fn await_compaction(&mut self) -> Result<(), Exit> {
+        let mut begun = None;
+        while self.memory.as_ref().is_some_and(|memory| memory.must_delay_appends())
+            && begun.get_or_insert_with(Instant::now).elapsed() < MAX_COMPACTION_WAIT
+        {
+            match self.requests.recv_timeout(COMPACTION_POLL) {
+                Ok(FlushRequest::WithLog(work)) => {
+                    self.execute(Batch { barrier: Some(Barrier::WithLog(work)), ..Batch::default() })?;
+                }
+                Ok(request) => self.held.push_back(request),
+                Err(RecvTimeoutError::Timeout) => self.poll_jobs()?,
+                Err(RecvTimeoutError::Disconnected) => return Err(Exit::Stopped),
+            }
+        }
+        Ok(())
+    }
+
     /// Waits for the next request, polling the log job in the meantime.
     fn next(&mut self) -> Result<FlushRequest, Exit> {
+        if let Some(request) = self.held.pop_front() {
+            return Ok(request);
+        }
         while self.jobs.is_running() {
             match self.requests.recv_timeout(JOB_POLL) {
                 Ok(request) => return Ok(request),
@@ -154,6 +188,9 @@ impl Flusher {
     fn gather(&mut self, first: FlushRequest) -> Batch {
         let mut batch = Batch::default();
         let mut next = Ok(first);
+        // A larger batch would add more garbage at once than the budget allows for.
+        let segment_bytes = self.memory.as_ref().map(|memory| memory.segment_bytes() as usize);
+        let max_bytes = segment_bytes.map_or(MAX_BATCH_BYTES, |bytes| MAX_BATCH_BYTES.min(bytes / 4));
         while let Ok(request) = next {
             match request {
                 FlushRequest::Appends(appends) => {
@@ -168,10 +205,10 @@ impl Flusher {
                 FlushRequest::WithLog(work) => batch.barrier = Some(Barrier::WithLog(work)),
                 FlushRequest::Close => batch.barrier = Some(Barrier::Close),
             }
-            if batch.barrier.is_some() || batch.records.len() >= MAX_BATCH_RECORDS || batch.bytes >= MAX_BATCH_BYTES {
+            if batch.barrier.is_some() || batch.records.len() >= MAX_BATCH_RECORDS || batch.bytes >= max_bytes {
                 break;
             }
-            next = self.requests.try_recv();
+            next = self.held.pop_front().map_or_else(|| self.requests.try_recv(), Ok);
         }
         batch
     }
@@ -347,7 +384,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = opened(&directory, segment_bytes).log;
         let (results, flushed) = unbounded_channel();
-        Harness { directory, requests: start(log, vec![results], Arc::default()).unwrap(), flushed }
+        Harness { directory, requests: start(log, vec![results], None, Arc::default()).unwrap(), flushed }
     }
 
     impl Harness {

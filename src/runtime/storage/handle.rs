@@ -9,6 +9,7 @@ use super::record_cache::RecordCache;
 use crate::causal::Actor;
 use crate::node::{Reuse, StoreResponse};
 use crate::ring::PartitionId;
+use crate::runtime::memory::MemoryBudget;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::store::{KeyQuery, Log, Reader, Record, RecordLocation};
 use std::sync::Arc;
@@ -43,10 +44,11 @@ impl StorageHandle {
         reader: &Reader<NodeDisk>,
         shards: usize,
         cache_bytes: u64,
+        memory: Option<Arc<MemoryBudget>>,
         metrics: &Arc<Metrics>,
     ) -> std::io::Result<(Vec<Self>, Sender<FlushRequest>)> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded_channel()).unzip();
-        let flusher = flusher::start(log, senders, Arc::clone(metrics))?;
+        let flusher = flusher::start(log, senders, memory, Arc::clone(metrics))?;
         let mut listings = Some(ListingPool::start(Arc::clone(disk), reader.max_open_segments() / 2, &flusher)?);
         let mut handles = Vec::with_capacity(shards);
         for flushed in receivers {

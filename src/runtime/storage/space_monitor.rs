@@ -33,14 +33,16 @@ impl<D: Disk> SpaceMonitor<D> {
         self.metrics.disk_free(free);
         let wanted = match self.space {
             DiskSpace::Available => self.reserve_bytes,
-            DiskSpace::ReserveOnly => self.reserve_bytes.saturating_add(self.reserve_bytes / HYSTERESIS_DIVISOR),
+            DiskSpace::CopiesOnly | DiskSpace::ReserveOnly => {
+                self.reserve_bytes.saturating_add(self.reserve_bytes / HYSTERESIS_DIVISOR)
+            }
         };
         let space = if free < wanted { DiskSpace::ReserveOnly } else { DiskSpace::Available };
         if space == self.space {
             return None;
         }
         match space {
-            DiskSpace::ReserveOnly => {
+            DiskSpace::CopiesOnly | DiskSpace::ReserveOnly => {
                 tracing::error!(
                     free,
                     reserve = self.reserve_bytes,

@@ -3,6 +3,7 @@
 use super::error::StrongAdminError;
 use crate::base::KeyPrefix;
 use crate::control::{ApplyError, View};
+use crate::register::revision_at;
 use crate::replication::{Outcome, Quorum, Sloppiness, StrongCommand, StrongOperation};
 use crate::ring::{Layout, LayoutError};
 use crate::runtime::auth::Caller;
@@ -31,10 +32,6 @@ const STEP_TIMEOUT_MS: u64 = 5_000;
 
 /// Number of keys that are checked after a switch. More keys exist only if strong writes have begun in the meantime.
 const MAX_CHECKED_KEYS: usize = 1_000;
-
-/// A recovery continues at revision `time in ms * REVISIONS_PER_MS`. That exceeds all earlier revisions unless a
-/// partition has sustained a million writes per second, and stays below 2^53, the limit of JSON parsers, until 2248.
-const REVISIONS_PER_MS: u64 = 1024;
 
 /// Makes prefixes strong, and forces recoveries.
 #[derive(Debug)]
@@ -92,7 +89,7 @@ impl StrongAdmin {
                 break Arc::clone(view.layouts.newest());
             }
             self.check_nodes(&view)?;
-            let base_revision = service.now().0.saturating_mul(REVISIONS_PER_MS);
+            let base_revision = revision_at(service.now());
             match self.propose(&view, view.layouts.newest().with_forced_recovery(base_revision)).await {
                 Err(error) if !is_transient(&error) || Instant::now() >= deadline => return Err(error),
                 _ => pause().await,
@@ -112,6 +109,12 @@ impl StrongAdmin {
         while self.configured == Consistency::Strong && !self.view().layouts.newest().is_strong(b"") {
             match self.make_strong(service, &KeyPrefix::default()).await {
                 Ok(()) => tracing::info!("all keys are strong now"),
+                // These errors name a key, which must not reach the log in in-memory mode.
+                Err(StrongAdminError::NotEmpty(_) | StrongAdminError::WrittenDuringSwitch(_))
+                    if self.durability == Durability::Memory =>
+                {
+                    return ServeError::Refused("cluster.consistency = strong: the cluster has eventual keys".into());
+                }
                 Err(error @ (StrongAdminError::NotEmpty(_) | StrongAdminError::NotDurable)) => {
                     return ServeError::Refused(format!("cluster.consistency = strong: {error}"));
                 }
@@ -141,7 +144,7 @@ impl StrongAdmin {
     }
 
     fn check_nodes(&self, view: &View) -> Result<(), StrongAdminError> {
-        if self.durability != Durability::Fsync {
+        if self.durability == Durability::Os {
             return Err(StrongAdminError::NotDurable);
         }
         let name = |id| view.layouts.versions.iter().find_map(|layout| layout.node(id)).map(|node| node.name.clone());

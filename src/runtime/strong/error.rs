@@ -18,7 +18,7 @@ pub enum StrongAdminError {
     )]
     WrittenDuringSwitch(KeyPrefix),
     /// A vote that a power failure can undo would break linearizability.
-    #[error("strong keys require storage.durability = fsync on all nodes")]
+    #[error("strong keys require storage.durability = fsync or memory on all nodes")]
     NotDurable,
     /// These nodes, separated by commas, are unreachable. Nothing was changed.
     #[error(
@@ -32,7 +32,7 @@ pub enum StrongAdminError {
     ChangeInProgress,
     /// The change was committed, but did not complete in time.
     #[error(
-        "the change was committed but is not complete yet; it continues once all nodes are up and use storage.durability = fsync. `dunlin cluster status` shows the missing votes"
+        "the change was committed but is not complete yet; it continues once all nodes are up and use storage.durability = fsync or memory. `dunlin cluster status` shows the missing votes"
     )]
     Incomplete,
     /// A recovery was requested in a cluster without strong keys.

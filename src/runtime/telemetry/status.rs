@@ -38,6 +38,9 @@ pub struct ClusterStatus {
     /// The number of this node's partitions in which it does not vote on strong keys. If it stays above 0 while all nodes
     /// are up, those partitions have lost most of their voters and need a forced recovery.
     pub missing_votes: usize,
+    /// The memory use of this node's store in in-memory mode, otherwise null.
+    #[schema(required)]
+    pub memory: Option<MemoryStatus>,
     /// Whether the node is ready to serve clients.
     pub ready: bool,
     /// The reasons why the node is not ready.
@@ -51,6 +54,17 @@ pub struct ClusterStatus {
     /// The name of the node that owns each actor, as far as known from gossip.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,
+}
+
+/// The memory use of a store in in-memory mode.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct MemoryStatus {
+    /// The estimated size of the current values and hints, with their keys and indexes, in bytes.
+    pub data_bytes: u64,
+    /// The estimated size of the overwritten and deleted values that compaction has not removed yet, in bytes.
+    pub garbage_bytes: u64,
+    /// The size of the data at which puts are refused (`storage.max_memory_bytes`).
+    pub limit_bytes: u64,
 }
 
 /// A node's id and name.

@@ -10,5 +10,5 @@ mod tracker;
 mod tests;
 
 pub use history::RunHistory;
+pub use tracker::{ModeConflict, RunInput, StoreCheck};
 pub(super) use tracker::{RunEffect, RunTracker};
-pub use tracker::{RunInput, StoreCheck};

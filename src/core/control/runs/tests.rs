@@ -91,6 +91,7 @@ impl Cluster {
                         queue.push_back((node, RunInput::Persisted));
                     }
                     RunEffect::RolledBack(_) => self.detected.push(node),
+                    RunEffect::ModeConflict(..) => panic!("all nodes have the same mode"),
                 }
             }
         }

@@ -4,6 +4,7 @@ use super::history::RunHistory;
 use crate::base::{Mutation, NodeId, Time, broken};
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
+use crate::store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -46,6 +47,15 @@ impl StoreCheck {
     }
 }
 
+/// How a node reacts to a peer of which only one of the two keeps its data in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ModeConflict {
+    /// The two nodes exchange no data.
+    IgnorePeer,
+    /// This node is still starting and the peer serves the cluster, so this node must exit.
+    Exit,
+}
+
 /// An input to the rollback check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RunInput {
@@ -82,6 +92,8 @@ pub(crate) enum RunEffect {
     Persist(RunHistory),
     /// The report of this peer started a recovery. The layouts must be marked as outdated.
     RolledBack(NodeId),
+    /// This peer's storage mode is incompatible.
+    ModeConflict(NodeId, ModeConflict),
 }
 
 /// One node's side of the rollback check.
@@ -89,6 +101,7 @@ pub(crate) enum RunEffect {
 pub(crate) struct RunTracker {
     me: NodeId,
     shards: usize,
+    durability: Durability,
     history: RunHistory,
     /// The connected peers.
     links: BTreeMap<NodeId, Link>,
@@ -190,6 +203,7 @@ impl RunTracker {
         Self {
             me,
             shards: shards.max(1),
+            durability: Durability::default(),
             links: BTreeMap::new(),
             startup: Startup { check, checked_by, unreachable, started_at: None, first_report_at: None },
             rollback: None,
@@ -202,6 +216,10 @@ impl RunTracker {
             saves: Saves::default(),
             history,
         }
+    }
+
+    pub(crate) fn set_durability(&mut self, durability: Durability) {
+        self.durability = durability;
     }
 
     pub(crate) fn check(&self) -> StoreCheck {
@@ -282,6 +300,8 @@ impl RunTracker {
                 return self.on_report(now, from, &report, layouts, effects).into_iter().collect();
             }
             RunInput::Links(links) => self.on_links(now, links),
+            // A log in memory is empty after every start and bootstraps anyway, so that is no rollback.
+            RunInput::Appended(_) if self.durability == Durability::Memory => {}
             RunInput::Appended(sequence) => self.durable.log = self.durable.log.max(sequence),
             RunInput::LayoutsSaved => {
                 self.history.position_mut().layouts += 1;
@@ -323,6 +343,12 @@ impl RunTracker {
         let link = self.links.get_mut(&from).filter(|link| is_current && link.boot_id == report.sender.boot_id)?;
         if report.serial <= link.serial {
             return None;
+        }
+        if !self.durability.is_compatible_with(report.durability) {
+            let must_exit = report.is_confirmed && self.startup.check != StoreCheck::Confirmed;
+            let conflict = if must_exit { ModeConflict::Exit } else { ModeConflict::IgnorePeer };
+            effects.push(RunEffect::ModeConflict(from, conflict));
+            return report.wants_response.then_some(from);
         }
         (link.serial, link.admits) = (report.serial, report.admits);
         if report.admits {
@@ -391,6 +417,8 @@ impl RunTracker {
             recorded: self.history.of_peer(peer),
             admits: self.admits(peer),
             unreachable,
+            is_confirmed: self.check() == StoreCheck::Confirmed,
+            durability: self.durability,
             wants_response: false,
         })
     }

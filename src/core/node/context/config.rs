@@ -39,7 +39,7 @@ pub struct NodeConfig {
     /// Budget for hints, on disk and in memory together, in bytes. Above it, the node refuses new hints and the
     /// coordinator tries another fallback.
     pub hint_bytes: u64,
-    /// When the store acknowledges appends. A node votes on strong keys only with [`Durability::Fsync`].
+    /// When the store acknowledges appends. A node with [`Durability::Os`] does not vote on strong keys.
     pub durability: Durability,
 }
 

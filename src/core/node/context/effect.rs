@@ -171,6 +171,8 @@ pub enum NodeEvent {
     StrongRoundFailed,
     /// A proposer added or removed a voter.
     VotersChanged,
+    /// In in-memory mode, a proposer started to replace a register whose voters had restarted.
+    RegisterRebuilt,
     TransactionCommitted,
     /// An attempt to commit was aborted. The coordinator may start another one.
     TransactionAborted,

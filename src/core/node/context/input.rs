@@ -86,6 +86,9 @@ pub enum DiskSpace {
     /// All writes are accepted.
     #[default]
     Available,
+    /// The node coordinates no puts, but still stores the copies of other nodes' puts. Replicas that reach a common limit
+    /// at slightly different times then refuse a put outright, instead of leaving its outcome unknown.
+    CopiesOnly,
     /// Only the reserve for deletes, repair and compaction is left. Puts are refused before a dot is allocated
     /// (failed-append rule).
     ReserveOnly,

@@ -261,7 +261,7 @@ impl Write {
 
     /// Checks that the local store can take the write now.
     fn check_store(&self, cx: &mut Context, store: &LocalStore) -> Result<(), Failure> {
-        if self.content.is_some() && store.space() == DiskSpace::ReserveOnly {
+        if self.content.is_some() && store.space() != DiskSpace::Available {
             return Err(Failure::DiskFull);
         }
         if self.copies.role() == CopyKind::Hint && !store.hints().has_room() {

@@ -39,7 +39,12 @@ impl HintTable {
 
     /// Returns whether another hint may be stored. At the limit new hints are refused; existing ones are never evicted.
     pub(crate) fn has_room(&self) -> bool {
-        self.usage.bytes + self.memory_bytes() < self.limit_bytes
+        self.total_bytes() < self.limit_bytes
+    }
+
+    /// Returns the size of the hints in the log and in memory together.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.usage.bytes + self.memory_bytes()
     }
 
     /// Returns the estimated memory use, assuming short keys.

@@ -17,11 +17,12 @@ pub(super) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongRe
 
 /// Returns whether this node may vote on a partition's register and report its vote.
 ///
-/// Its disk must keep votes across a power loss, and its peers must have confirmed that the disk was not rolled back.
+/// Its store must keep all votes across a power loss, or lose the voter id with them. Its peers must have confirmed that
+/// the disk was not rolled back.
 pub(super) fn may_vote(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
     cx.is_replica(partition)
         && cx.view.store_check == StoreCheck::Confirmed
-        && cx.config.durability == Durability::Fsync
+        && cx.config.durability != Durability::Os
         && !store.get(partition).is_some_and(Replica::is_corrupt)
 }
 

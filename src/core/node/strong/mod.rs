@@ -145,8 +145,10 @@ impl Strong {
                 }
                 let promised = store.replica(partition).pending_vote().promised;
                 let proposal = Proposal::new(caller, step, cx.now.time, Duration::from_millis(timeout_ms));
+                let durability = cx.config.durability;
                 self.executor.enter(cx, |io| {
-                    let proposer = self.proposers.entry(partition).or_insert_with(|| proposer::spawn(io, partition));
+                    let spawn = || proposer::spawn(io, partition, durability);
+                    let proposer = self.proposers.entry(partition).or_insert_with(spawn);
                     proposer.submit(proposal, promised);
                 });
             }

@@ -4,15 +4,16 @@
 
 use super::edit::Edit;
 use super::executor::Io;
-use super::voters::{Voters, first_register, has_lasting_voter_id, next_voters};
+use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters};
 use super::{read, replicate};
 use crate::base::{Mutation, Time, broken};
 use crate::causal::DotSet;
 use crate::node::context::{Context, DiskSpace, NodeEvent};
 use crate::node::local::{LocalStore, StrongCaller};
-use crate::register::{Register, RegisterBallot, RegisterVote, Stamp};
+use crate::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use crate::replication::{Failure, Step, StepResult, StrongRequest, StrongResponse};
 use crate::ring::PartitionId;
+use crate::store::Durability;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt};
@@ -82,6 +83,7 @@ enum Maintenance {
 struct Proposer {
     io: Io,
     partition: PartitionId,
+    durability: Durability,
     handle: ProposerHandle,
     inputs: UnboundedReceiver<Input>,
     id: u64,
@@ -107,18 +109,19 @@ pub(super) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, st
     if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {
         return Err(Failure::NotReady);
     }
-    if store.space() == DiskSpace::ReserveOnly && step.new_bytes().is_some() {
+    if store.space() != DiskSpace::Available && step.new_bytes().is_some() {
         return Err(Failure::DiskFull);
     }
     Ok(())
 }
 
 /// Starts the proposer of a partition. It runs for as long as the shard exists.
-pub(super) fn spawn(io: &Io, partition: PartitionId) -> ProposerHandle {
+pub(super) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> ProposerHandle {
     let (sender, inputs) = unbounded();
     let proposer = Proposer {
         io: io.clone(),
         partition,
+        durability,
         handle: ProposerHandle(sender.clone()),
         inputs,
         id: io.random(),
@@ -235,7 +238,11 @@ impl Proposer {
         let view = self.io.view();
         let (layouts, owners) = (&view.layouts, view.layouts.replicas(self.partition));
         let generation = layouts.newest().strong_generation().ok_or(Failure::NotReady)?;
-        let ballot = RegisterBallot { generation, number: self.highest_ballot.number + 1, proposer: self.id };
+        // In memory, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
+        let in_memory = self.durability == Durability::Memory;
+        let floor = if in_memory { revision_at(self.io.now().wall) } else { 0 };
+        let ballot =
+            RegisterBallot { generation, number: floor.max(self.highest_ballot.number + 1), proposer: self.id };
         let reachable = owners.iter().filter(|node| view.is_up(**node)).count();
         if layouts.versions.len() == 1 && reachable <= owners.len() / 2 {
             return Err(Failure::TooFewReplicas { required: owners.len() / 2 + 1, reachable });
@@ -263,9 +270,13 @@ impl Proposer {
             // from all owners (generation rule).
             let may_start = current.is_none() && layouts.oldest().strong_generation() != Some(generation);
             let has_all = owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner));
-            if let Some(stored) = all_stored.as_ref().filter(|_| may_start && has_all) {
+            let is_lost = in_memory && may_rebuild(highest.as_deref(), &voters, generation);
+            if let Some(stored) = all_stored.as_ref().filter(|_| (may_start || is_lost) && has_all) {
+                if !may_start {
+                    self.io.emit(NodeEvent::RegisterRebuilt);
+                }
                 let place = (layouts.newest().partitioning, self.partition);
-                let mut register = first_register(highest.as_deref(), stored, &voters, generation, place);
+                let mut register = first_register(highest.as_deref(), stored, &voters, generation.max(floor), place);
                 register.head.voters.retain(|node, _| layouts.newest().is_primary(self.partition, *node));
                 register.head.stamp = Stamp { ballot, round: 0 };
                 return Ok(register);

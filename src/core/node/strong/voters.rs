@@ -50,7 +50,20 @@ pub(super) fn has_lasting_voter_id(layouts: &LiveLayouts, partition: PartitionId
         && layouts.owned_since(partition, node).is_some_and(|since| since <= acknowledged)
 }
 
-/// Returns the first register of a generation. `highest` is the highest register that any owner has, and `stored` the
+/// Returns whether an in-memory cluster replaces a register that has no quorum among `voters`, the current voter ids of
+/// all owners (rebuild rule). `highest` is the highest register that any owner has.
+///
+/// If no voter is left, there is nothing to wait for. If all owners were voters and half are left, those know every
+/// chosen write. Otherwise an operator must accept that the remaining voters may have outdated values.
+pub(super) fn may_rebuild(highest: Option<&Register>, voters: &Voters, generation: u64) -> bool {
+    highest.is_none_or(|Register { head, .. }| {
+        let left = head.voters.iter().filter(|(node, voter)| voters.get(node) == Some(voter)).count();
+        head.generation() <= generation
+            && (left == 0 || (2 * left == voters.len() && head.voters.len() == voters.len()))
+    })
+}
+
+/// Returns the first register of a generation, or a rebuilt one. `highest` is the highest register that any owner has, and `stored` the
 /// revisions that any owner has stored. `voters` holds the current voter ids of all owners.
 ///
 /// In a forced recovery, some revisions may be lost. They are stored as writes without effect, together with the jump

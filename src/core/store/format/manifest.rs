@@ -26,12 +26,22 @@ pub(crate) enum DirectoryKind {
 }
 
 /// The point at which an append is acknowledged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Durability {
     /// After `fdatasync`.
+    #[default]
     Fsync,
     /// After the write reaches the page cache. It survives a process crash but not a machine crash.
     Os,
+    /// After the write reaches a [`Disk`] in the memory of the process. Every start begins with an empty store.
+    Memory,
+}
+
+impl Durability {
+    /// Returns whether nodes with these two modes may belong to one cluster: both keep data in memory, or neither does.
+    pub fn is_compatible_with(self, other: Durability) -> bool {
+        (self == Durability::Memory) == (other == Durability::Memory)
+    }
 }
 
 /// The state of a partition before its first record.

@@ -119,6 +119,11 @@ pub fn is_store_file(name: &FileName) -> bool {
     own.contains(name) || markers.contains(name) || is_unfinished(name) || is_evidence_of_log(name)
 }
 
+/// Returns whether this file holds records: a segment, or one that is still being written.
+pub fn is_segment_file(name: &FileName) -> bool {
+    segment_of(name).is_some() || is_unfinished(name)
+}
+
 /// Returns whether this file can exist only after a log was started. A directory that has one is never new.
 pub(crate) fn is_evidence_of_log(name: &FileName) -> bool {
     [poison_marker_name(), verify_marker_name()].contains(name)

@@ -161,7 +161,7 @@ impl<F> SegmentAllocator<F> {
     fn preferred_space(&self) -> Space {
         match self.durability {
             Durability::Fsync => Space::Zeroed,
-            Durability::Os => Space::Reserved,
+            Durability::Os | Durability::Memory => Space::Reserved,
         }
     }
 }

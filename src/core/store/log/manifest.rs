@@ -83,7 +83,7 @@ impl ManifestStore {
     /// Returns the task that seals `tail`, which must directly follow the sealed segments.
     pub(super) fn seal_task(&self, tail: Arc<TailSegment>) -> SealTask {
         let SealedLog { through, checkpoint, .. } = self.current.sealed;
-        SealTask { tail, before: self.meta_state.clone(), through, checkpoint }
+        SealTask { tail, before: self.meta_state.clone(), through, checkpoint, durability: self.current.durability }
     }
 
     /// Returns whether the state that `task` started from is still current.

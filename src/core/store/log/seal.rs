@@ -10,7 +10,8 @@ use crate::store::format::meta_state::MetaState;
 use crate::store::format::sealed::{CheckpointStamp, SealedSegment};
 use crate::store::key_file::write_key_file;
 use crate::store::segment::tail::TailSegment;
-use crate::store::{Disk, DiskError, Sequence};
+use crate::store::{Disk, DiskError, Durability, Sequence};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The inputs for sealing one segment.
@@ -22,6 +23,7 @@ pub(super) struct SealTask {
     pub(super) through: Sequence,
     /// The checkpoint to replace.
     pub(super) checkpoint: Option<CheckpointStamp>,
+    pub(super) durability: Durability,
 }
 
 /// The changes to the manifest that complete a seal.
@@ -40,9 +42,11 @@ impl SealTask {
         after.apply(&self.tail.delta);
         let key_file = write_key_file(disk, &self.tail.run)?;
         let through = self.through.max(self.tail.highest());
+        // A store in memory is never recovered, and its votes can hold more data than a segment.
+        let votes = if self.durability == Durability::Memory { &BTreeMap::new() } else { &after.votes };
         let checkpoint = match self.checkpoint {
             Some(stamp) if stamp.sequence == through => stamp,
-            _ => Checkpoint::of(&after, through, encrypt_votes(&after.votes, through, self.tail.run.segment_key()))
+            _ => Checkpoint::of(&after, through, encrypt_votes(votes, through, self.tail.run.segment_key()))
                 .write(disk)?,
         };
         sync_directory(disk)?;

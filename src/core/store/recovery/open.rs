@@ -20,7 +20,7 @@ pub const DEFAULT_SEGMENT_BYTES: u32 = 64 << 20;
 #[derive(Debug, Clone)]
 pub struct OpenOptions {
     /// A randomly generated actor, used if the store needs a new one. It is made provisional if the directory may be
-    /// out of date with the actor GC epoch.
+    /// out of date with the actor GC epoch. With [`Durability::Memory`], that is left to the caller.
     pub fresh_actor: Actor,
     /// The size of a new segment in bytes. A larger batch gets a segment of its own.
     pub segment_bytes: u32,
@@ -116,6 +116,8 @@ fn next_manifest(options: &OpenOptions, dir_scan: &DirectoryScan, plan: &Recover
     };
     let actor = match (plan.outcome, known) {
         (OpenOutcome::SameActor, Some(manifest)) => manifest.actor,
+        // An empty store in memory says nothing about the layouts on disk. The caller knows whether they are intact.
+        _ if options.durability == Durability::Memory => options.fresh_actor,
         (outcome, known) if is_gc_epoch_current(outcome, initial_state, known) => options.fresh_actor,
         _ => options.fresh_actor.provisional(),
     };

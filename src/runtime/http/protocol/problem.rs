@@ -200,7 +200,8 @@ impl From<Failure> for Problem {
             }
             Failure::DiskFull => Problem::transient(
                 Code::DiskFull,
-                "free disk space is below the reserve; puts are rejected, but deletes are still accepted",
+                "free disk space is below the reserve, or the data has reached storage.max_memory_bytes in in-memory \
+                 mode; puts are rejected, but deletes are still accepted",
             ),
             Failure::TooManySiblings { limit } => sibling_limit(limit, "siblings"),
             Failure::SiblingsTooLarge { limit } => sibling_limit(limit, "bytes of siblings"),

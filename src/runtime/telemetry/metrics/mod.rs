@@ -1,6 +1,7 @@
 //! A node's metrics, exported in the OpenMetrics text format. Metric names are a stable interface.
 
 mod clocks;
+mod memory;
 mod partitions;
 mod peers;
 mod process;
@@ -13,6 +14,7 @@ use crate::node::NodeEvent;
 use crate::replication::Outcome;
 use crate::runtime::transport::TransportCounters;
 use clocks::ClockMetrics;
+use memory::MemoryMetrics;
 use partitions::PartitionMetrics;
 use peers::PeerMetrics;
 use process::ProcessMetrics;
@@ -53,6 +55,7 @@ pub struct Metrics {
     partitions_bootstrapping: Gauge,
     transfers: TransferMetrics,
     holdings: PartitionMetrics,
+    memory: MemoryMetrics,
     peers: PeerMetrics,
     clocks: ClockMetrics,
     quorums: QuorumMetrics,
@@ -142,6 +145,7 @@ impl Metrics {
             partitions_bootstrapping: Gauge::default(),
             transfers: TransferMetrics::default(),
             holdings: PartitionMetrics::default(),
+            memory: MemoryMetrics::default(),
             peers: PeerMetrics::default(),
             clocks: ClockMetrics::default(),
             quorums: QuorumMetrics::default(),
@@ -195,6 +199,7 @@ impl Metrics {
         );
         self.transfers.register(registry);
         self.holdings.register(registry);
+        self.memory.register(registry);
         self.peers.register(registry);
         self.clocks.register(registry);
         self.quorums.register(registry);
@@ -370,6 +375,7 @@ impl Metrics {
         self.transfers.observe(status);
         self.holdings.observe(status);
         self.clocks.observe(status);
+        self.memory.observe(status.memory.unwrap_or_default());
         self.layout_version.set(gauge(status.layout_version));
         self.live_layouts.set(gauge(status.live_layouts as u64));
         self.ready.set(i64::from(status.ready));

@@ -111,6 +111,7 @@ pub(crate) fn status() -> ClusterStatus {
         transfers: vec![TransferStatus { owner: "n2".into(), copies: 3, bytes: 70, ..TransferStatus::default() }],
         transfer_idle_seconds: 4,
         missing_votes: 0,
+        memory: None,
         ready: true,
         reasons: Vec::new(),
         rows: Arc::new(rows.collect()),
