@@ -52,5 +52,8 @@ pub use machine::{
     RotationResult,
 };
 pub use oracle::{WriteId, WriteSet, value_of, write_of};
-pub use run::{ChurnReport, ClockSize, Report, Shrunk, actor_churn, missing_coverage, run, run_reduced, shrink};
+pub use run::{
+    ChurnReport, ClockSize, Report, RestartReport, Shrunk, actor_churn, memory_restarts, missing_coverage, run,
+    run_reduced, shrink,
+};
 pub use scenario::{Scenario, ScenarioError, example_steps};

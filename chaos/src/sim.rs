@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dunlin_core::base::Random;
+use dunlin_core::store::Durability;
 use dunlin_sim::{
     Counters, DunlinMachine, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, run_reduced, shrink,
 };
@@ -34,6 +35,9 @@ pub(crate) struct SimCommand {
     /// Run only the seeds that request actor GC
     #[arg(long)]
     actor_gc: bool,
+    /// Run only the seeds that use in-memory mode
+    #[arg(long)]
+    memory: bool,
     /// Disable all faults
     #[arg(long)]
     no_faults: bool,
@@ -58,7 +62,7 @@ const REDUCING_OPTIONS: [&str; 8] =
     ["no_faults", "without", "nodes", "clients", "keys", "operations", "duration_ms", "schedule"];
 
 /// The other options that do not apply to scenarios.
-const RANDOM_RUN_OPTIONS: [&str; 3] = ["layout_changes", "actor_gc", "shrink"];
+const RANDOM_RUN_OPTIONS: [&str; 4] = ["layout_changes", "actor_gc", "memory", "shrink"];
 
 /// The combined results of all seeds.
 struct Summary {
@@ -140,7 +144,7 @@ impl SimCommand {
 
     /// Returns whether all seeds run without restrictions, which the coverage assertions require.
     fn is_unrestricted(&self) -> bool {
-        let selects = self.layout_changes || self.actor_gc || self.scenario.is_some();
+        let selects = self.layout_changes || self.actor_gc || self.memory || self.scenario.is_some();
         !selects && self.reduction == Reduction::default()
     }
 
@@ -148,6 +152,7 @@ impl SimCommand {
         let config = self.reduction.draw(&mut Random::from_seed(seed));
         (!self.layout_changes || config.layout_changes.is_some())
             && (!self.actor_gc || config.actor_gc_requests.is_some())
+            && (!self.memory || config.durability == Durability::Memory)
     }
 
     fn run_seed(&self, seed: u64, scenario: Option<&Scenario>) -> Report {

@@ -211,7 +211,7 @@ pub struct RunConfig {
     pub fault_interval: Duration,
     /// The maximum size of the hints on a node in bytes.
     pub hint_bytes: u64,
-    /// Whether appends wait for fsync.
+    /// Whether appends wait for fsync, and whether the store survives a restart.
     pub durability: Durability,
     /// The nodes that take part in the liveness phase.
     pub survivors: Survivors,
@@ -309,6 +309,7 @@ impl RunConfig {
         config.draw_hint_bytes(&mut fork.fork());
         config.draw_node_config(&mut fork.fork());
         config.draw_strong(&mut fork.fork());
+        config.draw_memory(&mut fork.fork());
         config
     }
 
@@ -438,6 +439,23 @@ impl RunConfig {
             // Creating the namespace is a layout change, which waits for every node.
             self.survivors = Survivors::All;
         }
+    }
+
+    /// Uses in-memory mode in one of eight runs with the real control plane and a fixed replication factor.
+    fn draw_memory(&mut self, random: &mut Random) {
+        if self.detection == Detection::Real && !self.changes_replicas() && random.chance(0.125) {
+            self.keep_data_in_memory();
+        }
+    }
+
+    /// Switches to in-memory mode, in which crashes take the place of all faults of the store's disk.
+    fn keep_data_in_memory(&mut self) {
+        use Fault::{Corruption, DiskLoss, PowerCut, ReadErrors, SyncError};
+        self.faults.retain(|fault| !matches!(fault, PowerCut | DiskLoss | SyncError | Corruption | ReadErrors));
+        self.faults.insert(Fault::Crash);
+        // A restarted node bootstraps, which needs more than a quorum of the nodes.
+        (self.durability, self.survivors) = (Durability::Memory, Survivors::All);
+        (self.scrub, self.deaths) = (None, false);
     }
 
     /// Returns whether layout changes may change the replication factor.

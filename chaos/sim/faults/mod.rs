@@ -19,5 +19,6 @@ pub(crate) use actor_gc::ActorGcOperator;
 pub(crate) use disk_loss::restore_cluster;
 pub(crate) use layouts::LayoutOperator;
 pub(crate) use policies::PolicyOperator;
+pub(crate) use process::{restart_all_in_memory, restart_in_memory};
 pub(crate) use scheduler::FaultScheduler;
 pub(crate) use strong::StrongOperator;

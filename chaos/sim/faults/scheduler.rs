@@ -6,6 +6,7 @@ use super::{clock, corruption, disk, network, process};
 use crate::config::Fault;
 use crate::engine::{Context, Event, NO_NODE, Phase};
 use crate::world::World;
+use dunlin_core::store::Durability;
 use std::time::Duration;
 
 /// Chooses the time, class and target node of each fault.
@@ -61,6 +62,9 @@ impl FaultScheduler {
             Fault::SyncError => return disk::fail_sync(world, node),
             Fault::Corruption => return corruption::inject(world, node),
             Fault::WrongDetection => return network::invert_detection(world, node),
+            Fault::Crash if world.cx.config().durability == Durability::Memory => {
+                return process::crash_in_memory(world, node);
+            }
             Fault::Crash => process::crash(world, node),
             Fault::PowerCut => disk::cut_power_soon(world, node),
             Fault::Partition => network::partition(world),

@@ -5,6 +5,7 @@ use crate::engine::{Phase, Stream};
 use crate::workload::STRONG_PREFIX;
 use crate::world::World;
 use dunlin_core::base::KeyPrefix;
+use dunlin_core::store::Durability;
 use std::sync::Arc;
 
 /// The probability per inspection of forcing a recovery that is not needed. It must lose nothing.
@@ -34,7 +35,9 @@ impl StrongOperator {
         let is_needless = world.cx.phase() == Phase::Safety
             && layouts.versions.len() == 1
             && world.cx.stream(Stream::Strong).chance(NEEDLESS_RECOVERIES);
-        if std::mem::replace(&mut self.restores, restores) < restores || is_needless {
+        // An in-memory cluster must recover without an operator.
+        let is_restored = std::mem::replace(&mut self.restores, restores) < restores;
+        if (is_restored && world.cx.config().durability != Durability::Memory) || is_needless {
             world.cx.count("strong: recovery forced");
             self.base_revision = world.cx.now().0 * REVISIONS_PER_MICROSECOND;
         }

@@ -68,7 +68,7 @@ pub fn actor_churn(seed: u64, losses: usize, actor_gc: ActorGcMode) -> ChurnRepo
     ChurnReport { initial, after_churn, after_gc, automatic_rounds, violations }
 }
 
-fn config(random: &mut Random) -> RunConfig {
+pub(super) fn config(random: &mut Random) -> RunConfig {
     RunConfig {
         initial_nodes: 4,
         partitions: 2,
@@ -91,7 +91,7 @@ fn config(random: &mut Random) -> RunConfig {
 }
 
 /// Runs until every node is running and complete, and no layout change is in progress.
-fn wait_until_stable(simulation: &mut Simulation) {
+pub(super) fn wait_until_stable(simulation: &mut Simulation) {
     simulation.run_for(STARTUP_TIME);
     let end = simulation.now() + TIMEOUT;
     loop {
@@ -156,7 +156,7 @@ fn clocks(nodes: &Nodes) -> Vec<DotSet> {
     layout.partitioning.all().flat_map(of_partition).collect()
 }
 
-fn largest_clock(nodes: &Nodes) -> ClockSize {
+pub(super) fn largest_clock(nodes: &Nodes) -> ClockSize {
     let (secret, key) = (TokenSecret::new([1; 32]), Key::new("k").expect("the key is valid"));
     let size = |clock: DotSet| ClockSize {
         entries: clock.iter().count(),

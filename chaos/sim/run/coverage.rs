@@ -56,6 +56,7 @@ const EXPECTED: &[(u64, &[&str])] = &[
             "layout: change applied",
             "layout: concurrent change won",
             "liveness: node stays down",
+            "memory: one node restarted",
         ],
     ),
     (
@@ -110,6 +111,7 @@ const EXPECTED_EVENTS: &[(u64, NodeEvent)] = &[
     (500, NodeEvent::PartitionReset),
     (500, NodeEvent::PartitionDropped),
     (500, NodeEvent::TransfersBackedOff),
+    (2_500, NodeEvent::RegisterRebuilt),
     (2_500, NodeEvent::HintRefused),
     (2_500, NodeEvent::HintRedirected),
 ];

@@ -4,6 +4,7 @@ mod actor_churn;
 mod convergence;
 mod coverage;
 mod final_reads;
+mod memory_restarts;
 mod report;
 mod shrink;
 mod simulation;
@@ -12,6 +13,7 @@ mod toy;
 
 pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
 pub use coverage::missing_coverage;
+pub use memory_restarts::{RestartReport, memory_restarts};
 pub use report::Report;
 pub use shrink::{Shrunk, shrink};
 pub(crate) use simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};

@@ -5,5 +5,6 @@
 mod actor_churn;
 mod crash;
 mod golden;
+mod memory;
 mod scenarios;
 mod simulation;
