@@ -10,6 +10,7 @@ mod configs;
 mod deployment;
 mod environment;
 mod http;
+mod memory;
 mod placement;
 mod procedures;
 mod strong;

@@ -1,0 +1,6 @@
+//! In-memory mode.
+
+mod fixture;
+mod guide;
+mod limit;
+mod restarts;
