@@ -12,7 +12,7 @@
 //! | `run` | the main loop, final checks, reports and shrinking |
 //! | `faults` | fault injectors and simulated operators |
 //! | `world` | process lifecycle, the network, and routing of effects |
-//! | `workload` | clients |
+//! | `workload`, `watch` | clients and watchers |
 //! | `node` | per-node clocks, disk state and drivers |
 //! | `engine` | the event queue, random streams, trace and counters |
 //! | `machine` | the system under test |
@@ -41,6 +41,7 @@ pub mod oracle;
 pub mod placement;
 mod run;
 mod scenario;
+mod watch;
 mod workload;
 mod world;
 

@@ -61,6 +61,8 @@ pub enum Part {
     Scrub,
     /// Listing requests.
     Listings,
+    /// Watchers.
+    Watchers,
     /// Values with a TTL.
     Expiry,
     /// Delete requests.
@@ -94,6 +96,7 @@ impl Part {
             Part::Compaction,
             Part::Scrub,
             Part::Listings,
+            Part::Watchers,
             Part::Expiry,
             Part::Deletes,
             Part::Padding,
@@ -121,6 +124,7 @@ impl Part {
             Part::Compaction => config.compaction = None,
             Part::Scrub => config.scrub = None,
             Part::Listings => config.listings = 0.0,
+            Part::Watchers => config.watchers = 0,
             Part::Expiry => config.expiring = 0.0,
             Part::Deletes => config.deletes = 0.0,
             Part::Padding => config.padding = 0,

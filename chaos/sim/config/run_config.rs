@@ -167,6 +167,8 @@ pub struct RunConfig {
     pub reads: f64,
     /// Share of the requests that list keys.
     pub listings: f64,
+    /// The number of watchers.
+    pub watchers: usize,
     /// Share of the quorums that are drawn at random instead of being a majority.
     pub other_quorums: f64,
     /// The maximum padding of a value in bytes.
@@ -231,6 +233,7 @@ impl RunConfig {
             replicas,
             max_replicas: replicas,
             listings: 0.0,
+            watchers: 0,
             // Differs from `NONE`, so that the run does not count as fault-free and requests may fail.
             network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
             detection: Detection::Real,
@@ -269,6 +272,7 @@ impl RunConfig {
             reads: pick(random, &[0.3, 0.5, 0.7]),
             expiring: 0.0,
             listings: 0.0,
+            watchers: 0,
             other_quorums: pick(random, &[0.0, 0.0, 0.2, 0.6]),
             padding: pick(random, &[0, 40, 40, 500, 9_000]),
             page_objects: pick(random, &[1, 2, 4, 256]),
@@ -338,6 +342,8 @@ impl RunConfig {
     /// Enables listings in two runs out of five.
     fn draw_listings(&mut self, mut random: Random) {
         self.listings = pick(&mut random, &[0.0, 0.0, 0.0, 0.1, 0.3]);
+        // A watcher repairs the keys that it reads, which could hide other bugs. So most runs have none.
+        self.watchers = pick(&mut random, &[0, 0, 0, 0, 0, 0, 1, 3]);
     }
 
     /// Enables layout changes in a quarter of the runs that have more nodes than replicas.

@@ -22,6 +22,8 @@ pub(crate) enum Event {
     Poll { node: usize },
     /// A client sends its next request.
     Client { client: usize },
+    /// A watcher requests its next events.
+    Watcher { watcher: usize },
     /// The response to a request is due.
     RequestDeadline { request: u64 },
     /// A stopped node starts a new process.

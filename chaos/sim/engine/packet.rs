@@ -3,7 +3,7 @@
 use crate::config::Encoding;
 use dunlin_core::replication::{
     AntiEntropyMessage, ListMessage, Message, PullRequest, PullResponse, ReadRequest, ReplicateRequest, RequestId,
-    StrongMessage,
+    StrongMessage, WatchMessage,
 };
 use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64;
@@ -84,6 +84,10 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
         Message::Strong(StrongMessage::Request(id, _) | StrongMessage::Response(id, _)) => [*id, 0, 0, 0],
+        Message::Watch(WatchMessage::Poll { next, .. }) => [next.log, next.offset, 0, 0],
+        Message::Watch(WatchMessage::Entries { first, keys, end }) => {
+            [first.log, first.offset, keys.len() as u64, *end]
+        }
         Message::Layout(message) => [hash_of_numbers(message), 0, 0, 0],
         Message::Run(report) => [report.serial, report.sender.position.log, u64::from(report.admits), 0],
         Message::Policy(message) => [hash_of_numbers(message), 0, 0, 0],

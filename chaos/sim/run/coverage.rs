@@ -35,6 +35,8 @@ const EXPECTED: &[(u64, &[&str])] = &[
             "job: committed",
             "detector: false positive",
             "detector: alive again",
+            "watch: key changed",
+            "watch: reset",
         ],
     ),
     (

@@ -8,6 +8,7 @@ use crate::engine::{Event, NO_NODE, Verbosity};
 use crate::faults::{ActorGcOperator, FaultScheduler, LayoutOperator, PolicyOperator, StrongOperator};
 use crate::machine::Build;
 use crate::node::SimNode;
+use crate::watch::Watchers;
 use crate::workload::Clients;
 use crate::world::World;
 use dunlin_core::base::{Random, Time};
@@ -108,6 +109,7 @@ impl Simulation {
                 self.schedule_poll(node);
             }
             Event::Client { client } => world.clients.send_next(&mut world.cx, &world.nodes, client),
+            Event::Watcher { watcher } => world.watchers.start_call(&mut world.cx, &world.nodes, watcher),
             Event::RequestDeadline { request } => world.clients.check_deadline(&mut world.cx, request),
             Event::Restart { node } => world.restart(node),
             Event::InjectFault => self.faults.step(world),
@@ -150,6 +152,7 @@ impl Simulation {
         }
         let clients = self.world.cx.config().clients + self.world.cx.config().strong.map_or(0, |strong| strong.clients);
         (0..clients).for_each(|client| Clients::schedule_next(&mut self.world.cx, client));
+        (0..self.world.cx.config().watchers).for_each(|at| Watchers::schedule_connection(&mut self.world.cx, at));
     }
 
     /// Runs with faults until the clients have finished. Returns the virtual time that this took.
@@ -177,11 +180,25 @@ impl Simulation {
         if !self.has_failed() {
             final_reads::check_values(self);
         }
+        self.check_watchers();
         if !self.has_failed() && self.world.cx.config().survivors == Survivors::Quorum {
             final_reads::check_writable(self);
         }
         if !self.has_failed() && self.strong.is_some() {
             final_reads::check_strong_keys(self);
+        }
+    }
+
+    /// Waits until the map of every watcher equals the store. It must precede the final writes, whose events would hide
+    /// missed ones.
+    fn check_watchers(&mut self) {
+        self.world.watchers.start_comparing();
+        let end = self.now() + CONVERGENCE_TIMEOUT;
+        while let Some(difference) = self.world.watchers.difference().filter(|_| !self.has_failed()) {
+            if self.now() >= end {
+                return self.world.cx.fail(Property::Watch, difference);
+            }
+            self.run_for(CHECK_INTERVAL);
         }
     }
 

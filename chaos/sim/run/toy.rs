@@ -152,6 +152,7 @@ impl Process for Toy {
             Input::List { .. }
             | Input::Listed { .. }
             | Input::Strong { .. }
+            | Input::Changes { .. }
             | Input::Store { .. }
             | Input::Relocated(_)
             | Input::Space(_)
@@ -504,8 +505,10 @@ mod tests {
 
     fn supported_features() -> Reduction {
         let lost = [Fault::DiskLoss, Fault::Corruption, Fault::SyncError].map(Part::Fault);
-        let without =
-            [Part::Listings, Part::LayoutChanges, Part::ActorGc, Part::Strong].into_iter().chain(lost).collect();
+        let without = [Part::Listings, Part::Watchers, Part::LayoutChanges, Part::ActorGc, Part::Strong]
+            .into_iter()
+            .chain(lost)
+            .collect();
         Reduction { without, ..Reduction::default() }
     }
 

@@ -13,8 +13,8 @@ use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStat
 use dunlin_core::base::{Key, Random, Time};
 use dunlin_core::causal::{Dot, DotSet, Filled, Outline};
 use dunlin_core::replication::{
-    Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadResult, Sloppiness,
-    WriteResult,
+    Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadRepair, ReadResult,
+    Sloppiness, WriteResult,
 };
 use dunlin_core::store::{Body, Record};
 use std::collections::{BTreeMap, VecDeque};
@@ -48,6 +48,7 @@ const FINAL_OPTIONS: Options = Options {
     sloppiness: Sloppiness::Strict,
     timeout_ms: 5_000,
     explain: Explain::No,
+    read_repair: ReadRepair::Background,
 };
 
 /// A client's token, together with the writes that it covers according to the oracle.
@@ -356,10 +357,12 @@ impl Workload {
         match outcome {
             Outcome::Read(result) => violations.extend(self.check_read(&pending, &result, now)),
             Outcome::Written(result) => violations.extend(self.check_write(&pending, result, now, on_disks)),
-            Outcome::Listed(_) | Outcome::Explained(..) | Outcome::Strong(_) => violations.push(Violation {
-                property: Property::AccurateErrors,
-                detail: "the response to a single-key request has the wrong kind".into(),
-            }),
+            Outcome::Listed(_) | Outcome::Explained(..) | Outcome::Strong(_) | Outcome::Changes(_) => {
+                violations.push(Violation {
+                    property: Property::AccurateErrors,
+                    detail: "the response to a single-key request has the wrong kind".into(),
+                })
+            }
             Outcome::PreconditionFailed { .. } => self.end(&pending, WriteStatus::NotWritten, now),
             Outcome::Failed(failure) if failure.nothing_written() => self.end(&pending, WriteStatus::NotWritten, now),
             Outcome::Failed(_) => self.end(&pending, WriteStatus::Indeterminate, now),

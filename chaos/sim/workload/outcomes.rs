@@ -17,6 +17,7 @@ pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
         Outcome::Strong(StrongOutcome::Executed { .. }) => "transaction executed",
         Outcome::Strong(StrongOutcome::Depth(0)) => "transaction committed",
         Outcome::Strong(_) => "transaction step",
+        Outcome::Changes(_) => "changes",
         Outcome::Explained(outcome, _) => outcome_name(outcome),
     }
 }

@@ -10,6 +10,7 @@ use crate::config::{Detection, RunConfig, full_layout, view_of};
 use crate::engine::{Context, Event, Gossip, Job, Packet, Phase, ProcessEvent, StoreResponses, Verbosity};
 use crate::machine::{Arming, Build, JobStep, Process};
 use crate::node::{Death, FlushResult, Nodes};
+use crate::watch::Watchers;
 use crate::workload::{Clients, Workload};
 use dunlin_core::base::{NodeId, Random};
 use dunlin_core::causal::Actor;
@@ -41,6 +42,7 @@ pub(crate) struct World {
     pub(crate) nodes: Nodes,
     pub(crate) transport: Transport,
     pub(crate) clients: Clients,
+    pub(crate) watchers: Watchers,
     pub(crate) monitor: ControlMonitor,
     last_admin_request: u64,
 }
@@ -53,9 +55,10 @@ impl World {
         let transport = Transport::new(Network::new(random.fork(), config.network));
         let workload = Workload::new(&config, config.replicas.min(config.nodes), random.fork());
         let clients = Clients::new(&config, workload, layout.partitioning, random.clone().fork());
+        let watchers = Watchers::new(config.watchers);
         let cx = Context::new(config, random, verbosity);
         let nodes = Nodes::new(&cx, layout, machines);
-        Self { cx, nodes, transport, clients, monitor: ControlMonitor::default(), last_admin_request: 0 }
+        Self { cx, nodes, transport, clients, watchers, monitor: ControlMonitor::default(), last_admin_request: 0 }
     }
 
     /// Starts a process on `node`, unless one is running or the node must stay down.
@@ -96,6 +99,7 @@ impl World {
     pub(crate) fn kill(&mut self, node: usize) {
         if self.nodes[node].stop(&mut self.cx) {
             self.clients.node_stopped(&mut self.cx, node);
+            self.watchers.node_stopped(&mut self.cx, node);
         }
     }
 
@@ -300,6 +304,9 @@ impl World {
                     driver.log().resume(shard);
                 }
                 cx.record(node, "resume", shard as u64, 0);
+            }
+            Effect::Respond { request, outcome } if Watchers::owns(request) => {
+                self.watchers.receive(cx, &self.nodes, request, outcome);
             }
             Effect::Respond { request, outcome } => {
                 self.clients.receive(cx, &self.nodes, node, request, outcome.split_explanation().0);

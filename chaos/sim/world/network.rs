@@ -223,6 +223,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::Strong(StrongMessage::Request(_, request)) if request.is_at_most_once() => "forward",
         Message::Strong(StrongMessage::Request(..)) => "strong",
         Message::Strong(StrongMessage::Response(..)) => "strong response",
+        Message::Watch(_) => "watch",
         Message::Layout(_) => "layout",
         Message::Policy(_) => "policy",
         Message::Time(_) => "time",

@@ -6,6 +6,7 @@ use super::local::{LocalStore, ReadablePartitions};
 use super::rebalance::{BootstrapProgress, Transfer};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
+use super::watch::{ChangeLog, Follower, FollowerContext};
 use crate::base::{NodeId, Nodes, Now, Random, Time};
 use crate::causal::{Actor, DotSet};
 use crate::control::View;
@@ -30,6 +31,8 @@ pub struct Node {
     offset: usize,
     sharding: Sharding,
     listings: Listings,
+    /// Only the first part receives its inputs.
+    follower: Follower,
     readable: ReadablePartitions,
     activity: ClientActivity,
     view: Arc<View>,
@@ -102,12 +105,13 @@ impl Node {
             readable.set_all();
         }
         let activity = ClientActivity::default();
+        let change_log = ChangeLog::new(Random::from_seed(options.seed ^ options.boot_id.rotate_left(32)).fork());
         let new_shard = |shard| {
             let NodeOptions { node, boot_id, config, .. } = options;
             let me = Identity { node, actor: recovered.actor, boot_id, shard, shards: sharding.shards() };
             let cx = Context::new(me, config, Arc::clone(&view), random.fork());
             let store = LocalStore::new(&cx, readable.clone(), &recovered);
-            Shard::new(cx, store)
+            Shard::new(cx, store, change_log.clone())
         };
         let mut shards: Vec<Shard> = (0..sharding.shards()).map(new_shard).collect();
         for (partition, table) in recovered.tables {
@@ -121,7 +125,8 @@ impl Node {
             }
         }
         let listings = Listings::new(&mut random);
-        Self { shards, offset: 0, sharding, listings, readable, activity, view, replaced_actor: None }
+        let follower = Follower::new(change_log, &view);
+        Self { shards, offset: 0, sharding, listings, follower, readable, activity, view, replaced_actor: None }
     }
 
     /// Splits the node into one `Node` per shard, so that each can run on its own thread.
@@ -130,12 +135,13 @@ impl Node {
     /// actor rotations. It must receive [`Input::Corrupted`] last, because all shards must have stopped allocating dots
     /// before the rotation is requested.
     pub fn into_parts(self) -> Vec<Node> {
-        let Node { shards, sharding, listings, readable, activity, view, .. } = self;
+        let Node { shards, sharding, listings, follower, readable, activity, view, .. } = self;
         let mut listings = Some(listings);
         let part = |(offset, shard): (usize, Shard)| Node {
             offset,
             sharding,
             listings: listings.take().unwrap_or_default(),
+            follower: Follower::new(follower.log().clone(), &view),
             readable: readable.clone(),
             activity: activity.clone(),
             view: Arc::clone(&view),
@@ -164,15 +170,16 @@ impl Node {
             Input::Message { from, message } if from != self.view.me && !self.view.admits(from) => {
                 effects.extend(refusal(from, &message))
             }
-            Input::View(view) => {
-                let previous = std::mem::replace(&mut self.view, Arc::clone(&view));
-                self.broadcast(now, effects, |_| Some(Input::View(Arc::clone(&view))));
-                self.with_listings(now, effects, |listings, cx| listings.on_view_change(cx, &previous));
+            Input::View(view) => self.on_view(now, effects, &view),
+            Input::Changes { request, command } => {
+                self.with_follower(now, effects, |follower, cx| follower.start(cx, request, *command))
+            }
+            Input::Message { from, message: Message::Watch(message) } => {
+                self.with_follower(now, effects, |follower, cx| follower.on_message(cx, from, message))
             }
             Input::Relocated(moved) => self.broadcast(now, effects, |shard| {
-                Some(Input::Relocated(
-                    moved.iter().filter(|moved| sharding.of(moved.partition) == shard).cloned().collect(),
-                ))
+                let own = moved.iter().filter(|moved| sharding.of(moved.partition) == shard);
+                Some(Input::Relocated(own.cloned().collect()))
             }),
             Input::Lost(lost) => self.broadcast(now, effects, |shard| {
                 Some(Input::Lost(lost.iter().filter(|lost| sharding.of(lost.partition) == shard).cloned().collect()))
@@ -221,6 +228,23 @@ impl Node {
         }
         self.rotate_actor_if_outdated(effects);
         self.with_listings(now, effects, Listings::fire_timers);
+        self.with_follower(now, effects, Follower::fire_timers);
+    }
+
+    fn on_view(&mut self, now: Now, effects: &mut Vec<Effect>, view: &Arc<View>) {
+        let previous = std::mem::replace(&mut self.view, Arc::clone(view));
+        self.broadcast(now, effects, |_| Some(Input::View(Arc::clone(view))));
+        self.with_listings(now, effects, |listings, cx| listings.on_view_change(cx, &previous));
+        self.with_follower(now, effects, |follower, cx| follower.on_view_change(cx, &previous));
+    }
+
+    fn with_follower(
+        &mut self,
+        now: Now,
+        effects: &mut Vec<Effect>,
+        run: impl FnOnce(&mut Follower, &mut FollowerContext<'_>),
+    ) {
+        run(&mut self.follower, &mut FollowerContext { now: now.time, view: &self.view, effects });
     }
 
     /// Passes each shard the input that `input_for` builds from the shard's index.
@@ -275,7 +299,7 @@ impl Node {
 
     /// Returns the latest time at which the driver must pass [`Input::Tick`].
     pub fn deadline(&self) -> Time {
-        self.shards.iter().map(Shard::deadline).fold(self.listings.deadline(), Time::min)
+        self.shards.iter().map(Shard::deadline).fold(self.listings.deadline().min(self.follower.deadline()), Time::min)
     }
 
     /// Returns an estimate of the memory used by hints, in bytes.

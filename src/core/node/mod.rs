@@ -5,6 +5,7 @@
 //!
 //! | Folder | Responsibility |
 //! |---|---|
+//! | `watch` | Records and follows the keys that change, and turns them into events |
 //! | `strong` | Strong keys and transactions |
 //! | `actor_gc` | Removes dead actors from partition clocks |
 //! | `anti_entropy` | Compares replicas and pulls missing data |
@@ -34,6 +35,7 @@ mod sharding;
 mod strong;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport};
 pub use context::{
@@ -41,3 +43,4 @@ pub use context::{
 };
 pub use rebalance::{BootstrapProgress, Transfer, TransferError, Volume};
 pub use sharding::{Route, Sharding};
+pub use watch::{Watch, WatchCursor, WatchEvent, WatchIo, WatchRequest, WatchStart};

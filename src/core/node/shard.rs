@@ -16,6 +16,7 @@ use super::rebalance::{BootstrapProgress, Rebalance, Resync, TransferProgress, T
 use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
 use super::sharding::{Route, Sharding};
 use super::strong::{self, Strong};
+use super::watch::ChangeLog;
 use crate::base::limits::MAX_EPOCH;
 use crate::base::{Mutation, NodeId, Now, Time, broken};
 use crate::causal::Actor;
@@ -50,10 +51,11 @@ pub(super) struct Shard {
     resync: Resync,
     actor_gc: ActorGc,
     strong: Strong,
+    change_log: ChangeLog,
 }
 
 impl Shard {
-    pub(super) fn new(mut cx: Context, store: LocalStore) -> Self {
+    pub(super) fn new(mut cx: Context, store: LocalStore, change_log: ChangeLog) -> Self {
         for timer in [AntiEntropyTimer::Round.into(), Timer::Handoff, Timer::Rebalance, Timer::Expiry] {
             cx.timers.set(Time::default(), timer);
         }
@@ -70,6 +72,7 @@ impl Shard {
             resync: Resync::default(),
             actor_gc: ActorGc::default(),
             strong: Strong::new(&mut cx),
+            change_log,
             cx,
             store,
         }
@@ -112,8 +115,8 @@ impl Shard {
             Input::ActorRotated { actor } => self.on_actor_rotated(actor),
             Input::Lost(lost) => discard_lost_records(cx, store, &lost),
             Input::Space(space) => store.set_space(space),
-            // `Node` handles listings.
-            Input::List { .. } | Input::Listed { .. } | Input::Tick => {}
+            // `Node` handles listings and watches.
+            Input::List { .. } | Input::Listed { .. } | Input::Changes { .. } | Input::Tick => {}
         }
         loop {
             if let Some(message) = self.cx.next_loopback() {
@@ -173,14 +176,16 @@ impl Shard {
                 RequestId::Strong(id) => {
                     self.strong.on_message(cx, store, from, StrongMessage::Response(id, StrongResponse::Stored(reply)))
                 }
-                RequestId::Read(_) | RequestId::Probe(_) => {}
+                RequestId::Read(read) => coordinator.on_repair_response(cx, from, read, &reply),
+                RequestId::Probe(_) => {}
             },
             Message::Strong(message) => self.strong.on_message(cx, store, from, message),
             Message::AntiEntropy(message) => self.on_anti_entropy_message(from, message),
             Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),
             Message::LatencyResponse { request, load } => self.rate_control.on_response(cx, from, request, load),
-            // `Node` handles listings, and `Control` handles the rest.
-            Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => {}
+            // `Node` handles listings and watches, and `Control` handles the rest.
+            Message::List(_) | Message::Watch(_) => {}
+            Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => {}
         }
     }
 
@@ -312,6 +317,7 @@ impl Shard {
         self.source.on_commit(cx, commit);
         self.handoff.on_commit(cx, store, commit);
         self.expiry.on_commit(commit);
+        self.change_log.on_commit(cx, commit);
         self.sessions.on_commit(cx, store);
         if matches!(commit.change, Change::Metadata) {
             Strong::on_metadata_change(cx);

@@ -53,6 +53,7 @@ impl Sharding {
             Input::Store { shard, .. } => Route::One(*shard),
             Input::Message { message, .. } => self.route_message(message),
             Input::Strong { .. } | Input::List { .. } | Input::Listed { .. } => Route::One(0),
+            Input::Changes { .. } => Route::One(0),
             Input::View(_) | Input::Relocated(_) | Input::Space(_) | Input::Tick => Route::All,
             Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => Route::All,
         }
@@ -90,6 +91,7 @@ impl Sharding {
                 StrongRequest::ListUnstored(_) => return Route::All,
                 StrongRequest::Continue { .. } | StrongRequest::ListOpen => 0,
             },
+            Message::Watch(_) => 0,
             Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })
     }

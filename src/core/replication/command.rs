@@ -1,6 +1,6 @@
 //! Client requests and their outcomes.
 
-use super::{Explain, Explanation, StrongOutcome, TransactionError};
+use super::{Changes, Explain, Explanation, StrongOutcome, TransactionError};
 use crate::base::{HybridTime, Key, NodeId, WallTime};
 use crate::causal::{Content, DotSet, Filled, WriteMode, bytes_of};
 use crate::policy::{Namespace, Quorum};
@@ -128,6 +128,17 @@ pub enum Sloppiness {
     Strict,
 }
 
+/// When a read stores its result on the replicas that lacked it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ReadRepair {
+    /// After the response.
+    #[default]
+    Background,
+    /// Before the response, so that no later read of a strict majority returns an older state. The read queries all
+    /// primaries that are up.
+    Blocking,
+}
+
 /// Per-request settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
@@ -142,6 +153,9 @@ pub struct Options {
     /// Whether to return an [`Explanation`] with the outcome.
     #[serde(default, skip_serializing_if = "Explain::is_no")]
     pub explain: Explain,
+    /// When a read repairs stale replicas. It is not sent, because reads are never forwarded.
+    #[serde(skip)]
+    pub read_repair: ReadRepair,
 }
 
 impl Options {
@@ -165,6 +179,7 @@ impl Default for Options {
             sloppiness: Sloppiness::Sloppy,
             timeout_ms: 2_000,
             explain: Explain::No,
+            read_repair: ReadRepair::Background,
         }
     }
 }
@@ -190,6 +205,8 @@ pub enum Outcome {
     Explained(Box<Outcome>, Explanation),
     /// The result of a [`super::StrongCommand`].
     Strong(StrongOutcome),
+    /// The result of a [`super::ChangesCommand`].
+    Changes(Changes),
 }
 
 impl Outcome {

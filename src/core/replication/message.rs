@@ -2,6 +2,7 @@
 
 use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, StrongMessage, TimeMessage,
+    WatchMessage,
 };
 use crate::base::{Key, NodeId};
 use crate::causal::{Actor, DotSet, Filled, Outline};
@@ -78,6 +79,8 @@ pub enum Message {
     },
     /// A message about strong keys or transactions.
     Strong(StrongMessage),
+    /// A message about the keys that have changed, for watches.
+    Watch(WatchMessage),
 }
 
 /// A summary of the client reads and writes that a node finished within some period.

@@ -17,6 +17,7 @@ mod run_message;
 mod strong_message;
 mod time_message;
 mod transaction;
+mod watch;
 mod write_tally;
 
 pub use crate::policy::Quorum;
@@ -24,8 +25,8 @@ pub use anti_entropy_message::{
     AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
 pub use command::{
-    Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, ReadResult, Sloppiness,
-    WriteResult,
+    Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, ReadRepair, ReadResult,
+    Sloppiness, WriteResult,
 };
 pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
 pub use layout_message::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
@@ -44,5 +45,8 @@ pub use time_message::TimeMessage;
 pub use transaction::{
     Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, StrongCommand,
     StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
+};
+pub use watch::{
+    Changes, ChangesCommand, ChangesExtent, LogPosition, NodePosition, Positions, Wait, WatchMessage, WatchedKeys,
 };
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

@@ -3,7 +3,7 @@
 use crate::base::NodeId;
 use crate::causal::Actor;
 use crate::control::View;
-use crate::replication::{Command, ListCommand, Message, StrongCommand};
+use crate::replication::{ChangesCommand, Command, ListCommand, Message, StrongCommand};
 use crate::ring::PartitionId;
 use crate::store::{KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
 use std::collections::BTreeSet;
@@ -33,6 +33,14 @@ pub enum Input {
         request: u64,
         /// The request.
         command: Box<StrongCommand>,
+    },
+    /// A watch's request for the keys that have changed. The node responds with one `Effect::Respond`. The first shard
+    /// handles it.
+    Changes {
+        /// The driver's id, unique among open commands and listings.
+        request: u64,
+        /// The request.
+        command: Box<ChangesCommand>,
     },
     /// Completes an `Effect::List`.
     Listed {
@@ -124,6 +132,7 @@ impl Input {
             Input::View(_) | Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => true,
             Input::Command { .. } | Input::List { .. } | Input::Message { .. } | Input::Listed { .. } => false,
             Input::Strong { .. } | Input::Relocated(_) | Input::Space(_) | Input::Tick => false,
+            Input::Changes { .. } => false,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The [`Coordinator`]: runs client reads and writes against the replicas of a key.
 
+mod blocking_repair;
 mod context_read;
 mod copies;
 mod forward;
@@ -256,6 +257,13 @@ impl Coordinator {
             }
             RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id)),
             RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) | RequestId::Strong(_) => {}
+        }
+    }
+
+    /// Handles the response to a blocking read repair. After a refusal, the read needs other replicas or times out.
+    pub(crate) fn on_repair_response(&mut self, cx: &mut Context, from: NodeId, id: ReadId, reply: &StoreReply) {
+        if matches!(reply, StoreReply::Durable { .. }) {
+            self.step_read(id, |read| read.on_repaired(cx, from));
         }
     }
 

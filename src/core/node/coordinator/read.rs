@@ -1,12 +1,13 @@
 //! One coordinated read: query R replicas, hedge against slow ones, merge the responses and start read repair.
 
+use super::blocking_repair::{ALL_REPLICAS_TIMEOUT, BlockingRepair};
 use super::read_repair::repair_stale_replicas;
 use crate::base::{Key, NodeId, NodeMap, Nodes, Time};
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin, Work};
 use crate::node::local::{Found, LocalStore, ReadTag};
 use crate::replication::{
-    Command, Failure, Message, Outcome, ReadId, ReadReply, ReadRequest, ReadResult, ReadTally, RequestId, Sloppiness,
-    Want,
+    Command, Failure, Message, Outcome, ReadId, ReadRepair, ReadReply, ReadRequest, ReadResult, ReadTally, RequestId,
+    Sloppiness, Want,
 };
 use crate::ring::{Layout, PartitionId};
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub(super) struct Read {
     /// The layout version and revision under which the read started.
     layout: Arc<Layout>,
     revision: u64,
+    blocking_repair: Option<Box<BlockingRepair>>,
 }
 
 impl Read {
@@ -69,6 +71,7 @@ impl Read {
             hinted: 0,
             layout: Arc::clone(cx.view.layout()),
             revision: cx.view.layouts.revision,
+            blocking_repair: (options.read_repair == ReadRepair::Blocking).then(Box::default),
         });
         if read.candidates.last() == Some(&cx.me.node) {
             // Read the local copy first, so that peers with the same state need not send it (unchanged-response rule).
@@ -94,6 +97,7 @@ impl Read {
 
     /// Queries up to `count` more nodes, which may include this one.
     fn query(&mut self, cx: &mut Context, store: &mut LocalStore, count: usize) {
+        let count = if self.blocking_repair.is_some() { self.candidates.len() } else { count };
         let mut to: Nodes = self.candidates.drain(self.candidates.len().saturating_sub(count)..).collect();
         let local = to.iter().position(|node| *node == cx.me.node).map(|at| to.remove(at));
         for node in &to {
@@ -102,8 +106,11 @@ impl Read {
         }
         let (request, known, layout) = (RequestId::Read(self.id), self.tally.known(), self.layout.version);
         cx.send(&to, Message::Read(ReadRequest { request, key: self.key.clone(), known, want: Want::Values, layout }));
-        let hedge_at = cx.now.time + cx.hedge_delay(to.first().copied(), Want::Values, self.timeout_ms);
-        cx.timers.set(hedge_at, CoordinatorTimer::ReadHedge(self.id));
+        let hedge_delay = match self.blocking_repair {
+            Some(_) => ALL_REPLICAS_TIMEOUT,
+            None => cx.hedge_delay(to.first().copied(), Want::Values, self.timeout_ms),
+        };
+        cx.timers.set(cx.now.time + hedge_delay, CoordinatorTimer::ReadHedge(self.id));
         if local.is_some() {
             self.query_local(cx, store);
         }
@@ -126,6 +133,7 @@ impl Read {
         self.local_in_flight = false;
         if let Found::State(_, state) = found {
             cx.traces.on_local_read(self.id, &state, cx.now.time);
+            self.blocking_repair.iter_mut().for_each(|repair| repair.on_state(&self.tally, &state));
             self.tally.count_own(cx.me.node, &state);
             self.hinted += usize::from(!self.layout.is_primary(self.partition, cx.me.node));
         }
@@ -138,6 +146,7 @@ impl Read {
         if matches!(reply, ReadReply::Same | ReadReply::SameVersions { .. }) {
             cx.emit(NodeEvent::ReadUnchanged);
         }
+        self.blocking_repair.iter_mut().for_each(|repair| repair.on_reply(&self.tally, &reply));
         if self.tally.add_response(from, reply) {
             self.hinted += usize::from(!self.layout.is_primary(self.partition, from));
         } else {
@@ -150,21 +159,20 @@ impl Read {
     /// left.
     fn advance(&mut self, cx: &mut Context, store: &mut LocalStore) {
         let (required, responses) = (self.tally.required(), self.tally.responses());
-        if self.tally.is_enough() {
-            let replicas = self.layout.primaries(self.partition).len();
-            self.finish(
-                cx,
-                Outcome::Read(ReadResult {
-                    state: self.tally.merged().clone(),
-                    responses,
-                    replicas,
-                    hinted: self.hinted,
-                }),
-            );
-            return repair_stale_replicas(cx, store, self.partition, &self.key, &self.tally, self.layout.version);
+        if self.blocking_repair.as_ref().is_some_and(|repair| repair.is_waiting(self.in_flight())) {
+            return;
         }
-        let in_flight =
-            usize::from(self.local_in_flight) + self.queried.keys().filter(|node| !self.tally.has(**node)).count();
+        if self.tally.is_enough() {
+            let (replicas, layout) = (self.layout.primaries(self.partition), self.layout.version);
+            let state = self.tally.merged().clone();
+            let result = ReadResult { state, responses, replicas: replicas.len(), hinted: self.hinted };
+            if let Some(repair) = self.blocking_repair.as_mut().filter(|repair| repair.is_needed(cx)) {
+                return repair.store(cx, self.id, self.key.clone(), result, layout);
+            }
+            self.finish(cx, Outcome::Read(result));
+            return repair_stale_replicas(cx, store, self.partition, &self.key, &self.tally, layout);
+        }
+        let in_flight = self.in_flight();
         let missing = required.saturating_sub(responses + in_flight);
         if missing > 0 && !self.candidates.is_empty() {
             self.query(cx, store, missing);
@@ -173,9 +181,25 @@ impl Read {
         }
     }
 
+    fn in_flight(&self) -> usize {
+        usize::from(self.local_in_flight) + self.queried.keys().filter(|node| !self.tally.has(**node)).count()
+    }
+
+    /// Counts a replica that has stored the result of a blocking read repair.
+    pub(super) fn on_repaired(&mut self, cx: &mut Context, replica: NodeId) {
+        let partition = self.partition;
+        if let Some(result) = self.blocking_repair.as_mut().and_then(|repair| repair.on_stored(cx, partition, replica))
+        {
+            self.finish(cx, Outcome::Read(result));
+        }
+    }
+
     /// Queries one more node because a response is late.
     pub(super) fn hedge(&mut self, cx: &mut Context, store: &mut LocalStore) {
-        if !self.candidates.is_empty() {
+        if let Some(repair) = &mut self.blocking_repair {
+            repair.on_late();
+            self.advance(cx, store);
+        } else if !self.candidates.is_empty() {
             cx.emit(NodeEvent::ReadHedged);
             self.query(cx, store, 1);
         }

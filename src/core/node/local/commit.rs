@@ -15,6 +15,18 @@ pub(crate) struct Commit {
     pub(crate) partition: PartitionId,
     pub(crate) change: Change,
     pub(crate) completion: Completion,
+    /// Whether the record has changed the partition's data hash.
+    pub(super) changes_data: bool,
+}
+
+impl Commit {
+    /// Returns the key whose live versions the record has changed.
+    pub(crate) fn changed_key(&self) -> Option<&Key> {
+        match &self.change {
+            Change::Stored { key, .. } | Change::Deleted { key } if self.changes_data => Some(key),
+            _ => None,
+        }
+    }
 }
 
 /// The effect of a committed record.

@@ -406,10 +406,9 @@ impl LocalStore {
         let replica = self.replicas.get_or_create(partition);
         let data_hash = replica.table().hash;
         replica.commit(cx, &record, location, actor);
+        let changes_data = replica.table().hash != data_hash;
         let change = match record.body {
-            Body::Object { key, object, .. } if object.versions.is_empty() && replica.table().hash != data_hash => {
-                Change::Deleted { key }
-            }
+            Body::Object { key, object, .. } if object.versions.is_empty() && changes_data => Change::Deleted { key },
             Body::Object { key, object, .. } => Change::Stored { key, object },
             Body::Hint(hint) => {
                 self.hints.commit(id, sequence, partition, hint, location);
@@ -436,7 +435,7 @@ impl LocalStore {
             }
             Body::Join { .. } | Body::Abort { .. } | Body::Vote(_) => Change::Metadata,
         };
-        Some(Commit { partition, change, completion })
+        Some(Commit { partition, change, completion, changes_data })
     }
 
     /// Fails an append and all later ones, and rolls the pending state back to the durable state (failed-append rule).

@@ -1,0 +1,191 @@
+//! Runs the watchers, and compares their maps with the store at the end of a run.
+
+use super::io::Mailbox;
+use super::map::WatchedMap;
+use crate::checkers::Property;
+use crate::engine::{Context, Event, ProcessEvent};
+use crate::node::Nodes;
+use bytes::Bytes;
+use dunlin_core::base::Key;
+use dunlin_core::causal::DotSet;
+use dunlin_core::node::{Input, Watch, WatchCursor, WatchEvent, WatchRequest, WatchStart};
+use dunlin_core::replication::{Failure, Outcome};
+use dunlin_core::store::Durability;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+/// The ids of the watchers' requests start here, far above those of other clients.
+const FIRST_REQUEST: u64 = 1 << 48;
+
+/// How long a call waits for a change, in milliseconds.
+const WAIT_MS: u64 = 2_000;
+
+/// The longest pause before a watcher resumes at another node.
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(3);
+
+/// Share of the successful calls after which a watcher moves to a random node.
+const SHARE_OF_MOVES: f64 = 0.02;
+
+/// The watchers of a run. They watch all keys.
+pub(crate) struct Watchers {
+    all: Vec<Watcher>,
+    /// The watcher and the mailbox's number of each request in flight.
+    requests: BTreeMap<u64, (usize, u64)>,
+    last_request: u64,
+    /// Whether the cluster has converged, so that the maps must become equal to the store.
+    is_comparing: bool,
+}
+
+#[derive(Default)]
+struct Watcher {
+    /// The connection between two calls: the node and the watch.
+    idle: Option<(usize, Watch)>,
+    call: Option<Call>,
+    /// The id of the last event.
+    cursor: Option<String>,
+    map: WatchedMap,
+    /// The store as of the last comparison. The watcher stops once its map equals it.
+    store: Option<BTreeMap<Key, DotSet>>,
+}
+
+/// One call of [`Watch::next`], which may be followed by a read of the whole store.
+struct Call {
+    node: usize,
+    mailbox: Mailbox,
+    future: Pin<Box<dyn Future<Output = CallResult>>>,
+}
+
+type CallResult = (Watch, Result<Vec<WatchEvent>, Failure>, Option<BTreeMap<Key, DotSet>>);
+
+impl Watcher {
+    fn has_converged(&self) -> bool {
+        self.store.as_ref() == Some(self.map.live())
+    }
+}
+
+impl Watchers {
+    pub(crate) fn new(count: usize) -> Watchers {
+        let all = std::iter::repeat_with(Watcher::default).take(count).collect();
+        Watchers { all, requests: BTreeMap::new(), last_request: FIRST_REQUEST, is_comparing: false }
+    }
+
+    /// Returns whether a watcher has sent this request.
+    pub(crate) fn owns(request: u64) -> bool {
+        request > FIRST_REQUEST
+    }
+
+    /// Schedules the next call of a watcher that has no connection.
+    pub(crate) fn schedule_connection(cx: &mut Context, watcher: usize) {
+        let delay = cx.up_to(MAX_RECONNECT_DELAY);
+        cx.after(delay, Event::Watcher { watcher });
+    }
+
+    /// Starts the next call of a watcher, connecting to a random running node if necessary.
+    pub(crate) fn start_call(&mut self, cx: &mut Context, nodes: &Nodes, index: usize) {
+        let watcher = &mut self.all[index];
+        let running: Vec<usize> = nodes.iter().filter(|node| node.is_running()).map(|node| node.index()).collect();
+        let connect = || {
+            let cursor = watcher.cursor.as_ref().map(|text| WatchCursor::decode(text.as_bytes(), b""));
+            let start = cursor.map_or(WatchStart::ExistingKeys, |cursor| WatchStart::After(cursor.expect("valid id")));
+            Some((*cx.random().pick(&running)?, Watch::new(Bytes::new(), start)))
+        };
+        let Some((node, mut watch)) = watcher.idle.take().or_else(connect) else {
+            return Self::schedule_connection(cx, index);
+        };
+        let (mailbox, is_comparing) = (Mailbox::default(), self.is_comparing);
+        let io = mailbox.clone();
+        let future = Box::pin(async move {
+            let events = watch.next(&io, WAIT_MS).await;
+            let is_quiet = events.as_ref().is_ok_and(Vec::is_empty);
+            let store = if is_comparing && is_quiet { io.read_store(Bytes::new()).await } else { None };
+            (watch, events, store)
+        });
+        watcher.call = Some(Call { node, mailbox, future });
+        self.poll(cx, nodes, index);
+    }
+
+    pub(crate) fn receive(&mut self, cx: &mut Context, nodes: &Nodes, request: u64, outcome: Outcome) {
+        let Some((index, number)) = self.requests.remove(&request) else {
+            return cx.fail(Property::SingleResponse, format!("a second response to a watch's request: {outcome:?}"));
+        };
+        self.all[index].call.iter().for_each(|call| call.mailbox.deliver(number, outcome.clone()));
+        self.poll(cx, nodes, index);
+    }
+
+    /// Disconnects the watchers of a node whose process has exited.
+    pub(crate) fn node_stopped(&mut self, cx: &mut Context, node: usize) {
+        for (index, watcher) in self.all.iter_mut().enumerate() {
+            watcher.idle.take_if(|(at, _)| *at == node);
+            if watcher.call.take_if(|call| call.node == node).is_some() {
+                self.requests.retain(|_, (sender, _)| *sender != index);
+                Self::schedule_connection(cx, index);
+            }
+        }
+    }
+
+    /// Makes the watchers compare their maps with the store whenever they have no events.
+    pub(crate) fn start_comparing(&mut self) {
+        self.is_comparing = true;
+    }
+
+    /// Describes a watcher whose map has not become equal to the store yet.
+    pub(crate) fn difference(&self) -> Option<String> {
+        let watcher = self.all.iter().find(|watcher| !watcher.has_converged())?;
+        Some(format!("a watcher has {:?}, but the store has {:?}", watcher.map.live(), watcher.store))
+    }
+
+    fn poll(&mut self, cx: &mut Context, nodes: &Nodes, index: usize) {
+        let Some(Call { node, mailbox, future }) = &mut self.all[index].call else { return };
+        let node = *node;
+        if let Poll::Ready(result) = future.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())) {
+            return self.finish_call(cx, nodes, (index, node), result);
+        }
+        for (number, sent) in mailbox.take_unsent() {
+            self.last_request += 1;
+            let request = self.last_request;
+            self.requests.insert(request, (index, number));
+            let input = match sent {
+                WatchRequest::Changes(command) => Input::Changes { request, command: command.into() },
+                WatchRequest::List(command) => Input::List { request, command },
+                WatchRequest::Strong(command) => Input::Strong { request, command: command.into() },
+                WatchRequest::Read(command) => Input::Command { request, command },
+            };
+            nodes[node].after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(input)));
+        }
+    }
+
+    fn finish_call(&mut self, cx: &mut Context, nodes: &Nodes, (index, node): (usize, usize), result: CallResult) {
+        let (watcher, (watch, events, store)) = (&mut self.all[index], result);
+        watcher.call = None;
+        let Ok(events) = events else {
+            cx.count("watch: failed");
+            return Self::schedule_connection(cx, index);
+        };
+        cx.record(node, "watch events", index as u64, events.len() as u64);
+        // The store itself can go back if it loses durable data.
+        let is_lossless = nodes.disk_losses() == 0 && cx.config().durability == Durability::Fsync;
+        for event in &events {
+            cx.count(match event {
+                WatchEvent::Changed(..) => "watch: key changed",
+                WatchEvent::Synced => "watch: synced",
+                WatchEvent::Reset => "watch: reset",
+            });
+            if let Some(detail) = watcher.map.apply(event).filter(|_| is_lossless) {
+                cx.fail(Property::Watch, detail);
+            }
+        }
+        (watcher.cursor, watcher.store) = (watch.cursor().map(|cursor| cursor.encode(b"")), store);
+        if watcher.has_converged() {
+            return;
+        }
+        if cx.random().chance(SHARE_OF_MOVES) {
+            return Self::schedule_connection(cx, index);
+        }
+        watcher.idle = Some((node, watch));
+        // Some watchers are slow, so that they fall behind and their changes are merged.
+        let delay = cx.long_tailed(1, 500);
+        cx.after(delay, Event::Watcher { watcher: index });
+    }
+}

@@ -1,0 +1,40 @@
+//! The resumable position of a watch, and its text form.
+
+use crate::replication::Positions;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Everything that a node needs to continue a watch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchCursor {
+    pub(super) positions: Positions,
+    /// The lower bound of the existing keys that have not been sent yet, or `None` if there are none.
+    pub(super) listing: Option<Bytes>,
+}
+
+impl WatchCursor {
+    /// Returns the cursor of a watch of `prefix` as base64url of a checksum and the fields. It has about 20 characters
+    /// per node.
+    ///
+    /// The checksum detects truncation and another prefix. A signature is not needed, because a forged cursor only
+    /// selects among the keys that the caller may read.
+    pub fn encode(&self, prefix: &[u8]) -> String {
+        // Serializing integers and bytes into a vector cannot fail.
+        let fields = rmp_serde::to_vec(self).unwrap_or_default();
+        URL_SAFE_NO_PAD.encode([checksum(&fields, prefix).as_slice(), &fields].concat())
+    }
+
+    /// Parses the result of [`Self::encode`]. Returns `None` if it is malformed or belongs to another prefix.
+    pub fn decode(text: &[u8], prefix: &[u8]) -> Option<WatchCursor> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (expected, fields) = bytes.split_first_chunk::<4>()?;
+        (*expected == checksum(fields, prefix)).then(|| rmp_serde::from_slice(fields).ok())?
+    }
+}
+
+fn checksum(fields: &[u8], prefix: &[u8]) -> [u8; 4] {
+    (xxh3_64_with_seed(fields, xxh3_64(prefix)) as u32).to_le_bytes()
+}

@@ -1,0 +1,221 @@
+//! One watch: turns changed and existing keys into events.
+
+use super::cursor::WatchCursor;
+use crate::base::Key;
+use crate::causal::Filled;
+use crate::replication::{
+    Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
+    Positions, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys,
+};
+use crate::store::KeyQuery;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The number of keys that one call reads. It bounds the values that a watch holds in memory.
+const MAX_READS: usize = 32;
+
+/// A watch remembers the states of at least this many and at most twice as many keys, to omit repeated events.
+const REMEMBERED_KEYS: usize = 512;
+
+/// A request of a watch to its node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchRequest {
+    /// For `Input::Changes`.
+    Changes(ChangesCommand),
+    /// For `Input::List`.
+    List(ListCommand),
+    /// For `Input::Strong`.
+    Strong(StrongCommand),
+    /// For `Input::Command`. Several watches may share a read that starts after all of them have requested it.
+    Read(Command),
+}
+
+/// The driver's side of a watch.
+pub trait WatchIo: Sync {
+    /// Passes a request to the node and returns its outcome.
+    fn execute(&self, request: WatchRequest) -> impl Future<Output = Outcome> + Send;
+}
+
+/// Where a watch starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchStart {
+    /// With the next change.
+    Changes,
+    /// With the existing keys.
+    ExistingKeys,
+    /// Where an earlier watch of the same prefix stopped, possibly at another node.
+    After(WatchCursor),
+}
+
+/// An instruction for the watcher's copy of the keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchEvent {
+    /// The key has this state. It was deleted if the state has no versions.
+    Changed(Key, Filled),
+    /// The copy is up to date, and later events are changes.
+    Synced,
+    /// Changes may have been missed. The watcher must clear its copy, and all existing keys follow.
+    Reset,
+}
+
+/// A watch of one prefix. It makes progress only while its watcher calls [`Watch::next`].
+#[derive(Debug)]
+pub struct Watch {
+    prefix: Bytes,
+    /// Covers the events returned so far. `None` until the watch is established.
+    cursor: Option<WatchCursor>,
+    starts_with_existing_keys: bool,
+    batch: Option<Batch>,
+    is_synced: bool,
+    /// The live hash in the last event of recent keys, in two generations with the newer one first.
+    sent: [BTreeMap<Key, u64>; 2],
+}
+
+/// Keys that wait to be read.
+#[derive(Debug)]
+struct Batch {
+    keys: VecDeque<(Key, Reason)>,
+    /// The cursor once all keys are read.
+    cursor: WatchCursor,
+    extent: ChangesExtent,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    Changed,
+    /// A listing returned the key. If it turns out to have no value, it needs no event.
+    Listed,
+}
+
+/// Returns the options with which a watch reads and lists (monotonic-read rule).
+fn options() -> Options {
+    Options { sloppiness: Sloppiness::Strict, read_repair: ReadRepair::Blocking, ..Options::default() }
+}
+
+fn failure_of(outcome: Outcome) -> Failure {
+    match outcome {
+        Outcome::Failed(failure) => failure,
+        _ => Failure::NotReady,
+    }
+}
+
+impl Watch {
+    /// Creates a watch of the keys with `prefix`.
+    pub fn new(prefix: Bytes, start: WatchStart) -> Watch {
+        let starts_with_existing_keys = start == WatchStart::ExistingKeys;
+        let cursor = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
+        Watch { prefix, cursor, starts_with_existing_keys, batch: None, is_synced: false, sent: Default::default() }
+    }
+
+    /// Returns the cursor for a watcher that has applied all events so far, or `None` before the first successful call
+    /// of [`Self::next`]. An earlier cursor stays valid, but repeats events.
+    pub fn cursor(&self) -> Option<&WatchCursor> {
+        self.cursor.as_ref()
+    }
+
+    /// Returns the next events, waiting up to `wait_ms` milliseconds for a change. The result may be empty, also
+    /// before that time.
+    ///
+    /// Fails if a partition lacks a majority of its owners or the node is overloaded. A call that fails or is canceled
+    /// loses nothing and can be repeated.
+    pub async fn next(&mut self, io: &impl WatchIo, wait_ms: u64) -> Result<Vec<WatchEvent>, Failure> {
+        if self.batch.is_none() {
+            let changes = self.changes(io, wait_ms).await?;
+            if changes.extent == ChangesExtent::Unknown {
+                return Ok(self.restart(changes.positions));
+            }
+            self.batch = Some(self.batch_of(io, changes).await?);
+        }
+        let keys = self.batch.iter().flat_map(|batch| &batch.keys).take(MAX_READS);
+        let commands = keys.map(|(key, _)| Command { key: key.clone(), operation: Operation::Get, options: options() });
+        let reads: Vec<_> = commands.map(|command| io.execute(WatchRequest::Read(command))).collect();
+        let mut states = Vec::new();
+        for outcome in join_all(reads).await {
+            let Outcome::Read(read) = outcome else { return Err(failure_of(outcome)) };
+            states.push(read.state);
+        }
+        Ok(self.on_states(states))
+    }
+
+    async fn changes(&self, io: &impl WatchIo, wait_ms: u64) -> Result<Changes, Failure> {
+        let (wait, timeout_ms) =
+            if self.is_synced { (Wait::ForChange, wait_ms) } else { (Wait::No, options().timeout_ms) };
+        let after = self.cursor.as_ref().map(|cursor| cursor.positions.clone());
+        let command = ChangesCommand { keys: WatchedKeys::Prefix(self.prefix.clone()), after, wait, timeout_ms };
+        match io.execute(WatchRequest::Changes(command)).await {
+            Outcome::Changes(changes) => Ok(changes),
+            other => Err(failure_of(other)),
+        }
+    }
+
+    /// Continues from the present. The positions precede the listing, so a key that the listing misses is a change.
+    fn restart(&mut self, positions: Positions) -> Vec<WatchEvent> {
+        let is_reset = self.cursor.is_some();
+        let listing = (is_reset || self.starts_with_existing_keys).then(Bytes::new);
+        (self.is_synced, self.sent) = (listing.is_none(), Default::default());
+        self.cursor = Some(WatchCursor { positions, listing });
+        is_reset.then_some(WatchEvent::Reset).into_iter().chain(self.is_synced.then_some(WatchEvent::Synced)).collect()
+    }
+
+    /// Combines the changes with the next page of existing keys. Taking both in turn keeps a long listing from falling
+    /// behind the change logs.
+    async fn batch_of(&self, io: &impl WatchIo, changes: Changes) -> Result<Batch, Failure> {
+        let Changes { keys, positions, extent, has_strong_keys } = changes;
+        let keys = keys.into_iter().map(|key| (key, Reason::Changed)).collect();
+        let mut batch = Batch { keys, cursor: WatchCursor { positions, listing: None }, extent };
+        let Some(from) = self.cursor.as_ref().and_then(|cursor| cursor.listing.clone()) else { return Ok(batch) };
+        // An acknowledged write of a strong key may not be stored yet. It must precede `Synced`.
+        if has_strong_keys && from.is_empty() {
+            let operation = StrongOperation::ListUnstored { prefix: self.prefix.clone() };
+            let command = StrongCommand { operation, timeout_ms: options().timeout_ms };
+            match io.execute(WatchRequest::Strong(command)).await {
+                Outcome::Strong(StrongOutcome::Keys(keys)) => {
+                    batch.keys.extend(keys.into_iter().map(|key| (key, Reason::Listed)));
+                }
+                other => return Err(failure_of(other)),
+            }
+        }
+        let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS };
+        let page = match io.execute(WatchRequest::List(ListCommand { query, options: options() })).await {
+            Outcome::Listed(page) => page,
+            other => return Err(failure_of(other)),
+        };
+        batch.cursor.listing = page.reach.through().map(|last| [last.as_bytes(), &[0]].concat().into());
+        batch.keys.extend(page.keys.into_iter().map(|key| (key, Reason::Listed)));
+        // Two concurrent reads of one key could complete in the wrong order (monotonic-read rule).
+        let mut seen = BTreeSet::new();
+        batch.keys.retain(|(key, _)| seen.insert(key.clone()));
+        Ok(batch)
+    }
+
+    /// Returns the events for the states of the first keys of the batch.
+    fn on_states(&mut self, states: Vec<Filled>) -> Vec<WatchEvent> {
+        let mut events = Vec::new();
+        for state in states {
+            let Some((key, reason)) = self.batch.as_mut().and_then(|batch| batch.keys.pop_front()) else { break };
+            let is_needed = reason == Reason::Changed || !state.versions.is_empty();
+            if is_needed && self.remember(&key, state.live_hash()) {
+                events.push(WatchEvent::Changed(key, state));
+            }
+        }
+        if let Some(Batch { cursor, extent, .. }) = self.batch.take_if(|batch| batch.keys.is_empty()) {
+            if !self.is_synced && cursor.listing.is_none() && extent == ChangesExtent::All {
+                self.is_synced = true;
+                events.push(WatchEvent::Synced);
+            }
+            self.cursor = Some(cursor);
+        }
+        events
+    }
+
+    /// Records the state that the watcher is about to have. Returns `false` if the watcher is known to have it already.
+    fn remember(&mut self, key: &Key, live_hash: u64) -> bool {
+        let [newer, older] = &mut self.sent;
+        let previous = newer.insert(key.clone(), live_hash).or_else(|| older.remove(key));
+        if newer.len() >= REMEMBERED_KEYS {
+            *older = std::mem::take(newer);
+        }
+        previous != Some(live_hash)
+    }
+}

@@ -1,0 +1,202 @@
+//! Tests of the follower, with the change logs of three nodes.
+
+use super::entries::MAX_LOG_BYTES;
+use super::{ChangeLog, Follower, FollowerContext, WatchCursor};
+use crate::base::{ClusterId, Key, NodeId, Random, Time};
+use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
+use crate::node::Effect;
+use crate::replication::{
+    Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, Outcome, Positions, Wait, WatchMessage,
+    WatchedKeys,
+};
+use crate::ring::{Layout, LayoutNode, Partitioning};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The follower of the first node. It receives every message at once.
+struct Harness {
+    now: Time,
+    view: View,
+    follower: Follower,
+    logs: Vec<ChangeLog>,
+    responses: Vec<Outcome>,
+}
+
+fn nodes(count: u64) -> Vec<LayoutNode> {
+    let node = |id| LayoutNode {
+        id: NodeId(id),
+        name: format!("n{id}"),
+        zone: format!("z{id}"),
+        capacity: 1,
+        address: format!("n{id}:7400"),
+        membership_address: format!("n{id}:7401"),
+    };
+    (1..=count).map(node).collect()
+}
+
+fn key(text: &str) -> Key {
+    Key::new(text).unwrap()
+}
+
+impl Harness {
+    fn new() -> Harness {
+        let layout = Layout::first(ClusterId(1), Partitioning::default(), 3, nodes(3)).unwrap();
+        let (me, state) = (NodeId(1), LayoutState::new(layout.clone().into()));
+        let mut view =
+            View::initial(me, &LayoutReplicator::new(me, LayoutTimings::default(), state, Random::from_seed(1)));
+        view.layouts = Arc::new(LiveLayouts::single(layout.into()));
+        view.peers = (2..=4).map(|id| (NodeId(id), PeerState::Up { boot_id: 1 })).collect();
+        let logs: Vec<_> = (0..4).map(|seed| ChangeLog::new(Random::from_seed(seed))).collect();
+        Harness { now: Time(0), follower: Follower::new(logs[0].clone(), &view), view, logs, responses: Vec::new() }
+    }
+
+    fn run(&mut self, action: impl FnOnce(&mut Follower, &mut FollowerContext<'_>)) {
+        let mut effects = Vec::new();
+        let mut cx = FollowerContext { now: self.now, view: &self.view, effects: &mut effects };
+        action(&mut self.follower, &mut cx);
+        self.follower.fire_timers(&mut cx);
+        self.execute(effects);
+    }
+
+    fn execute(&mut self, effects: Vec<Effect>) {
+        for effect in effects {
+            let (to, message) = match effect {
+                Effect::Loopback(message) => (self.view.me, message),
+                Effect::Send { to, message } => (to[0], message),
+                Effect::Respond { outcome, .. } => {
+                    self.responses.push(outcome);
+                    continue;
+                }
+                other => panic!("{other:?}"),
+            };
+            let Message::Watch(WatchMessage::Poll { next, wait }) = message else { panic!("{message:?}") };
+            if let Some(response) = self.logs[to.0 as usize - 1].poll(self.view.me, next, wait, self.now) {
+                self.run(|follower, cx| follower.on_message(cx, to, response));
+            }
+        }
+    }
+
+    fn advance(&mut self, duration: Duration) {
+        self.now = self.now + duration;
+        self.run(|_, _| {});
+    }
+
+    fn write(&mut self, node: usize, text: &str) {
+        if let Some((_, message)) = self.logs[node].record(&key(text), self.now) {
+            self.run(|follower, cx| follower.on_message(cx, NodeId(node as u64 + 1), message));
+        }
+    }
+
+    fn restart(&mut self, node: usize) {
+        self.logs[node] = ChangeLog::new(Random::from_seed(self.now.0 + 100));
+        self.advance(Duration::from_secs(1));
+    }
+
+    fn start(&mut self, after: Option<&Changes>, wait: Wait) {
+        let (keys, after) = (WatchedKeys::Prefix("a".into()), after.map(|changes| changes.positions.clone()));
+        self.run(|follower, cx| follower.start(cx, 1, ChangesCommand { keys, after, wait, timeout_ms: 2_000 }));
+    }
+
+    fn response(&mut self) -> Changes {
+        let Some(Outcome::Changes(changes)) = self.responses.pop() else { panic!("no changes") };
+        changes
+    }
+
+    fn changes(&mut self, after: Option<&Changes>) -> Changes {
+        self.start(after, Wait::No);
+        self.response()
+    }
+
+    fn adopt(&mut self, layout: Layout) {
+        let previous = self.view.clone();
+        self.view.layouts = Arc::new(LiveLayouts::single(layout.into()));
+        self.run(|follower, cx| follower.on_view_change(cx, &previous));
+    }
+}
+
+#[test]
+fn waiting_request_gets_only_later_changes_of_its_prefix() {
+    let mut harness = Harness::new();
+    harness.changes(None);
+    harness.write(1, "a0");
+    let start = harness.changes(None);
+    harness.start(Some(&start), Wait::ForChange);
+    harness.write(1, "b");
+    assert_eq!(harness.responses, []);
+    harness.write(2, "a1");
+    assert_eq!(harness.response().keys, [key("a1")]);
+}
+
+#[test]
+fn new_follower_resumes_from_the_positions_of_another() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    (0..3).for_each(|node| harness.write(node, "a1"));
+    harness.follower = Follower::new(harness.logs[0].clone(), &harness.view);
+    let resumed = harness.changes(Some(&start));
+    assert_eq!((resumed.keys, resumed.extent), (vec![key("a1")], ChangesExtent::All));
+}
+
+#[test]
+fn restarts_of_one_node_are_tolerated_but_not_of_a_majority() {
+    let mut harness = Harness::new();
+    let mut last = harness.changes(None);
+    for (node, extent) in [(1, ChangesExtent::All), (1, ChangesExtent::All), (2, ChangesExtent::Unknown)] {
+        harness.restart(node);
+        last = harness.changes(Some(&last));
+        assert_eq!(last.extent, extent);
+    }
+    assert_eq!(harness.changes(Some(&last)).extent, ChangesExtent::All);
+}
+
+#[test]
+fn positions_that_the_logs_have_discarded_are_unknown() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    for _ in 0..MAX_LOG_BYTES / 1_000 {
+        (0..2).for_each(|node| harness.write(node, &"b".repeat(1_000)));
+    }
+    assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::Unknown);
+}
+
+#[test]
+fn only_a_layout_with_other_owners_invalidates_positions() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.adopt(harness.view.layout().with_strong_prefix(Default::default()).unwrap());
+    assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::All);
+    harness.adopt(harness.view.layout().change(nodes(4), 3).unwrap());
+    harness.adopt(harness.view.layout().change(nodes(3), 3).unwrap());
+    assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::Unknown);
+}
+
+#[test]
+fn request_fails_without_a_majority() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.view.peers.clear();
+    harness.start(Some(&start), Wait::ForChange);
+    harness.advance(Duration::from_secs(2));
+    assert_eq!(harness.responses, [Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 })]);
+}
+
+#[test]
+fn follower_and_log_stop_when_nobody_watches() {
+    let mut harness = Harness::new();
+    assert_eq!(harness.follower.deadline(), Time::NEVER);
+    let old = harness.changes(None).positions.nodes[1].next;
+    harness.advance(Duration::from_secs(601));
+    assert_eq!(harness.follower.deadline(), Time::NEVER);
+    assert_eq!(harness.logs[1].record(&key("a"), harness.now), None);
+    let response = harness.logs[1].poll(NodeId(1), LogPosition::default(), Wait::No, harness.now);
+    assert!(matches!(response, Some(WatchMessage::Entries { first, end: 0, .. }) if first.log != old.log));
+}
+
+#[test]
+fn cursor_is_rejected_if_truncated_or_for_another_prefix() {
+    let cursor = WatchCursor { positions: Positions { layout: 1, nodes: vec![Default::default()] }, listing: None };
+    let text = cursor.encode(b"a");
+    assert_eq!(WatchCursor::decode(text.as_bytes(), b"a"), Some(cursor));
+    assert_eq!(WatchCursor::decode(text.as_bytes(), b"b"), None);
+    assert!((0..text.len()).all(|length| WatchCursor::decode(&text.as_bytes()[..length], b"a").is_none()));
+}
