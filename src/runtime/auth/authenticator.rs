@@ -176,6 +176,28 @@ impl Authenticator {
         })
     }
 
+    /// Returns the caller of a long request with its current grants. The result is unauthenticated if its token has been
+    /// revoked or has expired, if its user was removed or has another password, or if anonymous access has ended.
+    pub fn revalidate(&self, caller: &Caller, now: WallTime) -> Caller {
+        let rules = self.rules.load();
+        let grants = match caller.name().split_once(' ') {
+            Some(("user", name)) => {
+                let user = rules.users.get(name);
+                let user = user.filter(|user| caller.password().is_none_or(|old| user.password.as_ref() == Some(old)));
+                user.map(|user| user.grants.clone())
+            }
+            Some(("token", id)) => {
+                let token = rules.tokens.get(id).filter(|token| token.expires_at.is_none_or(|at| now < at));
+                token.map(|token| token.grants.clone())
+            }
+            _ if *caller == Caller::Unrestricted && !self.admits_anonymous(&rules) => None,
+            // The node's admin token is valid until the process exits.
+            _ => return caller.clone(),
+        };
+        let current = |grants| Caller::authenticated(caller.name().to_owned(), grants, self.freshness());
+        grants.map_or(Caller::Unauthenticated, current)
+    }
+
     fn authenticate_token(&self, text: &str, now: WallTime, freshness: RulesFreshness) -> Option<Caller> {
         let given = BearerToken::parse(text)?;
         if let Some(own) = self.admin.as_ref().filter(|own| own.id() == given.id()) {
@@ -199,9 +221,9 @@ impl Authenticator {
         let user_entry = self.rules.load().users.get(name).cloned();
         let stored = user_entry.as_ref().and_then(|user| user.password.clone());
         let check = self.passwords.check(stored.as_ref(), password, from).await;
-        match (check, user_entry.filter(|_| stored.is_some())) {
-            (PasswordCheck::Valid, Some(user)) => {
-                Ok(Caller::authenticated(format!("user {name}"), user.grants, freshness))
+        match (check, user_entry.zip(stored)) {
+            (PasswordCheck::Valid, Some((user, stored))) => {
+                Ok(Caller::with_password(format!("user {name}"), user.grants, freshness, stored))
             }
             (PasswordCheck::Busy, _) => Err(AuthError::Busy),
             _ => Err(AuthError::InvalidCredentials),

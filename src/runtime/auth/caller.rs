@@ -1,5 +1,6 @@
 //! The identity of a request's sender, and the check of its permissions.
 
+use super::password::PasswordHash;
 use super::role::{Grant, Role};
 use std::sync::Arc;
 
@@ -23,6 +24,8 @@ pub struct Principal {
     name: String,
     grants: Vec<Grant>,
     freshness: RulesFreshness,
+    /// The stored password that the caller has proven, if it authenticated with one.
+    password: Option<PasswordHash>,
 }
 
 /// Whether the rules that authenticated a caller are up to date.
@@ -64,7 +67,24 @@ pub enum AccessDenied {
 
 impl Caller {
     pub(super) fn authenticated(name: String, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
-        Caller::Authenticated(Arc::new(Principal { name, grants, freshness }))
+        Caller::Authenticated(Arc::new(Principal { name, grants, freshness, password: None }))
+    }
+
+    pub(super) fn with_password(
+        name: String,
+        grants: Vec<Grant>,
+        freshness: RulesFreshness,
+        password: PasswordHash,
+    ) -> Caller {
+        Caller::Authenticated(Arc::new(Principal { name, grants, freshness, password: Some(password) }))
+    }
+
+    /// Returns the stored password that the caller has proven.
+    pub(super) fn password(&self) -> Option<&PasswordHash> {
+        match self {
+            Caller::Authenticated(principal) => principal.password.as_ref(),
+            Caller::Unrestricted | Caller::Unsynchronized | Caller::Unauthenticated => None,
+        }
     }
 
     /// Checks that the caller has `role` for `key` and for all keys that start with it. Pass an empty key for an operation

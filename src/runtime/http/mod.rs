@@ -9,7 +9,7 @@
 //! - `connections`: tracks the open connections and chooses the ones to shed.
 //! - `routing`: builds the axum router and the OpenAPI document from one list of routes.
 //! - `middleware`: authentication, authorization and cross-site checks.
-//! - `kv`, `admin`, `docs`: the handlers.
+//! - `kv`, `watch`, `admin`, `docs`: the handlers.
 //! - `protocol`: parsing of paths, queries and bodies, and construction of responses.
 //! - `json`: the JSON request and response types.
 //!
@@ -29,6 +29,7 @@ mod routing;
 mod server;
 mod state;
 mod tls;
+mod watch;
 
 pub use kv::{MAX_BATCH_VALUE_BYTES, MAX_CONFLICT_BYTES};
 pub use limits::{HttpLimits, MAX_HEADERS};

@@ -1,6 +1,7 @@
 //! The state that all requests of a node share.
 
 use super::audit::AuditLog;
+use super::connections;
 use super::limits::HttpLimits;
 use super::protocol::body::{self, BodyLimits, Received};
 use super::protocol::body_budget::BodyBudget;
@@ -11,11 +12,12 @@ use crate::runtime::join::JoinServer;
 use crate::runtime::service::{AccessAdmin, KeyValueService};
 use crate::runtime::settings::{Durability, HostPattern};
 use crate::runtime::strong::StrongAdmin;
+use crate::runtime::watch::NodeIo;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 /// The services and limits behind the HTTP API of one node.
 #[derive(Debug)]
@@ -44,7 +46,10 @@ pub struct HttpState {
     /// Bounds the memory for the values of the batches in progress. One permit is one byte.
     pub(super) batch_values: Semaphore,
     pub(super) audit: AuditLog,
+    /// Connects watches to the core.
+    pub(super) watches: NodeIo,
     draining: AtomicBool,
+    draining_started: Notify,
 }
 
 impl HttpState {
@@ -53,6 +58,7 @@ impl HttpState {
         let body_bytes = limits.max_held_body_bytes.max(limits.max_value_bytes).max(limits.max_batch_bytes);
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
+            watches: NodeIo::new(service.core().clone()),
             name,
             service,
             limits,
@@ -65,6 +71,7 @@ impl HttpState {
             batch_values: Semaphore::new(limits.max_held_response_bytes.min(Semaphore::MAX_PERMITS)),
             audit: AuditLog::default(),
             draining: AtomicBool::new(false),
+            draining_started: Notify::new(),
         }
     }
 
@@ -76,6 +83,19 @@ impl HttpState {
     /// Starts a graceful shutdown: `/readyz` fails, and every response closes its connection.
     pub(super) fn start_draining(&self) {
         self.draining.store(true, Ordering::Relaxed);
+        self.draining_started.notify_waiters();
+    }
+
+    /// Completes when a request that could wait indefinitely must end, because the node is shutting down or is shedding
+    /// the current connection.
+    pub(super) async fn interrupted(&self) {
+        let draining_started = self.draining_started.notified();
+        if !self.is_draining() {
+            tokio::select! {
+                () = draining_started => {}
+                () = connections::current_is_shed() => {}
+            }
+        }
     }
 
     pub(super) fn is_draining(&self) -> bool {

@@ -3,7 +3,7 @@
 use super::consistency::ConsistencyMap;
 use crate::node::{Input, Sharding};
 use crate::replication::{
-    Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
+    ChangesCommand, Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
 };
 use crate::runtime::telemetry::status::ClusterStatus;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ pub enum ClientRequest {
     List(ListCommand),
     /// A request that involves several strong keys.
     Strong(Box<StrongCommand>),
+    /// A watch's request for the keys that have changed.
+    Changes(Box<ChangesCommand>),
 }
 
 /// A request and the channel for its outcome.
@@ -76,6 +78,12 @@ impl CoreHandle {
     /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
     pub async fn list(&self, command: ListCommand) -> Outcome {
         self.submit(0, command.options, ClientRequest::List(command), Self::read_lost).await
+    }
+
+    /// Fetches the keys that have changed. The outcome is [`Outcome::Changes`] or a failure.
+    pub async fn changes(&self, command: ChangesCommand) -> Outcome {
+        let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
+        self.submit(0, options, ClientRequest::Changes(command.into()), |_, _| Failure::NotReady).await
     }
 
     /// Executes a request that involves several strong keys. Fails like [`Self::execute`].
@@ -149,6 +157,7 @@ impl ClientRequest {
             ClientRequest::Command(command) => &mut command.options.timeout_ms,
             ClientRequest::List(command) => &mut command.options.timeout_ms,
             ClientRequest::Strong(command) => &mut command.timeout_ms,
+            ClientRequest::Changes(command) => &mut command.timeout_ms,
         }
     }
 
@@ -158,6 +167,7 @@ impl ClientRequest {
             ClientRequest::Command(command) => Input::Command { request, command },
             ClientRequest::List(command) => Input::List { request, command },
             ClientRequest::Strong(command) => Input::Strong { request, command },
+            ClientRequest::Changes(command) => Input::Changes { request, command },
         }
     }
 }

@@ -6,7 +6,7 @@ use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::key_view::KeyView;
 use super::listing::Listing;
-use super::preconditions::{WriteConditions, WriteKind};
+use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::token_secrets::TokenSecrets;
@@ -152,6 +152,18 @@ impl KeyValueService {
             _ => Err(ServiceError::UnexpectedOutcome { in_doubt: false }),
         };
         Reply { result, consistency, condition: None, explanation }
+    }
+
+    /// Returns whether `read` shows the state that the `if_none_match` condition names. Unlike the status of the read,
+    /// this also holds for the tag of a key without a value.
+    pub fn is_unchanged(&self, read: &ReadResponse<'_>, preconditions: &Preconditions) -> bool {
+        let verified = preconditions.verify(self.config.secrets.accepted(), &read.key);
+        let matches = match verified.ok().and_then(|verified| verified.if_none_match) {
+            Some(EntityTags::Any) => !read.view.values.is_empty(),
+            Some(EntityTags::Listed(tokens)) => tokens.iter().any(|token| read.view.is_described_by(token)),
+            None => false,
+        };
+        matches && !matches!(read.status, ReadStatus::PreconditionFailed { .. })
     }
 
     /// Stores a value. Requires the `write` role.

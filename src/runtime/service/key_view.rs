@@ -65,6 +65,14 @@ impl KeyView {
         (!self.values.is_empty()).then_some(self.live_hash)
     }
 
+    /// Returns whether a response with `token` showed this state, in which the key may have no value. Expiry does not
+    /// change the hash, but a token from before the expiry covers the version that is now hidden.
+    pub(super) fn is_described_by(&self, token: &Token) -> bool {
+        let visible: DotSet = self.values.iter().flat_map(|value| value.dots.iter().copied()).collect();
+        let expired = self.live.difference(&visible);
+        token.live_hash == self.live_hash && expired.difference(&token.context) == expired
+    }
+
     /// Returns a token that covers `values` and the versions that they superseded, but no other live version
     /// (write-context rule).
     pub(super) fn token<'a>(

@@ -6,7 +6,7 @@ use super::error::ServiceError;
 use super::key_view::{KeyView, Sibling};
 use super::request::{ListDetail, ListRequest};
 use crate::base::{Key, WallTime};
-use crate::causal::TokenSecret;
+use crate::causal::{Filled, TokenSecret};
 use crate::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome};
 use crate::runtime::auth::Authenticator;
 use crate::runtime::cluster::clock::ClusterClock;
@@ -64,6 +64,8 @@ pub struct ListItem {
     pub content_type: String,
     /// The write time of the newest value.
     pub modified: WallTime,
+    /// The expiry time of the newest value.
+    pub expires_at: Option<WallTime>,
     /// The number of siblings.
     pub sibling_count: usize,
     /// The revision of a strong key, unless its value is not committed.
@@ -183,13 +185,18 @@ impl Listing {
         while let Some(read) = reads.join_next().await {
             let (index, key, outcome) = read.map_err(|_| ServiceError::ShuttingDown)?;
             let Outcome::Read(result) = outcome else { return Err(unexpected(outcome, &self.core)) };
-            let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied();
-            let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
-            let view = KeyView::new(result.state, now, &namespace.unwrap_or_default());
-            items.extend(self.item(key, view).map(|item| (index, item)));
+            items.extend(self.item_of(key, result.state).map(|item| (index, item)));
         }
         items.sort_by_key(|(index, _)| *index);
         Ok(items.into_iter().map(|(_, item)| item).collect())
+    }
+
+    /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.
+    pub fn item_of(&self, key: Key, state: Filled) -> Option<ListItem> {
+        let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied();
+        let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
+        let view = KeyView::new(state, now, &namespace.unwrap_or_default());
+        self.item(key, view)
     }
 
     fn item(&self, key: Key, view: KeyView) -> Option<ListItem> {
@@ -198,6 +205,7 @@ impl Listing {
             size: newest.value.len(),
             content_type: newest.content_type.clone(),
             modified: newest.written_at.wall(),
+            expires_at: newest.expires_at,
             sibling_count: view.values.len(),
             revision: view.values.first().and_then(|newest| revision_of(newest.dot)),
             values: (self.detail == ListDetail::Values).then(|| ListedValues {

@@ -103,6 +103,7 @@ impl RequestOptions {
             sloppiness: self.sloppiness.unwrap_or(defaults.sloppiness),
             timeout_ms: self.timeout_ms.unwrap_or(defaults.timeout_ms),
             explain: self.explain.unwrap_or(defaults.explain),
+            read_repair: defaults.read_repair,
         }
     }
 }

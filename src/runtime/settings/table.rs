@@ -8,7 +8,7 @@ use crate::base::{ClusterId, NodeId};
 use crate::control::ActorGcMode;
 use crate::membership::{DetectorConfig, Lifeguard, MAX_NAME_BYTES, MAX_ZONE_BYTES};
 use crate::node::NodeConfig;
-use crate::replication::{Explain, MAX_PAGE_KEYS, Options, Quorum, Sloppiness};
+use crate::replication::{MAX_PAGE_KEYS, Options, Quorum, Sloppiness};
 use crate::ring::{MAX_REPLICAS, Partitioning};
 use crate::store::{CompressionRules, Durability};
 use std::net::SocketAddr;
@@ -368,7 +368,7 @@ impl Defaults {
     /// Returns the default options for requests.
     pub fn options(&self) -> Options {
         let timeout_ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
-        Options { r: self.r, w: self.w, sloppiness: self.sloppy, timeout_ms, explain: Explain::No }
+        Options { r: self.r, w: self.w, sloppiness: self.sloppy, timeout_ms, ..Options::default() }
     }
 }
 

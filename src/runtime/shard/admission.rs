@@ -155,7 +155,7 @@ mod tests {
     fn started(request: Option<CoreRequest>) -> Option<(String, u64)> {
         match request?.0 {
             ClientRequest::Command(command) => Some((command.key.to_string(), command.options.timeout_ms)),
-            ClientRequest::List(_) | ClientRequest::Strong(_) => None,
+            ClientRequest::List(_) | ClientRequest::Strong(_) | ClientRequest::Changes(_) => None,
         }
     }
 

@@ -4,7 +4,7 @@ use super::admission::AdmissionQueue;
 use crate::base::Time;
 use crate::node::Input;
 use crate::replication::{Failure, Outcome};
-use crate::runtime::service::CoreRequest;
+use crate::runtime::service::{ClientRequest, CoreRequest};
 use std::collections::BTreeMap;
 use tokio::sync::{mpsc, oneshot};
 
@@ -29,7 +29,10 @@ impl ClientRequests {
 
     /// Starts a request by adding it to `inputs`, or queues or sheds it.
     pub(super) fn admit(&mut self, request: CoreRequest, now: Time, inputs: &mut Vec<Input>) {
-        if let Some(request) = self.queue.admit(request, now) {
+        // A watch spends its time waiting. It must not occupy a slot or count toward the typical latency.
+        if matches!(request.0, ClientRequest::Changes(_)) {
+            self.submit(request, inputs);
+        } else if let Some(request) = self.queue.admit(request, now) {
             self.start(request, now, inputs);
         }
     }
@@ -47,10 +50,14 @@ impl ClientRequests {
         }
     }
 
-    fn start(&mut self, (request, client): CoreRequest, now: Time, inputs: &mut Vec<Input>) {
+    fn start(&mut self, request: CoreRequest, now: Time, inputs: &mut Vec<Input>) {
+        self.submit(request, inputs);
+        self.queue.on_start(self.last_number, now);
+    }
+
+    fn submit(&mut self, (request, client): CoreRequest, inputs: &mut Vec<Input>) {
         self.last_number += 1;
         self.in_flight.insert(self.last_number, client);
-        self.queue.on_start(self.last_number, now);
         inputs.push(request.into_input(self.last_number));
     }
 

@@ -152,7 +152,12 @@ struct Explorer {
 impl Explorer {
     fn send(&self, request: Request) -> Response {
         // Always node 0, because staged layout changes are local to a node.
-        self.cluster.send(request.at(0).header(AUTHORIZATION, &self.authorization))
+        let mut request = request.at(0).header(AUTHORIZATION, &self.authorization);
+        // The body of a watch never ends, so only its status and headers are validated.
+        if request.path.starts_with("/watch") {
+            request.method = Method::HEAD;
+        }
+        self.cluster.send(request)
     }
 
     /// Sends a request and validates the response. It must be a success, a 304 or a 412.

@@ -64,7 +64,9 @@ impl FakeCore {
                     core.commands.push(command.clone());
                     core.forced.pop_front().unwrap_or_else(|| core.execute(command, clock()))
                 }
-                ClientRequest::Strong(_) => Outcome::Failed(dunlin::replication::Failure::NotReady),
+                ClientRequest::Strong(_) | ClientRequest::Changes(_) => {
+                    Outcome::Failed(dunlin::replication::Failure::NotReady)
+                }
                 ClientRequest::List(command) => {
                     core.listings += 1;
                     if let Some(held) = &mut core.held {

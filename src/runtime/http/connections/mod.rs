@@ -7,4 +7,4 @@ mod tracked;
 
 pub(super) use activity::Stage;
 pub(super) use table::{Connection, ConnectionTable};
-pub(super) use tracked::{TrackedBody, TrackedStream, in_stage, on_connection};
+pub(super) use tracked::{TrackedBody, TrackedStream, current_is_shed, in_stage, on_connection};

@@ -37,6 +37,8 @@ pub(crate) struct ConnectionTable {
 struct Entry {
     activity: Mutex<Activity>,
     shed: Notify,
+    /// Wakes a handler that waits for a change of keys. `shed` wakes only the connection's own loop.
+    interrupt: Notify,
 }
 
 /// A connection's place in the table. Dropping it frees the place.
@@ -75,7 +77,8 @@ impl ConnectionTable {
             Err(_) => tokio::time::timeout(SHED_TIMEOUT, permits().acquire_owned()).await.ok()?.ok()?,
         };
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let entry = Arc::new(Entry { activity: Activity::new(address, Instant::now()).into(), shed: Notify::new() });
+        let activity = Activity::new(address, Instant::now()).into();
+        let entry = Arc::new(Entry { activity, shed: Notify::new(), interrupt: Notify::new() });
         lock(&self.entries).insert(id, Arc::clone(&entry));
         Some(Arc::new(Connection { table: Arc::clone(self), id, entry, _permit: permit }))
     }
@@ -132,6 +135,7 @@ impl Entry {
     fn shed(&self) {
         lock(&self.activity).is_shed = true;
         self.shed.notify_one();
+        self.interrupt.notify_waiters();
     }
 }
 
@@ -139,6 +143,14 @@ impl Connection {
     /// Resolves each time the table asks this connection to close. Cancel-safe.
     pub(crate) async fn shed(&self) {
         self.entry.shed.notified().await;
+    }
+
+    /// Completes once the table has asked this connection to close, also if it did so before the call.
+    pub(super) async fn until_shed(&self) {
+        let interrupted = self.entry.interrupt.notified();
+        if !self.activity().is_shed {
+            interrupted.await;
+        }
     }
 
     pub(crate) fn stage(&self) -> Stage {

@@ -20,6 +20,14 @@ pub(crate) fn on_connection<F: Future>(connection: &Arc<Connection>, work: F) ->
     CONNECTION.scope(Arc::clone(connection), work)
 }
 
+/// Completes once the current connection has been asked to close. Outside a connection's task it never completes.
+pub(crate) async fn current_is_shed() {
+    match CONNECTION.try_with(Arc::clone) {
+        Ok(connection) => connection.until_shed().await,
+        Err(_) => std::future::pending().await,
+    }
+}
+
 /// Puts the current connection into `stage` until the result is dropped. The handler then continues.
 pub(crate) fn in_stage(stage: Stage) -> StageGuard {
     set_stage(stage);

@@ -162,6 +162,11 @@ impl Siblings {
 }
 
 impl Item {
+    /// Returns the item for an event of a watch, which has the expiry time also without values.
+    pub(crate) fn with_expiry(item: service::ListItem, nodes: &NodeNames) -> Item {
+        Item { expires_at: item.expires_at.map(Timestamp), ..Item::new(item, nodes) }
+    }
+
     pub(crate) fn new(item: service::ListItem, nodes: &NodeNames) -> Item {
         let (context, siblings, newest_wins) = match item.values {
             Some(ListedValues { context, siblings, newest_wins }) => (Some(context), siblings, newest_wins),

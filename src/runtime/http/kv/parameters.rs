@@ -8,9 +8,11 @@ use crate::runtime::http::protocol::endpoint::{Endpoint, Example, KEY, Kind, Loc
 pub(super) const GET: Endpoint = per_key(
     "get",
     Role::Read,
-    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, SIBLING, RESOLVE, IF_MATCH, IF_NONE_MATCH, TRANSACTION],
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, SIBLING, RESOLVE, WAIT, IF_MATCH, IF_NONE_MATCH, TRANSACTION],
 );
 pub(super) const HEAD: Endpoint = Endpoint { operation: "head", ..GET };
+/// A GET with `wait`. It has its own label, so that waiting does not count as the latency of reads.
+pub(super) const LONG_POLL: Endpoint = Endpoint { operation: "watch", ..GET };
 pub(super) const PUT: Endpoint = per_key(
     "put",
     Role::Write,
@@ -67,6 +69,12 @@ const SIBLING: Parameter = query(
 );
 const RESOLVE: Parameter =
     query("resolve", Kind::OneOf(&["newest"]), Value("newest"), "Return only the sibling with the latest timestamp");
+const WAIT: Parameter = query(
+    "wait",
+    Kind::Duration,
+    Value("1ms"),
+    "With `If-None-Match`: respond as soon as the key differs, or with 304 after this time. From 1ms to 10m. A bare number is in seconds.",
+);
 const PREFIX: Parameter =
     query("prefix", Kind::Text, Value("greet"), "List only keys with this prefix: up to 1024 bytes, percent-encoded");
 const START: Parameter = query(

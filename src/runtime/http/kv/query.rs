@@ -7,6 +7,8 @@ use crate::runtime::http::protocol::endpoint::Endpoint;
 use crate::runtime::http::protocol::path::percent_decoded;
 use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::service::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
+use crate::runtime::watch::MAX_WAIT_MS;
+use std::time::Duration;
 
 /// The parsed query of a key or batch request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -14,6 +16,7 @@ pub(super) struct KeyQuery {
     pub(super) options: RequestOptions,
     pub(super) ttl: Option<Ttl>,
     pub(super) selection: Selection,
+    pub(super) wait: Option<Duration>,
 }
 
 impl KeyQuery {
@@ -31,6 +34,7 @@ impl KeyQuery {
         })?;
         match name {
             "ttl" => self.ttl = Some(ttl(name, &value)?),
+            "wait" => self.wait = Some(Duration::from_millis(duration_ms(name, &value, "s", MAX_WAIT_MS)?)),
             "sibling" | "resolve" if self.selection != Selection::All => {
                 let allowed = ["sibling", "resolve"];
                 return Err(Problem::invalid_parameter("resolve", "cannot be combined with sibling", &allowed));

@@ -1,7 +1,7 @@
 //! GET, HEAD, PUT and DELETE of `/kv/<key>`, and `POST /kv`.
 
 use super::key_response::KeyResponse;
-use super::parameters::{DELETE, GET, HEAD, POST, PUT};
+use super::parameters::{DELETE, GET, HEAD, LONG_POLL, POST, PUT};
 use super::query::KeyQuery;
 use super::{explain, headers, read};
 use crate::base::Key;
@@ -16,6 +16,7 @@ use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::http::state::HttpState;
 use crate::runtime::service::{GetRequest, Reply, WriteRequest, WriteResponse};
 use crate::runtime::settings::Consistency;
+use crate::runtime::watch::get_when_changed;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -29,9 +30,11 @@ pub(super) struct GetValue;
 pub(super) struct PutValue;
 pub(super) struct DeleteValue;
 
-/// Returns the endpoint for a method on `/kv/<key>`, or `None` if the method is not allowed.
-pub(crate) fn key_endpoint(method: &Method) -> Option<Endpoint> {
-    match *method {
+/// Returns the endpoint of a request for `/kv/<key>`, or `None` if the method is not allowed.
+pub(crate) fn key_endpoint(head: &Parts) -> Option<Endpoint> {
+    let waits = || head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("wait=")));
+    match head.method {
+        Method::GET | Method::HEAD if waits() => Some(LONG_POLL),
         Method::GET => Some(GET),
         Method::HEAD => Some(HEAD),
         Method::PUT => Some(PUT),
@@ -64,13 +67,21 @@ pub(crate) async fn handle_key(
 #[utoipa::path(get, path = "/kv/{key}", impl_for = GetValue, responses(
     (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names",
         content(("*/*"), (Siblings = "application/vnd.dunlin.siblings+json"), ("multipart/mixed"))),
-    (status = 304, description = "`If-None-Match` matches the current ETag"),
+    (status = 304, description = "`If-None-Match` matches the current ETag, also after `wait`"),
 ))]
 async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
-    let KeyQuery { options, selection, .. } = KeyQuery::parse(&GET, head.uri.query())?;
+    let KeyQuery { options, selection, wait, .. } = KeyQuery::parse(&GET, head.uri.query())?;
     let preconditions = headers::preconditions(&head.headers)?;
     let options = headers::in_transaction(options, &head.headers)?;
-    let reply = state.service.get(caller, GetRequest { key, options, preconditions, selection }).await;
+    let request = GetRequest { key, options, preconditions, selection };
+    let reply = match wait {
+        None => state.service.get(caller, request).await,
+        Some(_) if options.transaction.is_some() => {
+            return Err(Problem::invalid_parameter("wait", "cannot be used in a transaction", &["no transaction"]));
+        }
+        // Boxed so that it does not enlarge the future of every read.
+        Some(wait) => Box::pin(get_when_changed(&state.service, caller, request, wait, state.interrupted())).await,
+    };
     let mut response = match reply.result {
         Ok(read) => {
             let mut response = read::render(&read, &Accept::parse(&head.headers), &state.service).into_response();

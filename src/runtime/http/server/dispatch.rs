@@ -10,7 +10,7 @@ use crate::runtime::http::protocol::body;
 use crate::runtime::http::protocol::response::{self, NODE, Response};
 use crate::runtime::http::routing::{Api, Routed, SharedBody};
 use crate::runtime::http::state::HttpState;
-use crate::runtime::http::{admin, docs, kv};
+use crate::runtime::http::{admin, docs, kv, watch};
 use axum::response::IntoResponse;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, TRANSFER_ENCODING};
@@ -20,7 +20,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 static API: LazyLock<Api> = LazyLock::new(|| {
-    Api::new([kv::routes(), kv::transaction_routes(), admin::routes(), docs::routes()].into_iter().flatten().collect())
+    Api::new(
+        [kv::routes(), kv::transaction_routes(), watch::routes(), admin::routes(), docs::routes()]
+            .into_iter()
+            .flatten()
+            .collect(),
+    )
 });
 
 /// Returns the method, OpenAPI path template and minimum role of every route.
@@ -66,7 +71,7 @@ async fn dispatch_key(
     raw_key: &str,
     mut body: Incoming,
 ) -> (Response, Option<Routed>) {
-    let (response, routed) = match kv::key_endpoint(&head.method) {
+    let (response, routed) = match kv::key_endpoint(head) {
         Some(endpoint) => {
             let (caller, admitted) = admission::admit(state, &endpoint, head, peer).await;
             let result = match admitted {

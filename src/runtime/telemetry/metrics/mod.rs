@@ -8,6 +8,9 @@ mod process;
 mod quorums;
 mod thread_family;
 mod transfers;
+mod watches;
+
+pub use watches::{ActiveWatcher, WatchMetrics};
 
 use super::status::{ClusterStatus, MemberState};
 use crate::node::NodeEvent;
@@ -48,6 +51,7 @@ pub struct Metrics {
     events: ThreadFamily<EventLabel, Count>,
     connections: Gauge,
     connections_shed: Counter,
+    watches: WatchMetrics,
     certificates: Family<CertificateLabel, Gauge>,
     hints: Family<TargetLabel, Gauge>,
     hint_bytes: Family<TargetLabel, Gauge>,
@@ -138,6 +142,7 @@ impl Metrics {
             events: ThreadFamily::default(),
             connections: Gauge::default(),
             connections_shed: Counter::default(),
+            watches: WatchMetrics::default(),
             certificates: Family::default(),
             hints: Family::default(),
             hint_bytes: Family::default(),
@@ -182,6 +187,7 @@ impl Metrics {
         registry.register("http_connections", "Open client connections", self.connections.clone());
         let shed = "Client connections closed or refused at a limit";
         registry.register("http_connections_shed", shed, self.connections_shed.clone());
+        self.watches.register(registry);
         let expiry = "Certificate expiry time in Unix seconds";
         registry.register("certificate_expiration_timestamp_seconds", expiry, self.certificates.clone());
         registry.register(
@@ -322,6 +328,11 @@ impl Metrics {
     /// Counts an event from the core. The label is the event's name in snake case.
     pub fn count_event(&self, event: NodeEvent) {
         self.events.count(EventLabel(event));
+    }
+
+    /// Returns the metrics of watches and long polls.
+    pub fn watches(&self) -> &WatchMetrics {
+        &self.watches
     }
 
     /// Counts a new client connection as open.

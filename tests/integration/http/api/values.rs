@@ -221,7 +221,7 @@ fn valid_options_reach_the_core_and_invalid_ones_are_rejected() {
     with_api(async |api| {
         api.get("/kv/k?r=one&w=2&sloppy=false&timeout=500ms").await;
         let (r, w) = (Quorum::Count(1), Quorum::Count(2));
-        let expected = Options { r, w, sloppiness: Sloppiness::Strict, timeout_ms: 500, explain: Explain::No };
+        let expected = Options { r, w, sloppiness: Sloppiness::Strict, timeout_ms: 500, ..Options::default() };
         assert_eq!(api.last_command().options, expected);
         api.get("/kv/k").await;
         assert_eq!(api.last_command().options, Options::default());

@@ -1,0 +1,99 @@
+//! Encodes a watch in the `text/event-stream` format (HTML Living Standard, section 9.2).
+
+use crate::runtime::http::json::value::{Item, NodeNames, text_or_base64};
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::http::protocol::response::to_json;
+use crate::runtime::http::state::HttpState;
+use crate::runtime::watch::{Event, EventStream};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use serde_json::json;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A heartbeat is sent if the watch has no event and nothing was sent for this long.
+const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
+
+/// A comment, which clients ignore. It keeps proxies from closing the connection, and shows that the node is running.
+const HEARTBEAT: &[u8] = b":\n\n";
+
+/// The body of one response.
+pub(super) struct EventBody {
+    state: Arc<HttpState>,
+    stream: EventStream,
+    /// The last id that was sent, or the one from the request.
+    last_id: String,
+}
+
+impl EventBody {
+    pub(super) fn new(state: Arc<HttpState>, stream: EventStream) -> EventBody {
+        EventBody { state, last_id: stream.cursor().unwrap_or_default(), stream }
+    }
+
+    /// Returns the chunks of the body, starting with `first`. Events are produced only when the connection can take
+    /// them, so a client that stops reading holds one chunk.
+    pub(super) fn into_chunks(mut self, first: Vec<Event>) -> impl Stream<Item = Result<Bytes, Infallible>> {
+        let first = self.encode(first);
+        let rest = stream::unfold(Some(self), |body| async move {
+            let mut body = body?;
+            let state = Arc::clone(&body.state);
+            let reason = tokio::select! {
+                biased;
+                () = state.interrupted() => "the node is shutting down or has too many connections".to_owned(),
+                chunk = body.next_chunk() => match chunk {
+                    Ok(chunk) => return Some((chunk, Some(body))),
+                    Err(problem) => json!(problem.0).to_string(),
+                },
+            };
+            Some((format!(": closed: {reason}\n\n").into(), None))
+        });
+        stream::iter([first]).chain(rest).map(Ok)
+    }
+
+    async fn next_chunk(&mut self) -> Result<Bytes, Problem> {
+        let started = Instant::now();
+        loop {
+            let events = self.stream.next(&self.state.service).await?;
+            if !events.is_empty() || started.elapsed() >= MIN_HEARTBEAT_INTERVAL {
+                return Ok(self.encode(events));
+            }
+        }
+    }
+
+    /// Encodes events, or a heartbeat if there are none. Only the last event gets the new cursor, because that covers
+    /// all of them.
+    fn encode(&mut self, events: Vec<Event>) -> Bytes {
+        let previous = std::mem::replace(&mut self.last_id, self.stream.cursor().unwrap_or_default());
+        if events.is_empty() {
+            // Writes to other keys advance the change logs too. An idle watcher needs a recent id to resume.
+            let has_moved = previous != self.last_id && !previous.is_empty();
+            return if has_moved { format!(":\nid: {}\n\n", self.last_id).into() } else { HEARTBEAT.into() };
+        }
+        let (status, last) = (self.state.service.core().status(), events.len() - 1);
+        let mut chunk = Vec::<u8>::new();
+        for (index, event) in events.into_iter().enumerate() {
+            let (name, data) = name_and_data(event, &status.actors);
+            let id = if index == last { &self.last_id } else { &previous };
+            chunk.extend(format!("event: {name}\nid: {id}\ndata: ").into_bytes());
+            chunk.extend(data);
+            chunk.extend(b"\n\n");
+        }
+        chunk.into()
+    }
+}
+
+/// Every event has data, because browsers do not dispatch one without. JSON escapes line breaks, so a key or value
+/// cannot start another field.
+fn name_and_data(event: Event, nodes: &NodeNames) -> (&'static str, Vec<u8>) {
+    match event {
+        Event::Put(item) => ("put", to_json(&Item::with_expiry(item, nodes))),
+        Event::Delete(key) => match text_or_base64(key.as_bytes()) {
+            (Some(text), _) => ("delete", to_json(&json!({"key": text}))),
+            (None, encoded) => ("delete", to_json(&json!({"key_b64": encoded}))),
+        },
+        Event::Synced => ("synced", b"{}".to_vec()),
+        Event::Reset => ("reset", b"{}".to_vec()),
+    }
+}

@@ -1,0 +1,6 @@
+//! `GET /watch`: the changes of a prefix as Server-Sent Events.
+
+mod events;
+mod route;
+
+pub(super) use route::routes;

@@ -1,0 +1,102 @@
+//! The route `GET /watch` and its parameters.
+
+use super::events::EventBody;
+use crate::base::limits::MAX_KEY_BYTES;
+use crate::node::{WatchCursor, WatchStart};
+use crate::runtime::auth::Role;
+use crate::runtime::http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
+use crate::runtime::http::protocol::path::percent_decoded;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::routing::{ApiRequest, Route};
+use crate::runtime::service::ListDetail;
+use crate::runtime::watch::{EventStream, StreamRequest};
+use axum::body::Body;
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::header::{CACHE_CONTROL, HeaderName};
+use hyper::http::request::Parts;
+use utoipa_axum::routes;
+
+const WATCH: Endpoint = Endpoint {
+    operation: "watch",
+    role: Role::Read,
+    scope: Scope::PerKey,
+    parameters: &[PREFIX, VALUES, INITIAL, LAST_EVENT_ID],
+};
+
+const PREFIX: Parameter =
+    query("prefix", Kind::Text, "greet", "Watch only keys with this prefix: up to 1024 bytes, percent-encoded");
+const VALUES: Parameter = query("values", Kind::Boolean, "true", "Include values and context tokens");
+const INITIAL: Parameter = query("initial", Kind::Boolean, "true", "Start with a `put` event for each existing key");
+const LAST_EVENT_ID: Parameter = Parameter {
+    location: Location::Header,
+    ..query(
+        "Last-Event-ID",
+        Kind::Text,
+        "",
+        "The last `id` of an earlier stream with the same prefix, from any node. The stream resumes there and ignores `initial`.",
+    )
+};
+
+/// Turns off the response buffering of nginx, which would hold events back.
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+const fn query(name: &'static str, kind: Kind, example: &'static str, description: &'static str) -> Parameter {
+    Parameter { name, location: Location::Query, kind, example: Example::Value(example), description }
+}
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![Route::new(WATCH, routes!(watch_keys)).errors(&[&[Code::ParameterInvalid, Code::TooFewReplicas]])]
+}
+
+/// Watch keys
+///
+/// An endless stream of Server-Sent Events. The data of `put` is a listing item, and the data of `delete` is the key.
+/// `synced` means that the client is up to date. After `reset` the client must clear its copy, and all existing keys
+/// follow. Rapid changes of a key may be merged, and events may repeat.
+#[utoipa::path(get, path = "/watch", tag = "kv", responses(
+    (status = 200, description = "The events `put`, `delete`, `synced` and `reset`", content(("text/event-stream"))),
+))]
+async fn watch_keys(request: ApiRequest) -> Result<Response, Problem> {
+    let ApiRequest { state, caller, head, .. } = request;
+    let mut stream = EventStream::new(&state.service, state.watches.clone(), caller, parse(&head)?)?;
+    // A new watch is established before the response, so that it reports every later write. A resumed one responds at
+    // once, because EventSource would give up after an error status.
+    let first = if stream.cursor().is_none() { stream.next(&state.service).await? } else { Vec::new() };
+    let body = Body::from_stream(EventBody::new(state, stream).into_chunks(first));
+    let mut response = response::with_body(StatusCode::OK, "text/event-stream", body);
+    response::set_untrusted(&mut response);
+    response::set(&mut response, CACHE_CONTROL, "no-store, no-transform");
+    response::set(&mut response, ACCEL_BUFFERING, "no");
+    Ok(response)
+}
+
+fn parse(head: &Parts) -> Result<StreamRequest, Problem> {
+    let mut request = StreamRequest { prefix: Bytes::new(), detail: ListDetail::Summary, start: WatchStart::Changes };
+    WATCH.visit_query(head.uri.query(), |name, raw| {
+        let invalid = |reason, allowed: &[&str]| Problem::invalid_parameter(name, reason, allowed);
+        let bytes =
+            percent_decoded(raw).ok_or_else(|| invalid("has a malformed percent escape", &["%XX for any byte"]))?;
+        match (name, bytes.as_slice()) {
+            ("prefix", _) if bytes.len() > MAX_KEY_BYTES => {
+                return Err(invalid("exceeds the maximum key length", &["0..1024 bytes"]));
+            }
+            ("prefix", _) => request.prefix = bytes.into(),
+            ("values", b"true") => request.detail = ListDetail::Values,
+            ("initial", b"true") => request.start = WatchStart::ExistingKeys,
+            (_, b"false") => {}
+            _ => return Err(invalid("has an invalid value", &["true", "false"])),
+        }
+        Ok(())
+    })?;
+    // An empty id is ignored, so that a client's loop needs no special case for the first connection.
+    if let Some(id) = head.headers.get("last-event-id").filter(|id| !id.is_empty()) {
+        let cursor = WatchCursor::decode(id.as_bytes(), &request.prefix).ok_or_else(|| {
+            let allowed = ["the `id` of an event"];
+            Problem::invalid_parameter(LAST_EVENT_ID.name, "is not from a watch of this prefix", &allowed)
+        })?;
+        request.start = WatchStart::After(cursor);
+    }
+    Ok(request)
+}

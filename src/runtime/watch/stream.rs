@@ -1,0 +1,134 @@
+//! An authorized watch of a prefix, with its events in the form of listing items.
+
+use super::node_io::NodeIo;
+use crate::base::Key;
+use crate::node::{Watch, WatchEvent, WatchStart};
+use crate::replication::Failure;
+use crate::runtime::auth::{Caller, Role};
+use crate::runtime::service::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
+use crate::runtime::telemetry::metrics::ActiveWatcher;
+use bytes::Bytes;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The longest wait for a change. It is well below the idle timeouts of proxies and clients.
+const HEARTBEAT_INTERVAL_MS: u64 = 5_000;
+
+/// Delay after a failed request to the core.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// A stream ends after failing for this long, so that its watcher turns to a node that may reach more replicas. The
+/// time exceeds that of a restart.
+const MAX_FAILURE_TIME: Duration = Duration::from_secs(15);
+
+/// Time between two checks of the credentials while a stream has no events.
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The parameters of a watch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamRequest {
+    /// The prefix of the watched keys.
+    pub prefix: Bytes,
+    /// Whether events include values.
+    pub detail: ListDetail,
+    /// The first events.
+    pub start: WatchStart,
+}
+
+/// An event for a watcher.
+#[derive(Debug)]
+pub enum Event {
+    /// The key has a value.
+    Put(ListItem),
+    /// The key has no value.
+    Delete(Key),
+    /// The watcher is up to date.
+    Synced,
+    /// The watcher must clear its copy. All existing keys follow.
+    Reset,
+}
+
+/// A watch on behalf of one caller.
+#[derive(Debug)]
+pub struct EventStream {
+    watch: Watch,
+    io: NodeIo,
+    caller: Caller,
+    prefix: Bytes,
+    /// Converts states to items. It never fetches a page.
+    listing: Listing,
+    failing_since: Option<Instant>,
+    _counted: ActiveWatcher,
+}
+
+impl EventStream {
+    /// Creates a watch without contacting other nodes. Requires the `read` role for the whole prefix.
+    pub fn new(
+        service: &KeyValueService,
+        io: NodeIo,
+        caller: Caller,
+        request: StreamRequest,
+    ) -> Result<EventStream, ServiceError> {
+        let StreamRequest { prefix, detail, start } = request;
+        let listing =
+            service.list(&caller, ListRequest { prefix: prefix.clone(), detail, ..ListRequest::default() })?;
+        let (watch, _counted) = (Watch::new(prefix.clone(), start), service.metrics().watches().start());
+        Ok(EventStream { watch, io, caller, prefix, listing, failing_since: None, _counted })
+    }
+
+    /// Returns the cursor that covers all events so far, or `None` if the watch is not established yet.
+    pub fn cursor(&self) -> Option<String> {
+        self.watch.cursor().map(|cursor| cursor.encode(&self.prefix))
+    }
+
+    /// Returns the next events. The result is empty at least every few seconds if nothing changes.
+    ///
+    /// Fails if the caller has lost access, if a new watch cannot be established, or if an established one has made no
+    /// progress for 15 seconds.
+    pub async fn next(&mut self, service: &KeyValueService) -> Result<Vec<Event>, ServiceError> {
+        let authorize = || {
+            let caller = service.authenticator().revalidate(&self.caller, service.now());
+            caller.authorize(Role::Read, &self.prefix)
+        };
+        let revoked = async {
+            loop {
+                sleep(ACCESS_CHECK_INTERVAL).await;
+                if let Err(denied) = authorize() {
+                    return denied;
+                }
+            }
+        };
+        let result = tokio::select! {
+            result = self.watch.next(&self.io, HEARTBEAT_INTERVAL_MS) => result,
+            denied = revoked => return Err(denied.into()),
+        };
+        authorize()?;
+        let events = match result {
+            Ok(events) => events,
+            Err(failure) => return self.on_failure(failure).await,
+        };
+        self.failing_since = None;
+        let resets = events.iter().filter(|event| **event == WatchEvent::Reset).count();
+        service.metrics().watches().count(events.len() as u64, resets as u64);
+        Ok(events.into_iter().map(|event| self.convert(event)).collect())
+    }
+
+    async fn on_failure(&mut self, failure: Failure) -> Result<Vec<Event>, ServiceError> {
+        let failing_for = self.failing_since.get_or_insert_with(Instant::now).elapsed();
+        if self.watch.cursor().is_none() || failing_for >= MAX_FAILURE_TIME {
+            return Err(ServiceError::Failed { failure, coordinator: None, context: None });
+        }
+        sleep(RETRY_DELAY).await;
+        Ok(Vec::new())
+    }
+
+    fn convert(&self, event: WatchEvent) -> Event {
+        match event {
+            WatchEvent::Changed(key, state) => {
+                self.listing.item_of(key.clone(), state).map_or(Event::Delete(key), Event::Put)
+            }
+            WatchEvent::Synced => Event::Synced,
+            WatchEvent::Reset => Event::Reset,
+        }
+    }
+}
