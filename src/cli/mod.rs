@@ -18,6 +18,7 @@ mod process;
 mod remote;
 mod serve;
 mod strong;
+mod watch;
 
 pub use data::kv;
 pub use remote::login;
@@ -55,6 +56,7 @@ enum Command {
     Import(data::import::ImportArgs),
     Shell(strong::Shell),
     Lock(strong::LockCommand),
+    Watch(watch::WatchCommand),
     Serve(serve::Serve),
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -105,6 +107,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
             Ok(status) => return status,
             Err(failure) => Err(failure),
         },
+        Command::Watch(watch) => watch.run(),
         Command::Inspect(inspect) => inspect.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),

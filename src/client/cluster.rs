@@ -1,7 +1,7 @@
 //! The high-level client, with node discovery, routing by key and failover.
 
 use super::cluster_map::ClusterMap;
-use super::connection::ClientError;
+use super::connection::{Client, ClientError, ResponseBody};
 use super::read_result::ReadResult;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
@@ -141,6 +141,24 @@ impl Cluster {
     /// For reads, 304, 404 (no value) and 409 (siblings) are returned as responses, not as errors. A write whose
     /// outcome is unknown is retried only under [`InDoubt::Retry`].
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
+        let attempt = |client: Arc<Client>, request, timeout| async move {
+            client.send_within(request, timeout).await.map(|response| (response, ()))
+        };
+        self.fail_over(request, attempt).await.map(|(response, ())| response)
+    }
+
+    /// Like [`Cluster::send`], but leaves the body of a 2xx response unread, as [`Client::open`] does.
+    pub async fn open(&self, request: Request) -> Result<(Response, ResponseBody), RequestError> {
+        let attempt = |client: Arc<Client>, request, timeout| async move { client.open_within(request, timeout).await };
+        self.fail_over(request, attempt).await
+    }
+
+    /// Calls `attempt` for one node after another. It returns a response, and a body of type `B` that is still unread.
+    async fn fail_over<B, F: Future<Output = Result<(Response, B), ClientError>>>(
+        &self,
+        request: Request,
+        attempt: impl Fn(Arc<Client>, Request, Duration) -> F,
+    ) -> Result<(Response, B), RequestError> {
         let started = Instant::now();
         let mut state = RetryState::new(&request, self.retry.in_doubt);
         let mut backoff = INITIAL_BACKOFF;
@@ -148,13 +166,15 @@ impl Cluster {
             let map = self.shared.map();
             let mut last = None;
             for node in map.attempt_order(request.key.as_deref()) {
-                let sent = map.client().send_within(request.clone().at(node), self.retry.attempt_timeout);
-                let step = state.on_attempt(sent.await);
-                if !matches!(step, Step::Done(_) | Step::Fail(RequestError::Refused(_))) {
+                let sent = attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout);
+                let step = match sent.await {
+                    Ok((response, body)) if state.is_result(&response) => return Ok((response, body)),
+                    failed => state.on_failure(failed.map(|(response, _)| response)),
+                };
+                if !matches!(step, Step::Fail(RequestError::Refused(_))) {
                     map.record_failure(node);
                 }
                 match step {
-                    Step::Done(response) => return Ok(response),
                     Step::Fail(error) => return Err(error),
                     Step::TryNextNode(error) if started.elapsed() >= self.retry.retry_for => return Err(error),
                     Step::TryNextNode(error) => last = Some(error),

@@ -125,8 +125,8 @@ impl ClusterMap {
         Ok(ClusterMap { client, nodes, placement, discovered_at: Instant::now(), penalized_until: resting, next })
     }
 
-    pub(super) fn client(&self) -> &Client {
-        &self.client
+    pub(super) fn client(&self) -> Arc<Client> {
+        Arc::clone(&self.client)
     }
 
     pub(super) fn is_stale(&self) -> bool {

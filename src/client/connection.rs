@@ -3,7 +3,8 @@
 use super::request::{Request, Response};
 use super::security::Security;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{CONTENT_LENGTH, HeaderValue};
+use hyper::body::{Body, Incoming};
+use hyper::header::{CONTENT_LENGTH, ETAG, HeaderValue};
 use hyper::{Method, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy;
@@ -26,6 +27,9 @@ pub const MAX_IDLE_PER_NODE: usize = 1024;
 /// Default maximum size of a response body. A listing page with many large values can exceed it.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
+/// A body extends the timeout of its request by one second for each full multiple of this size in bytes.
+const BODY_BYTES_PER_SECOND: u64 = 256 << 10;
+
 /// An HTTP client for a fixed list of nodes, without discovery or retries. Requires a Tokio runtime.
 #[derive(Debug)]
 pub struct Client {
@@ -37,6 +41,16 @@ pub struct Client {
     max_response_bytes: usize,
 }
 
+/// The unread body of a response from [`Client::open`].
+#[derive(Debug)]
+pub struct ResponseBody {
+    /// `None` if the body has been read already.
+    incoming: Option<Incoming>,
+    url: String,
+    /// The longest wait for the next bytes.
+    timeout: Duration,
+}
+
 /// The reason why a request received no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
@@ -46,7 +60,7 @@ pub enum ClientError {
     /// A certificate, token or password is invalid. The request was not sent.
     #[error("{0}")]
     Security(String),
-    /// The path or a header of the request is invalid. The request was not sent.
+    /// The path or a header of the request is invalid, so it was not sent; or it reads a value above the size limit.
     #[error("invalid request: {0}")]
     Request(String),
     /// The connection could not be established. The request was not sent.
@@ -106,7 +120,7 @@ impl Client {
         })
     }
 
-    /// Sets the response timeout. The default is [`RESPONSE_TIMEOUT`].
+    /// Sets the response timeout, which a body extends by 4 s per MiB. The default is [`RESPONSE_TIMEOUT`].
     pub fn with_timeout(mut self, timeout: Duration) -> Client {
         self.timeout = timeout;
         self
@@ -134,14 +148,34 @@ impl Client {
         self.send_within(request, self.timeout).await
     }
 
+    /// Like [`Client::send`], but leaves the body of a 2xx response unread, so that it can have any size. The
+    /// [`Response`] then has an empty body.
+    pub async fn open(&self, request: Request) -> Result<(Response, ResponseBody), ClientError> {
+        self.open_within(request, self.timeout).await
+    }
+
     /// Like [`Client::send`], with an explicit timeout.
     pub(super) async fn send_within(&self, request: Request, timeout: Duration) -> Result<Response, ClientError> {
+        let (response, mut body) = self.open_within(request, timeout).await?;
+        body.collect_into(response, self.max_response_bytes).await
+    }
+
+    /// Like [`Client::open`], with an explicit timeout.
+    pub(super) async fn open_within(
+        &self,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<(Response, ResponseBody), ClientError> {
         let turn = request.node.unwrap_or_else(|| self.next.fetch_add(1, Ordering::Relaxed));
         let base = self.bases.get(turn % self.bases.len()).cloned().unwrap_or_default();
-        match tokio::time::timeout(timeout, self.round_trip(&base, request)).await {
-            Ok(response) => response,
-            Err(_) => Err(ClientError::TimedOut { url: base, timeout_ms: timeout.as_millis() }),
+        let sending = with_transfer_time(timeout, request.body.len() as u64);
+        let (head, incoming) = within(&base, sending, self.round_trip(&base, request)).await?.into_parts();
+        let mut response = Response { status: head.status, headers: head.headers, body: bytes::Bytes::new() };
+        let mut body = ResponseBody { incoming: Some(incoming), url: base, timeout };
+        if !response.status.is_success() {
+            response = body.collect_into(response, self.max_response_bytes).await?;
         }
+        Ok((response, body))
     }
 
     /// Sends `GET path` to the node with index `node` and parses the JSON response. Any status but 2xx is an error.
@@ -173,7 +207,7 @@ impl Client {
         self.send(Request::delete(key)).await
     }
 
-    async fn round_trip(&self, base: &str, request: Request) -> Result<Response, ClientError> {
+    async fn round_trip(&self, base: &str, request: Request) -> Result<hyper::Response<Incoming>, ClientError> {
         let Request { method, path, mut headers, invalid_header, body, .. } = request;
         if let Some(name) = invalid_header {
             return Err(ClientError::Request(format!("the value of {name} contains a control character")));
@@ -189,20 +223,63 @@ impl Client {
         *sent.method_mut() = method;
         *sent.uri_mut() = uri;
         *sent.headers_mut() = headers;
-        let response = self.connections.request(sent).await.map_err(|error| {
+        self.connections.request(sent).await.map_err(|error| {
             let (url, reason) = (base.to_owned(), cause(&error));
             if error.is_connect() {
                 ClientError::Unreachable { url, reason }
             } else {
                 ClientError::Broken { url, reason }
             }
-        })?;
-        let (head, body) = response.into_parts();
-        let collected = Limited::new(body, self.max_response_bytes).collect().await;
-        let body =
-            collected.map_err(|error| ClientError::Broken { url: base.to_owned(), reason: error.to_string() })?;
-        Ok(Response { status: head.status, headers: head.headers, body: body.to_bytes() })
+        })
     }
+}
+
+impl ResponseBody {
+    /// Returns the next bytes, or `None` at the end. Fails if none arrive within the timeout of the request.
+    pub async fn next(&mut self) -> Result<Option<bytes::Bytes>, ClientError> {
+        let Self { incoming: Some(incoming), url, timeout } = self else { return Ok(None) };
+        let url = url.as_str();
+        let next = async {
+            while let Some(frame) = incoming.frame().await {
+                let frame =
+                    frame.map_err(|error| ClientError::Broken { url: url.to_owned(), reason: cause(&error) })?;
+                if let Ok(bytes) = frame.into_data() {
+                    return Ok(Some(bytes));
+                }
+            }
+            Ok(None)
+        };
+        within(url, *timeout, next).await
+    }
+
+    /// Returns `response` with the unread body, if there is one.
+    async fn collect_into(&mut self, response: Response, max_bytes: usize) -> Result<Response, ClientError> {
+        let Some(incoming) = self.incoming.take() else { return Ok(response) };
+        let size = incoming.size_hint().lower();
+        if size > max_bytes as u64 && response.headers.contains_key(ETAG) {
+            let reason = format!("the value has {size} bytes, above the limit of {max_bytes}; read it as a stream");
+            return Err(ClientError::Request(reason));
+        }
+        let collect = async {
+            let collected = Limited::new(incoming, max_bytes).collect().await;
+            collected.map_err(|error| ClientError::Broken { url: self.url.clone(), reason: error.to_string() })
+        };
+        let body = within(&self.url, with_transfer_time(self.timeout, size), collect).await?;
+        Ok(Response { body: body.to_bytes(), ..response })
+    }
+}
+
+fn with_transfer_time(timeout: Duration, body_bytes: u64) -> Duration {
+    timeout.saturating_add(Duration::from_secs(body_bytes / BODY_BYTES_PER_SECOND))
+}
+
+async fn within<T>(
+    url: &str,
+    timeout: Duration,
+    pending: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    let timed_out = |_| Err(ClientError::TimedOut { url: url.to_owned(), timeout_ms: timeout.as_millis() });
+    tokio::time::timeout(timeout, pending).await.unwrap_or_else(timed_out)
 }
 
 /// Returns the message of the innermost cause. hyper's outer errors only read "client error".

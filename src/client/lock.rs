@@ -5,13 +5,17 @@ use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
 use hyper::StatusCode;
+use hyper::header::IF_NONE_MATCH;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// Mean pause between two attempts to acquire or renew a lock.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Mean pause after a failed attempt to acquire or renew a lock.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The duration of one long poll for the release of a lock. If the node hangs, the client notices after this time.
+const RELEASE_WAIT: Duration = Duration::from_secs(5);
 
 /// A lock is renewed this many times per TTL. It counts as lost one such interval before it can expire, which leaves
 /// its holder time to stop.
@@ -62,8 +66,10 @@ impl Lock {
                     }
                     _ => {}
                 }
+            } else if lease.await_release().await.is_ok() {
+                continue;
             }
-            sleep(POLL_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
+            sleep(RETRY_DELAY.mul_f64(rand::random_range(0.5..1.5))).await;
         }
     }
 
@@ -126,6 +132,14 @@ impl Lease {
         }))
     }
 
+    /// Returns when the key has no value, or after [`RELEASE_WAIT`].
+    async fn await_release(&self) -> Result<Response, RequestError> {
+        let policy = self.cluster.retry_policy();
+        let policy = RetryPolicy { attempt_timeout: policy.attempt_timeout.saturating_add(RELEASE_WAIT), ..policy };
+        let request = Request::head(&self.key).query("wait", &format!("{}ms", RELEASE_WAIT.as_millis()));
+        self.cluster.with_retry_policy(policy).send(request.header(IF_NONE_MATCH, "*")).await
+    }
+
     fn is_held(&self, current: &Response) -> bool {
         current.status == StatusCode::OK && current.body == self.holder
     }
@@ -158,7 +172,7 @@ impl Lease {
                     return Some(lost_at);
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }

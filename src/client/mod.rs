@@ -17,9 +17,12 @@ mod request_error;
 mod retry;
 mod security;
 mod transaction;
+mod watch;
 
 pub use cluster::{Cluster, RetryPolicy};
-pub use connection::{Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT};
+pub use connection::{
+    Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, ResponseBody,
+};
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
 pub use lock::Lock;
 pub use placement::Placement;
@@ -29,3 +32,4 @@ pub use request_error::{Problem, RequestError};
 pub use retry::InDoubt;
 pub use security::Security;
 pub use transaction::{Transaction, TransactionOptions};
+pub use watch::{Watch, WatchEvent, WatchOptions};

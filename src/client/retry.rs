@@ -30,11 +30,9 @@ pub(super) struct RetryState {
     pub(super) retry_after: Duration,
 }
 
-/// The action to take after an attempt.
+/// The action to take after a failed attempt.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// Return this response.
-    Done(Response),
     /// Return this error, because retrying is pointless or unsafe.
     Fail(RequestError),
     /// Try another node, or return this error if the retry time is used up.
@@ -47,10 +45,15 @@ impl RetryState {
         RetryState { is_write: writes, in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
     }
 
-    /// Classifies the outcome of an attempt.
-    pub(super) fn on_attempt(&mut self, outcome: Result<Response, ClientError>) -> Step {
+    /// Returns whether the response is a result for the caller. For reads this includes 304, 404 and 409.
+    pub(super) fn is_result(&self, response: &Response) -> bool {
+        let read_results = [StatusCode::NOT_MODIFIED, StatusCode::NOT_FOUND, StatusCode::CONFLICT];
+        response.status.is_success() || (!self.is_write && read_results.contains(&response.status))
+    }
+
+    /// Classifies an attempt that has no result.
+    pub(super) fn on_failure(&mut self, outcome: Result<Response, ClientError>) -> Step {
         let error = match outcome {
-            Ok(response) if is_result(&response, self.is_write) => return Step::Done(response),
             Ok(response) => {
                 self.retry_after = self.retry_after.max(retry_after(&response));
                 status_error(&response)
@@ -78,12 +81,6 @@ impl RetryState {
             "an earlier attempt may have been applied; the last attempt failed: {error}"
         ))
     }
-}
-
-/// Returns whether the response is a result for the caller. For reads this includes 304, 404 and 409.
-fn is_result(response: &Response, writes: bool) -> bool {
-    let read_results = [StatusCode::NOT_MODIFIED, StatusCode::NOT_FOUND, StatusCode::CONFLICT];
-    response.status.is_success() || (!writes && read_results.contains(&response.status))
 }
 
 fn status_error(response: &Response) -> RequestError {
@@ -138,13 +135,17 @@ mod tests {
 
     fn steps(request: &Request, in_doubt: InDoubt, outcomes: Vec<Result<Response, ClientError>>) -> String {
         let mut state = RetryState::new(request, in_doubt);
-        let mut name = |outcome| match state.on_attempt(outcome) {
-            Step::Done(_) => "done",
-            Step::Fail(RequestError::Refused(_)) => "refused",
-            Step::Fail(RequestError::OutcomeUnknown(_)) => "unknown",
-            Step::Fail(RequestError::Unavailable(_)) => "unavailable",
-            Step::TryNextNode(RequestError::OutcomeUnknown(_)) => "retry?",
-            Step::TryNextNode(_) => "retry",
+        let mut name = |outcome: Result<Response, ClientError>| {
+            if outcome.as_ref().is_ok_and(|response| state.is_result(response)) {
+                return "done";
+            }
+            match state.on_failure(outcome) {
+                Step::Fail(RequestError::Refused(_)) => "refused",
+                Step::Fail(RequestError::OutcomeUnknown(_)) => "unknown",
+                Step::Fail(RequestError::Unavailable(_)) => "unavailable",
+                Step::TryNextNode(RequestError::OutcomeUnknown(_)) => "retry?",
+                Step::TryNextNode(_) => "retry",
+            }
         };
         outcomes.into_iter().map(&mut name).collect::<Vec<_>>().join(" ")
     }

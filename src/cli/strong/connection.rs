@@ -6,7 +6,7 @@ use crate::cli::remote::login::LoginArgs;
 use crate::client::{ClientError, Cluster};
 
 #[derive(clap::Args)]
-pub(super) struct ConnectionArgs {
+pub(crate) struct ConnectionArgs {
     /// URL of any node; the other nodes are discovered
     #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL, value_name = "URL")]
     url: String,
@@ -15,7 +15,7 @@ pub(super) struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
-    pub(super) async fn connect(&self) -> Result<Cluster, Failure> {
+    pub(crate) async fn connect(&self) -> Result<Cluster, Failure> {
         let invalid = |error: ClientError| Failure::usage(error.to_string());
         let security = self.login.client([self.url.as_str()]).map_err(invalid)?.security().clone();
         Cluster::connect_with_security([self.url.as_str()], security).await.map_err(invalid)

@@ -5,5 +5,6 @@ mod lock;
 mod session;
 mod shell;
 
+pub(super) use connection::ConnectionArgs;
 pub(super) use lock::LockCommand;
 pub(super) use shell::Shell;

@@ -10,6 +10,7 @@ from ._async_client import AsyncClient
 from ._client import Client
 from ._delivery import Options
 from ._strong import Lock
+from ._watch import Event
 from .errors import DunlinError
 from .values import Condition, Delete, Entry, Get, Head, Listed, Put, Sibling, Written
 
@@ -20,6 +21,7 @@ __all__ = [
     "Delete",
     "DunlinError",
     "Entry",
+    "Event",
     "Get",
     "Head",
     "Listed",

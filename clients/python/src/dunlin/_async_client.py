@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 import httpx
 
 from ._connection import Connection, failure_of, response_of
-from ._delivery import Attempt, Outcome, Steps
+from ._delivery import Attempt, Outcome, Response, Steps
 from ._operations import Page
 from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
+from ._watch import Event, Watch
 from .values import Condition, Delete, Entry, Head, Listed, Merge, Operation, Put, Result, Seen, Ttl, Value, Written
 
 T = TypeVar("T")
@@ -101,6 +102,33 @@ class AsyncClient(Connection):
         async for page in self._pages(prefix, start, values=True):
             for item in page.items:
                 yield entry_of_item(item)
+
+    async def watch(
+        self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
+    ) -> AsyncGenerator[Event, None]:
+        """Yields the changes of the keys with a prefix without end, and continues at another node if one fails.
+
+        A dictionary to which all events are applied ends with the contents of the store. Rapid changes of a key may be
+        merged, and events may repeat. The watch starts with the iteration; its first `synced` event marks that point.
+
+        values: whether puts have an `entry`.
+        initial: whether to start with a put for each existing key.
+        after: the `cursor` of an event, to resume an earlier watch of the same prefix.
+        """
+        watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
+        while True:
+            await asyncio.sleep(watch.attempt.after)
+            try:
+                async with self._http.stream(**self._request(watch.attempt)) as response:
+                    if response.status_code == 200:
+                        watch.connected()
+                        async for chunk in response.aiter_bytes():
+                            for event in watch.receive(chunk):
+                                yield event
+                    body = b"" if response.is_closed else await response.aread()
+                watch.ended(Response(response.status_code, dict(response.headers), body))
+            except httpx.TransportError as error:
+                watch.ended(failure_of(error))
 
     @asynccontextmanager
     async def transaction(

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
 import httpx
 
 from ._connection import Connection, failure_of, response_of
-from ._delivery import Attempt, Outcome, Steps
+from ._delivery import Attempt, Outcome, Response, Steps
 from ._operations import Page
 from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
+from ._watch import Event, Watch
 from .values import Condition, Delete, Entry, Head, Listed, Merge, Operation, Put, Result, Seen, Ttl, Value, Written
 
 T = TypeVar("T")
@@ -100,6 +101,32 @@ class Client(Connection):
         """Yields the same keys as `list`, with their values."""
         for page in self._pages(prefix, start, values=True):
             yield from map(entry_of_item, page.items)
+
+    def watch(
+        self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
+    ) -> Generator[Event, None, None]:
+        """Yields the changes of the keys with a prefix without end, and continues at another node if one fails.
+
+        A dictionary to which all events are applied ends with the contents of the store. Rapid changes of a key may be
+        merged, and events may repeat. The watch starts with the iteration; its first `synced` event marks that point.
+
+        values: whether puts have an `entry`.
+        initial: whether to start with a put for each existing key.
+        after: the `cursor` of an event, to resume an earlier watch of the same prefix.
+        """
+        watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
+        while True:
+            time.sleep(watch.attempt.after)
+            try:
+                with self._http.stream(**self._request(watch.attempt)) as response:
+                    if response.status_code == 200:
+                        watch.connected()
+                        for chunk in response.iter_bytes():
+                            yield from watch.receive(chunk)
+                    body = b"" if response.is_closed else response.read()
+                watch.ended(Response(response.status_code, dict(response.headers), body))
+            except httpx.TransportError as error:
+                watch.ended(failure_of(error))
 
     @contextmanager
     def transaction(self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None) -> Iterator[Client]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import math
 import random
 import time
 import uuid
@@ -21,8 +22,11 @@ from .values import Ttl, key_text
 EXCLUSIVE_TIMEOUT_SECONDS = 10.0
 """The minimum timeout for beginning an exclusive transaction, which involves every partition."""
 
-LOCK_POLL_SECONDS = 0.1
-"""Mean pause between two attempts to acquire or renew a lock."""
+LOCK_RETRY_SECONDS = 0.1
+"""Mean pause after a failed attempt to acquire or renew a lock."""
+
+RELEASE_WAIT_SECONDS = 5.0
+"""The duration of one long poll for the release of a lock. If the node hangs, the client notices after this time."""
 
 RENEWALS_PER_TTL = 3
 """How often a lock is renewed within its time to live."""
@@ -151,13 +155,27 @@ class Lock:
     def _try_acquire(self) -> Steps[float | None]:
         """Returns `None` if the lock was acquired, and otherwise the seconds to wait before the next attempt."""
         current = yield from self._read()
-        if current.status == 404 or current.body == self._holder:
+        is_available = current.status == 404 or current.body == self._holder
+        if is_available:
             with suppress(errors.PreconditionFailed, errors.OutcomeUnknown, errors.Locked):
                 self.revision = yield from self._write(current)
                 return None
         if self._give_up_at is not None and time.monotonic() >= self._give_up_at:
             raise errors.LockHeld(f"another client holds the lock {key_text(self._key)!r}")
-        return LOCK_POLL_SECONDS * random.uniform(0.5, 1.5)
+        if is_available:
+            return LOCK_RETRY_SECONDS * random.uniform(0.5, 1.5)
+        yield from self._await_release()
+        return 0.0
+
+    def _await_release(self) -> Steps[None]:
+        """Returns when the key has no value, or after at most `RELEASE_WAIT_SECONDS`."""
+        remaining = RELEASE_WAIT_SECONDS if self._give_up_at is None else self._give_up_at - time.monotonic()
+        wait = max(0.0, min(remaining, RELEASE_WAIT_SECONDS))
+        # The request may take its usual timeout after the wait.
+        rounds = 1 + math.ceil(wait / self._operations.options.timeout)
+        parameters, headers = {"wait": milliseconds(wait)}, {"if-none-match": "*"}
+        results = READ_STATUSES | {304}
+        yield from self._operations.send("HEAD", path_of(self._key), parameters, headers, None, results, rounds=rounds)
 
     def _renew(self) -> Steps[float]:
         """Returns the seconds to wait before the next renewal."""
@@ -169,7 +187,7 @@ class Lock:
                 yield from self._write(current)
         except errors.DunlinError:
             # `lost` reports a failure that lasts for the time to live.
-            return LOCK_POLL_SECONDS
+            return LOCK_RETRY_SECONDS
         return self._renewal_interval
 
     def _release(self) -> Steps[None]:

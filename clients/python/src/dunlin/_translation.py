@@ -151,14 +151,14 @@ def entry_of(envelope: Mapping[str, Any]) -> Entry:
     """Parses a siblings envelope or a 409 problem."""
     siblings = tuple(_sibling(sibling) for sibling in envelope["siblings"] if not sibling.get("truncated"))
     return Entry(
-        _key(envelope), envelope["context"], siblings, bool(envelope.get("truncated")), envelope.get("revision")
+        key_of(envelope), envelope["context"], siblings, bool(envelope.get("truncated")), envelope.get("revision")
     )
 
 
 def listed(item: Mapping[str, Any]) -> Listed:
     """Parses a listing item."""
     modified = datetime.fromisoformat(item["modified"].replace("Z", "+00:00"))
-    return Listed(_key(item), item["size"], item["content_type"], modified, item["siblings"])
+    return Listed(key_of(item), item["size"], item["content_type"], modified, item["siblings"])
 
 
 def entry_of_item(item: Mapping[str, Any]) -> Entry:
@@ -194,7 +194,8 @@ def _sibling(members: Mapping[str, Any]) -> Sibling:
     )
 
 
-def _key(members: Mapping[str, Any]) -> str:
+def key_of(members: Mapping[str, Any]) -> str:
+    """Returns the key in `key` or `key_b64`."""
     return key_text(_bytes(members, "key"))
 
 

@@ -1,0 +1,98 @@
+"""Watches: the request, the parsing of the event stream, and the choice of the next node, without I/O."""
+
+from __future__ import annotations
+
+import json
+import random
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+from urllib.parse import quote
+
+from ._delivery import Attempt, Nodes, Options, Outcome, Request, Response, Steps, deliver
+from ._translation import entry_of_item, key_of, listed
+from .values import Entry, Listed, key_bytes
+
+MAX_SILENCE_SECONDS = 15.0
+"""A node that has sent nothing for this long counts as failed. It sends a heartbeat at least every 10 seconds."""
+
+RECONNECT_SECONDS = 0.1
+"""Mean pause before a watch reconnects. It is random, so that the watchers of a node do not all arrive at once."""
+
+
+@dataclass(frozen=True)
+class Event:
+    """An instruction for the caller's copy of the watched keys."""
+
+    type: Literal["put", "delete", "synced", "reset"]
+    """`synced`: the copy is up to date. `reset`: clear the copy; all existing keys follow."""
+    cursor: str
+    """Pass it as `after` to resume the watch behind this event."""
+    key: str = ""
+    """The key of a put or delete."""
+    listed: Listed | None = None
+    """The metadata of a put."""
+    entry: Entry | None = None
+    """The values of a put, unless the watch omits them."""
+
+
+class Watch:
+    """One watch across its connections."""
+
+    def __init__(
+        self, nodes: Nodes, options: Options, prefix: str | bytes, values: bool, initial: bool, after: str | None
+    ) -> None:
+        self._nodes, self._options, self._cursor = nodes, options, after or ""
+        flags = f"values={str(values).lower()}&initial={str(initial).lower()}"
+        self._path = f"/watch?prefix={quote(key_bytes(prefix), safe='')}&{flags}"
+        self._received = bytearray()
+        self._steps: Steps[Response] = self._deliver(0.0)
+        self._is_connected = False
+        self.attempt: Attempt = next(self._steps)
+        """The next connection to open."""
+
+    def connected(self) -> None:
+        """Records that a stream is open. From now on, the watch retries without a time limit."""
+        self._options, self._is_connected = replace(self._options, retry_for=float("inf")), True
+
+    def ended(self, outcome: Outcome) -> None:
+        """Selects the next attempt after a failure or the end of a stream. Raises the error if none may follow."""
+        if not self._is_connected:
+            self.attempt = self._steps.send(outcome)
+            return
+        self._is_connected = False
+        self._nodes.failed(self.attempt.url)
+        self._received.clear()
+        self._steps = self._deliver(RECONNECT_SECONDS * random.uniform(0.5, 1.5))
+        self.attempt = next(self._steps)
+
+    def receive(self, chunk: bytes) -> list[Event]:
+        """Returns the events that a part of the stream completes."""
+        start = max(0, len(self._received) - 1)
+        self._received += chunk
+        end = self._received.rfind(b"\n\n", start)
+        if end < 0:
+            return []
+        blocks = self._received[:end].decode().split("\n\n")
+        del self._received[: end + 2]
+        return [event for block in blocks if (event := self._parse(block))]
+
+    def _deliver(self, after: float) -> Steps[Response]:
+        request = Request("GET", self._path, MAX_SILENCE_SECONDS, {"last-event-id": self._cursor})
+        return deliver(request, self._nodes, self._options, after)
+
+    def _parse(self, block: str) -> Event | None:
+        # `splitlines` would also split at characters such as U+2028, which JSON does not escape.
+        fields = {name: text for name, _, text in (line.partition(": ") for line in block.split("\n"))}
+        self._cursor = fields.get("id", self._cursor)
+        item: dict[str, Any] = json.loads(fields.get("data", "{}"))
+        match fields.get("event"):
+            case "put":
+                entry = entry_of_item(item) if "context" in item else None
+                return Event("put", self._cursor, key_of(item), listed(item), entry)
+            case "delete":
+                return Event("delete", self._cursor, key_of(item))
+            case "synced":
+                return Event("synced", self._cursor)
+            case "reset":
+                return Event("reset", self._cursor)
+        return None

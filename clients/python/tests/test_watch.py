@@ -1,0 +1,75 @@
+"""Watches in both clients."""
+
+from __future__ import annotations
+
+import asyncio
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+from conftest import Cluster
+
+from dunlin import AsyncClient, Client, Event, Options, errors
+
+Open = Callable[..., Iterator[Event]]
+
+
+@pytest.fixture(params=["sync", "async"])
+def watch(request: pytest.FixtureRequest) -> Open:
+    """Returns a function that opens a watch with the synchronous and the asyncio client in turn."""
+
+    def events(urls: list[str], *args: Any, **named: Any) -> Iterator[Event]:
+        options = named.pop("options", None)
+        if request.param == "sync":
+            with Client(urls, options=options) as db:
+                yield from db.watch(*args, **named)
+            return
+        with closing(asyncio.new_event_loop()) as loop:
+            client = AsyncClient(urls, options=options)
+            stream = client.watch(*args, **named)
+            try:
+                while True:
+                    yield loop.run_until_complete(anext(stream))
+            finally:
+                loop.run_until_complete(stream.aclose())
+                loop.run_until_complete(client.close())
+                loop.run_until_complete(loop.shutdown_asyncgens())
+
+    return events
+
+
+def until(events: Iterator[Event], kind: str, key: str = "") -> Event:
+    return next(event for event in events if (event.type, event.key) == (kind, key))
+
+
+def has_watcher(url: str) -> bool:
+    with urllib.request.urlopen(url + "/metrics") as response:
+        return b"\ndunlin_watchers 1\n" in response.read()
+
+
+def test_watch_resumes_after_a_cursor_and_after_a_kill(watch: Open, own_cluster: Cluster) -> None:
+    urls = own_cluster.urls
+    with Client(urls, options=Options(repeat_writes=True)) as db:
+        db.put("w/old", "a\u2028b\n\nc")
+        first = watch(urls, "w/", initial=True)
+        entry = until(first, "put", "w/old").entry
+        assert entry is not None
+        assert entry.text == "a\u2028b\n\nc"
+        cursor = until(first, "synced").cursor
+        db.delete("w/old")
+        own_cluster.kill(next(number for number, url in enumerate(urls) if has_watcher(url)))
+        db.put("w/new", "1")
+        until(first, "put", "w/new")
+        second = watch(urls, "w/", values=False, after=cursor)
+        until(second, "delete", "w/old")
+        db.put("w/last", "1")
+        assert until(second, "put", "w/last").entry is None
+
+
+def test_watch_raises_errors_of_its_first_connection(watch: Open, cluster: Cluster) -> None:
+    with pytest.raises(errors.DunlinError, match="Last-Event-ID"):
+        next(watch(cluster.urls, after="garbage"))
+    with pytest.raises(errors.Unreachable):
+        next(watch(["http://127.0.0.1:1"], options=Options(retry_for=0)))

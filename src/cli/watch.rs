@@ -1,0 +1,124 @@
+//! `dunlin watch`: prints the changes of the keys with a prefix.
+
+use super::process::block_on::{block_on, cannot_start};
+use super::process::exit::Failure;
+use super::process::shutdown::Signals;
+use super::strong::ConnectionArgs;
+use crate::client::{RequestError, Watch, WatchEvent, WatchOptions};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use std::ffi::OsString;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::ffi::OsStrExt;
+
+/// Print the changes of keys as they happen
+///
+/// Prints one line per event: `put KEY VALUE`, `delete KEY`, `synced` when the output is up to date, or `reset` if
+/// changes were missed, in which case all existing keys follow. Rapid changes of a key may be merged.
+///
+/// If its node fails, the command continues at another one. It runs until it is interrupted.
+#[derive(clap::Args)]
+pub(crate) struct WatchCommand {
+    /// Watch only keys with this prefix
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: OsString,
+    /// Print the existing keys first
+    #[arg(long)]
+    initial: bool,
+    /// Omit the values
+    #[arg(long)]
+    keys_only: bool,
+    /// Print each event as a JSON object: the fields of a listing item, and `event`
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl WatchCommand {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let until_interrupted = async {
+            let mut signals =
+                Signals::new().map_err(|error| Failure::new(format!("cannot install signal handlers: {error}")))?;
+            tokio::select! {
+                result = self.print_events() => result,
+                () = signals.next() => Ok(()),
+            }
+        };
+        block_on(until_interrupted).map_err(|error| cannot_start(&error))?
+    }
+
+    async fn print_events(&self) -> Result<(), Failure> {
+        let failed = |error: RequestError| match error {
+            RequestError::Unavailable(reason) | RequestError::OutcomeUnknown(reason) => {
+                Failure::new(format!("cannot watch: {reason}"))
+            }
+            RequestError::Refused(problem) => Failure::new(format!("cannot watch: {problem}")),
+        };
+        let options = WatchOptions { values: !self.keys_only, initial: self.initial, after: None };
+        let cluster = self.connection.connect().await?;
+        let mut watch = Watch::start(&cluster, self.prefix.as_bytes(), options).await.map_err(failed)?;
+        loop {
+            let event = watch.next().await.map_err(failed)?;
+            let line = if self.json { json_of(event).to_string() } else { self.text_of(&event) };
+            match writeln!(io::stdout(), "{line}") {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+                Err(error) => return Err(Failure::new(format!("cannot write to standard output: {error}"))),
+            }
+        }
+    }
+
+    fn text_of(&self, event: &WatchEvent) -> String {
+        let word = |key: &[u8]| printable(key).replace(' ', "\\x20");
+        match event {
+            WatchEvent::Put { key, .. } if self.keys_only => format!("put {}", word(key)),
+            WatchEvent::Put { key, value: Some(value), .. } => format!("put {} {}", word(key), printable(value)),
+            WatchEvent::Put { key, value: None, item } => {
+                let number = |name| item.get(name).and_then(Value::as_u64).unwrap_or_default();
+                match number("siblings") {
+                    1 => format!("put {} ({} bytes)", word(key), number("size")),
+                    siblings => format!("put {} ({siblings} siblings)", word(key)),
+                }
+            }
+            WatchEvent::Delete { key } => format!("delete {}", word(key)),
+            WatchEvent::Synced => "synced".into(),
+            WatchEvent::Reset => "reset".into(),
+        }
+    }
+}
+
+fn json_of(event: WatchEvent) -> Value {
+    match event {
+        WatchEvent::Put { mut item, .. } => {
+            if let Some(fields) = item.as_object_mut() {
+                fields.insert("event".into(), "put".into());
+            }
+            item
+        }
+        WatchEvent::Delete { key } => match std::str::from_utf8(&key) {
+            Ok(text) => json!({"event": "delete", "key": text}),
+            Err(_) => json!({"event": "delete", "key_b64": STANDARD.encode(&key)}),
+        },
+        WatchEvent::Synced => json!({"event": "synced"}),
+        WatchEvent::Reset => json!({"event": "reset"}),
+    }
+}
+
+/// Escapes backslashes, control characters and invalid UTF-8, so that stored bytes cannot forge a line or control the
+/// terminal.
+fn printable(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if character.is_control() || character == '\\' {
+                text.extend(character.escape_default());
+            } else {
+                text.push(character);
+            }
+        }
+        text.push_str(&chunk.invalid().escape_ascii().to_string());
+    }
+    text
+}

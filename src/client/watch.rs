@@ -1,0 +1,195 @@
+//! A watch of a prefix that resumes at another node after a failure.
+
+use super::cluster::Cluster;
+use super::connection::{ClientError, MAX_RESPONSE_BYTES, ResponseBody};
+use super::request::Request;
+use super::request_error::{Problem, RequestError};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{Bytes, BytesMut};
+use hyper::header::HeaderName;
+use hyper::{Method, StatusCode};
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// A node that has sent nothing for this long counts as failed. It sends a heartbeat at least every 10 seconds.
+const MAX_SILENCE: Duration = Duration::from_secs(15);
+
+/// Mean delay before a watch reconnects. It is random, so that the watchers of a failed node do not all arrive at once.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+/// What a [`Watch`] reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WatchOptions {
+    /// Whether puts include their values.
+    pub values: bool,
+    /// Whether the watch starts with a put for each existing key.
+    pub initial: bool,
+    /// The [`Watch::cursor`] of an earlier watch of the same prefix. The watch resumes there and ignores `initial`.
+    pub after: Option<String>,
+}
+
+/// An instruction for the caller's copy of the watched keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WatchEvent {
+    /// A key has a value.
+    Put {
+        /// The key.
+        key: Bytes,
+        /// The value. `None` without [`WatchOptions::values`], for conflicting siblings, and for a large value.
+        value: Option<Bytes>,
+        /// The whole listing item, with fields such as `size`, `context`, `revision` and `versions`.
+        item: Value,
+    },
+    /// A key has no value.
+    Delete {
+        /// The key.
+        key: Bytes,
+    },
+    /// The copy is up to date. This event recurs after each reconnection.
+    Synced,
+    /// Changes may have been missed. Clear the copy; all existing keys follow.
+    Reset,
+}
+
+/// The changes of the keys with one prefix.
+///
+/// A map to which all events are applied ends with the contents of the store. Rapid changes of a key may be merged, and
+/// events may repeat.
+///
+/// ```no_run
+/// # async fn example(cluster: dunlin::client::Cluster) -> Result<(), dunlin::client::RequestError> {
+/// use dunlin::client::{Watch, WatchEvent, WatchOptions};
+///
+/// let options = WatchOptions { values: true, initial: true, after: None };
+/// let mut watch = Watch::start(&cluster, b"config/", options).await?;
+/// let mut config = std::collections::BTreeMap::new();
+/// loop {
+///     match watch.next().await? {
+///         WatchEvent::Put { key, value, .. } => drop(config.insert(key, value)),
+///         WatchEvent::Delete { key } => drop(config.remove(&key)),
+///         WatchEvent::Reset => config.clear(),
+///         WatchEvent::Synced => println!("{} keys", config.len()),
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Watch {
+    cluster: Cluster,
+    request: Request,
+    cursor: Option<String>,
+    connection: Option<Connection>,
+}
+
+/// One response in the `text/event-stream` format.
+#[derive(Debug)]
+struct Connection {
+    body: ResponseBody,
+    received: BytesMut,
+    /// The number of bytes at the start of `received` in which no block ends.
+    scanned: usize,
+    /// When the connection counts as failed, if the client is waiting for bytes. It outlasts a canceled call.
+    deadline: Option<Instant>,
+}
+
+impl Watch {
+    /// Connects to a node. Fails like [`Cluster::send`].
+    pub async fn start(cluster: &Cluster, prefix: &[u8], options: WatchOptions) -> Result<Watch, RequestError> {
+        let request = Request::raw(Method::GET, "/watch").query_bytes("prefix", prefix);
+        let request =
+            request.query("values", &options.values.to_string()).query("initial", &options.initial.to_string());
+        let mut watch = Watch { cluster: cluster.clone(), request, cursor: options.after, connection: None };
+        watch.connect().await?;
+        Ok(watch)
+    }
+
+    /// Returns the position after the last event, from which [`WatchOptions::after`] resumes.
+    pub fn cursor(&self) -> Option<&str> {
+        self.cursor.as_deref()
+    }
+
+    /// Waits for the next event, reconnecting for as long as that takes. Cancel-safe.
+    ///
+    /// Fails only with [`RequestError::Refused`], for example after the credentials were revoked.
+    pub async fn next(&mut self) -> Result<WatchEvent, RequestError> {
+        loop {
+            let Some(connection) = &mut self.connection else {
+                sleep(RECONNECT_DELAY.mul_f64(rand::random_range(0.5..1.5))).await;
+                if let Err(error @ RequestError::Refused(_)) = self.connect().await {
+                    return Err(error);
+                }
+                continue;
+            };
+            let Some(block) = connection.next_block().await else {
+                self.connection = None;
+                continue;
+            };
+            let block = String::from_utf8_lossy(&block);
+            let field = |name| block.lines().find_map(|line| line.strip_prefix(name));
+            let event = parse_event(field("event: "), field("data: "))?;
+            self.cursor = field("id: ").map(str::to_owned).or(self.cursor.take());
+            if let Some(event) = event {
+                return Ok(event);
+            }
+        }
+    }
+
+    async fn connect(&mut self) -> Result<(), RequestError> {
+        let cursor = self.cursor.as_deref().unwrap_or_default();
+        let request = self.request.clone().header(HeaderName::from_static("last-event-id"), cursor);
+        let (response, body) = self.cluster.open(request).await?;
+        if !response.status.is_success() {
+            return Err(RequestError::Refused(Problem::parse(&response)));
+        }
+        self.connection = Some(Connection { body, received: BytesMut::new(), scanned: 0, deadline: None });
+        Ok(())
+    }
+}
+
+impl Connection {
+    /// Returns the lines up to the next empty one, or `None` if the stream has ended, failed or become silent.
+    async fn next_block(&mut self) -> Option<BytesMut> {
+        loop {
+            if let Some(end) = self.received.get(self.scanned..)?.windows(2).position(|pair| pair == b"\n\n") {
+                return Some(self.received.split_to(std::mem::take(&mut self.scanned) + end + 2));
+            }
+            self.scanned = self.received.len().saturating_sub(1);
+            let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + MAX_SILENCE);
+            match timeout_at(deadline, self.body.next()).await.ok()? {
+                Ok(Some(bytes)) if self.scanned < MAX_RESPONSE_BYTES => {
+                    self.received.extend_from_slice(&bytes);
+                    self.deadline = None;
+                }
+                // The timeout of one attempt is shorter than the time between two heartbeats.
+                Err(ClientError::TimedOut { .. }) => {}
+                _ => return None,
+            }
+        }
+    }
+}
+
+/// Returns `None` for a heartbeat, and for an event that this client does not know.
+fn parse_event(name: Option<&str>, data: Option<&str>) -> Result<Option<WatchEvent>, RequestError> {
+    let item: Value = data.and_then(|data| serde_json::from_str(data).ok()).unwrap_or_default();
+    let key = || {
+        let (status, detail) = (StatusCode::OK, "invalid response: an event has no key".to_owned());
+        bytes_field(&item, "key").ok_or(RequestError::Refused(Problem { status, code: String::new(), detail }))
+    };
+    Ok(match name {
+        Some("put") => Some(WatchEvent::Put { key: key()?, value: bytes_field(&item, "value"), item }),
+        Some("delete") => Some(WatchEvent::Delete { key: key()? }),
+        Some("synced") => Some(WatchEvent::Synced),
+        Some("reset") => Some(WatchEvent::Reset),
+        _ => None,
+    })
+}
+
+/// Returns the bytes in the field `name` or `name_b64`.
+fn bytes_field(item: &Value, name: &str) -> Option<Bytes> {
+    match item.get(name).and_then(Value::as_str) {
+        Some(text) => Some(text.to_owned().into()),
+        None => STANDARD.decode(item.get(format!("{name}_b64"))?.as_str()?).ok().map(Bytes::from),
+    }
+}
