@@ -17,3 +17,4 @@ mod strong;
 mod support;
 mod tidy;
 mod transport;
+mod watch;

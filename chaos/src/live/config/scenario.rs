@@ -82,6 +82,9 @@ pub enum Scenario {
     LayoutFaults,
     /// Apply two conflicting layout changes concurrently, repeatedly: exactly one succeeds each time
     TwoOperators,
+    /// Watch keys during a kill, a partition, a pause, a restart of all nodes and (with 4 or more nodes) layout changes:
+    /// after each, the maps of all watchers equal the store
+    Watch,
     /// Add far more clients than the nodes can serve: excess requests get 503, throughput stays above 80 %
     Overload,
     /// Add 32 clients that write one key for --cut: the key has at most one sibling per writer, requests succeed
@@ -107,6 +110,7 @@ impl Scenario {
         use Scenario::{BadNetwork, Bridge, Clogged, Flapping, Lossy, OneWay, Partition, Ring, SlowLink};
         let by_links =
             matches!(self, Partition | OneWay | Flapping | Bridge | Ring | SlowLink | Clogged | Lossy | BadNetwork);
+        let by_links = by_links || self == Scenario::Watch;
         by_links || matches!(self, Scenario::Hints | Scenario::LayoutFaults | Scenario::Soak | Scenario::Everything)
     }
 
@@ -156,6 +160,7 @@ impl Scenario {
             Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
+            Scenario::Watch => Strictness::AnyFailures,
             Scenario::Overload => Strictness::Refusals,
             // The availability guarantee does not cover partial partitions.
             Scenario::Bridge | Scenario::Ring => Strictness::AnyFailures,

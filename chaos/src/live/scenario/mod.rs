@@ -11,6 +11,7 @@ mod links;
 mod overload;
 mod processes;
 mod soak;
+mod watch;
 
 use crate::live::cluster::run_error::RunError;
 use crate::live::config::options::Options;
@@ -66,6 +67,7 @@ async fn play(scenario: Scenario, harness: &mut Harness) -> Result<(), String> {
         Scenario::LayoutChanges => layouts::layout_changes(harness).await,
         Scenario::LayoutFaults => layouts::layout_faults(harness).await,
         Scenario::TwoOperators => layouts::two_operators(harness).await,
+        Scenario::Watch => watch::watch(harness).await,
         Scenario::Overload => overload::overload(harness).await,
         Scenario::HotKey => clients::hot_key(harness).await,
         Scenario::IdleConnections => clients::idle_connections(harness).await,
