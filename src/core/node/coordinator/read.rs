@@ -162,10 +162,8 @@ impl Read {
         if self.blocking_repair.as_ref().is_some_and(|repair| repair.is_waiting(self.in_flight())) {
             return;
         }
-        if self.tally.is_enough() {
-            let (replicas, layout) = (self.layout.primaries(self.partition), self.layout.version);
-            let state = self.tally.merged().clone();
-            let result = ReadResult { state, responses, replicas: replicas.len(), hinted: self.hinted };
+        if self.tally.is_enough() && !self.awaits_first_primary(cx) {
+            let (result, layout) = (self.result(), self.layout.version);
             if let Some(repair) = self.blocking_repair.as_mut().filter(|repair| repair.is_needed(cx)) {
                 return repair.store(cx, self.id, self.key.clone(), result, layout);
             }
@@ -194,12 +192,29 @@ impl Read {
         }
     }
 
+    /// Returns whether only fallbacks have responded, while a primary still may. Fallbacks know only their hints, so
+    /// without this wait a hedged read would report an existing key as missing whenever its primaries are slow.
+    fn awaits_first_primary(&self, cx: &Context) -> bool {
+        let is_primary = |node: &NodeId| self.layout.is_primary(self.partition, *node);
+        self.hinted >= self.tally.responses()
+            && (self.queried.keys().any(is_primary) || (self.local_in_flight && is_primary(&cx.me.node)))
+    }
+
+    fn result(&self) -> ReadResult {
+        ReadResult {
+            state: self.tally.merged().clone(),
+            responses: self.tally.responses(),
+            replicas: self.layout.primaries(self.partition).len(),
+            hinted: self.hinted,
+        }
+    }
+
     /// Queries one more node because a response is late.
     pub(super) fn hedge(&mut self, cx: &mut Context, store: &mut LocalStore) {
         if let Some(repair) = &mut self.blocking_repair {
             repair.on_late();
             self.advance(cx, store);
-        } else if !self.candidates.is_empty() {
+        } else if !self.candidates.is_empty() && !self.tally.is_enough() {
             cx.emit(NodeEvent::ReadHedged);
             self.query(cx, store, 1);
         }
@@ -207,7 +222,9 @@ impl Read {
 
     pub(super) fn on_deadline(&mut self, cx: &mut Context) {
         let (required, responses) = (self.tally.required(), self.tally.responses());
-        self.finish(cx, Outcome::Failed(Failure::ReadTimeout { required, responses }));
+        let timeout = Outcome::Failed(Failure::ReadTimeout { required, responses });
+        let has_result = self.tally.is_enough() && self.blocking_repair.is_none();
+        self.finish(cx, if has_result { Outcome::Read(self.result()) } else { timeout });
     }
 
     fn finish(&mut self, cx: &mut Context, outcome: Outcome) {

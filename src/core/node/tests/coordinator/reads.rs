@@ -138,6 +138,24 @@ fn only_a_sloppy_read_finds_hints_on_fallbacks() {
 }
 
 #[test]
+fn fallbacks_alone_do_not_answer_a_read_while_a_primary_may() {
+    let mut scene = Scene::of(5);
+    let [a, b, c] = scene.primaries();
+    let [f, _] = scene.fallbacks();
+    scene.run(a, put("k", "1"));
+    [b, c].into_iter().for_each(|primary| scene.down(f, primary));
+    scene.hold_reads(a);
+    let slow = scene.command(f, get("k"));
+    scene.settle();
+    scene.wait(200);
+    scene.settle();
+    assert_eq!(scene.outcome(slow), None, "both fallbacks have responded, and neither has the key");
+    scene.read(a);
+    scene.settle();
+    assert_eq!(values(&scene.outcome(slow).unwrap()), ["1"]);
+}
+
+#[test]
 fn bootstrapping_replica_does_not_count_towards_r() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
