@@ -98,7 +98,7 @@ impl Cluster {
         self.retry
     }
 
-    /// Reads all values of a key.
+    /// Reads all values of a key into memory. For a value above 64 MiB, use [`Download`](super::Download).
     pub async fn get(&self, key: &[u8]) -> Result<ReadResult, RequestError> {
         let response = self.send(Request::get(key)).await?;
         ReadResult::parse(&response).map_err(|why| RequestError::OutcomeUnknown(format!("invalid response: {why}")))
@@ -124,8 +124,8 @@ impl Cluster {
         change: impl FnOnce(&[super::Sibling]) -> V,
     ) -> Result<(), RequestError> {
         let read = self.get(key).await?;
-        if read.omitted > 0 {
-            let detail = format!("the siblings are too large for one response ({} omitted)", read.omitted);
+        if !read.omitted.is_empty() {
+            let detail = format!("the siblings are too large for one response ({} omitted)", read.omitted.len());
             return Err(RequestError::Refused(Problem {
                 status: StatusCode::CONFLICT,
                 code: "siblings".into(),

@@ -2,6 +2,7 @@
 //!
 //! Applications should use [`Cluster`], which discovers nodes, routes requests by key and fails over. [`Client`] sends
 //! each request exactly once and is meant for tools and tests. [`Transaction`] and [`Lock`] work on strong keys.
+//! [`Upload`] and [`Download`] transfer values of any size with bounded memory.
 //!
 //! Both distinguish a request that was never sent from one whose outcome is unknown. A write with an unknown outcome is
 //! retried only if the caller allows it.
@@ -9,6 +10,7 @@
 mod cluster;
 mod cluster_map;
 mod connection;
+mod large;
 mod lock;
 mod placement;
 mod read_result;
@@ -24,9 +26,10 @@ pub use connection::{
     Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, ResponseBody,
 };
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
+pub use large::{Download, DownloadPosition, Upload, UploadOptions};
 pub use lock::Lock;
 pub use placement::Placement;
-pub use read_result::{ReadResult, Sibling};
+pub use read_result::{OmittedSibling, ReadResult, Sibling};
 pub use request::{Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};
 pub use retry::InDoubt;

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 pub struct ReadResult {
     /// The values, newest first. Of racing plain writes, a node returns only the newest by default.
     pub siblings: Vec<Sibling>,
-    /// Number of siblings that did not fit in the response. Each can be read individually with `?sibling=`.
-    pub omitted: usize,
+    /// The siblings that did not fit in the response. The context does not cover them.
+    pub omitted: Vec<OmittedSibling>,
     /// The causal context of this read. A write that carries it replaces exactly the versions that were read.
     pub context: String,
 }
@@ -31,6 +31,15 @@ pub struct Sibling {
     pub metadata: BTreeMap<String, String>,
 }
 
+/// A sibling whose value is too large for the response that lists it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OmittedSibling {
+    /// Reads the value as the `sibling` query parameter of a GET or a [`Download`](super::Download).
+    pub id: String,
+    /// The size of the value in bytes.
+    pub size: u64,
+}
+
 /// The body of a 409 `siblings` error.
 #[derive(Deserialize)]
 struct Conflict {
@@ -40,6 +49,10 @@ struct Conflict {
 
 #[derive(Deserialize)]
 struct SiblingJson {
+    #[serde(default)]
+    id: String,
+    #[serde(default)]
+    size: u64,
     /// `None` if the value did not fit in the response.
     value_b64: Option<String>,
     content_type: String,
@@ -52,22 +65,24 @@ impl ReadResult {
     pub fn parse(response: &Response) -> Result<ReadResult, String> {
         let context = || response.context().unwrap_or_default().to_owned();
         match response.status {
-            StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: 0, context: context() }),
+            StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: Vec::new(), context: context() }),
             StatusCode::CONFLICT => {
                 let conflict: Conflict = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
-                let all = conflict.siblings.len();
+                let omitted = conflict.siblings.iter().filter(|sibling| sibling.value_b64.is_none());
+                let omitted =
+                    omitted.map(|sibling| OmittedSibling { id: sibling.id.clone(), size: sibling.size }).collect();
                 let siblings: Vec<Sibling> =
                     conflict.siblings.into_iter().filter_map(SiblingJson::sibling).collect::<Result<_, _>>()?;
-                Ok(ReadResult { omitted: all - siblings.len(), siblings, context: conflict.context })
+                Ok(ReadResult { omitted, siblings, context: conflict.context })
             }
-            _ => Ok(ReadResult { siblings: vec![single_value(response)], omitted: 0, context: context() }),
+            _ => Ok(ReadResult { siblings: vec![single_value(response)], omitted: Vec::new(), context: context() }),
         }
     }
 
-    /// Returns the value if `siblings` contains exactly one.
+    /// Returns the value if the key has exactly one.
     pub fn value(&self) -> Option<&Bytes> {
         match &self.siblings[..] {
-            [only] => Some(&only.value),
+            [only] if self.omitted.is_empty() => Some(&only.value),
             _ => None,
         }
     }
@@ -75,7 +90,7 @@ impl ReadResult {
 
 impl SiblingJson {
     fn sibling(self) -> Option<Result<Sibling, String>> {
-        let SiblingJson { value_b64, content_type, metadata } = self;
+        let SiblingJson { value_b64, content_type, metadata, .. } = self;
         let value = STANDARD.decode(value_b64?).map_err(|error| error.to_string());
         Some(value.map(|value| Sibling { value: value.into(), content_type, metadata }))
     }

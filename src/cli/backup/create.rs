@@ -2,25 +2,26 @@
 
 use super::archive::ArchiveWriter;
 use super::manifest::{Contents, Manifest};
-use crate::cli::data::export::{Exporter, ReadQuorum};
+use crate::cli::data::exporter::{Exporter, ReadQuorum};
 use crate::cli::data::pages::RangeArgs;
 use crate::cli::data::session::Session;
 use crate::runtime::maintenance::restore::Existing;
 use crate::store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
+use serde_json::Value;
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
 /// Writes all keys and policies to the file `to`, which only its owner can read. The file appears atomically, and is
-/// durable on return.
+/// durable on return. Also returns the number of keys with an incomplete value.
 pub(super) async fn create(
     session: &Session,
     quorum: &ReadQuorum,
     to: &Path,
     key: Option<&SecretKey>,
     existing: Existing,
-) -> io::Result<Contents> {
+) -> io::Result<(Contents, u64)> {
     let to = std::path::absolute(to)?;
     let Some((directory, name)) = to.parent().zip(to.file_name()).filter(|_| !to.is_dir()) else {
         return Err(io::Error::other("it is a directory; a cluster backup is one file, so give a file name"));
@@ -38,12 +39,14 @@ pub(super) async fn create(
     let mut archive = ArchiveWriter::new(file, key)?;
     archive.write_line(&serde_json::to_string(&manifest)?)?;
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    let (mut exporter, mut keys) = (Exporter::new(session, &RangeArgs::default(), quorum), 0);
-    while let Some(lines) = exporter.next().await.map_err(io::Error::other)? {
-        lines.iter().try_for_each(|line| archive.write_line(&line.to_string()))?;
-        keys += lines.len() as u64;
+    let mut keys = 0;
+    let mut write_line = |line: &Value| {
+        keys += u64::from(line.get("siblings").is_some());
         progress.set_message(format!("{keys} keys"));
-    }
+        archive.write_line(&line.to_string())
+    };
+    let exporter = Exporter::new(session, quorum, &mut write_line);
+    let incomplete = exporter.run(&RangeArgs::default()).await.map_err(io::Error::other)?;
     let file = archive.finish()?;
     file.as_file().sync_all()?;
     match existing {
@@ -51,5 +54,5 @@ pub(super) async fn create(
         Existing::Overwrite => file.persist(&to)?,
     };
     File::open(directory)?.sync_all()?;
-    Ok(manifest.contents(keys))
+    Ok((manifest.contents(keys), incomplete))
 }

@@ -8,7 +8,7 @@ mod manifest;
 mod node;
 mod restore;
 
-use crate::cli::data::export::ReadQuorum;
+use crate::cli::data::exporter::ReadQuorum;
 use crate::cli::data::session::ClusterArgs;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
@@ -99,7 +99,7 @@ impl Backup {
         let key = encryption.as_ref().and_then(|encryption| encryption.master_keys.first());
         let (to, existing) = (self.to.display(), if self.force { Existing::Overwrite } else { Existing::Refuse });
         let session = self.cluster.session().map_err(Failure::usage)?;
-        let contents = block_on(create::create(&session, &self.quorum, &self.to, key, existing))
+        let (contents, incomplete) = block_on(create::create(&session, &self.quorum, &self.to, key, existing))
             .map_err(|error| cannot_start(&error))?
             .map_err(|error| Failure::new(format!("cannot back up {} to {to}: {error}", self.cluster.url)))?;
         match key {
@@ -112,6 +112,12 @@ impl Backup {
         let done = json!({"file": to.to_string(), "encrypted": key.is_some(), "contents": contents});
         // The backup is complete, so a failure to print must not change the exit status.
         let _ = self.format.print(&done, &format!("backed up {contents} to {to}\n"));
+        if incomplete > 0 {
+            let remedy = "write or delete those keys";
+            return Err(Failure::new(format!(
+                "the backup is usable, but lacks {incomplete} incomplete values; {remedy}"
+            )));
+        }
         Ok(())
     }
 }
@@ -131,6 +137,9 @@ impl Restore {
         let contents = backup.contents();
         let description = format!("{contents} from {}", contents.created_at);
         if self.check {
+            for key in backup.incomplete_keys() {
+                eprintln!("key \"{}\": a value was already incomplete when it was backed up", key.escape_ascii());
+            }
             return self
                 .format
                 .print(&json!({"contents": contents}), &format!("the backup is intact: {description}\n"));

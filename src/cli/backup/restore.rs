@@ -10,7 +10,7 @@
 
 use super::archive::ArchiveReader;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json};
-use crate::cli::data::entry::Entry;
+use crate::cli::data::entry::Line;
 use crate::cli::data::import::{Summary, import_lines};
 use crate::cli::data::pages::{Pages, RangeArgs};
 use crate::cli::data::session::Session;
@@ -32,6 +32,10 @@ pub(super) struct VerifiedBackup {
     id: String,
     manifest: Manifest,
     keys: u64,
+    /// The keys with a value of which the cluster had lost a part.
+    incomplete: Vec<Vec<u8>>,
+    /// The number of lines after the manifest.
+    line_count: u64,
     /// Reads the file a second time. It is positioned at the first key.
     lines: io::Split<ArchiveReader<File>>,
 }
@@ -46,14 +50,24 @@ impl VerifiedBackup {
         let archive = ArchiveReader::new(&file, encryption_keys)?;
         let (id, mut lines, mut keys) = (archive.id(), archive.split(b'\n'), 0);
         let manifest = serde_json::from_slice(&lines.next().transpose()?.unwrap_or_default())?;
+        let (mut incomplete, mut line_count) = (Vec::new(), 0);
         for line in lines {
-            keys += 1;
-            Entry::parse(&line?).map_err(|error| io::Error::other(format!("key number {keys}: {error}")))?;
+            line_count += 1;
+            let line =
+                Line::parse(&line?).map_err(|error| io::Error::other(format!("key number {}: {error}", keys + 1)))?;
+            if let Line::Entry(entry) = line {
+                keys += 1;
+                incomplete.extend(entry.is_incomplete().then_some(entry.key));
+            }
         }
         file.rewind()?;
         let mut lines = ArchiveReader::new(file, encryption_keys)?.split(b'\n');
         lines.next().transpose()?;
-        Ok(VerifiedBackup { id, manifest, keys, lines })
+        Ok(VerifiedBackup { id, manifest, keys, incomplete, line_count, lines })
+    }
+
+    pub(super) fn incomplete_keys(&self) -> &[Vec<u8>] {
+        &self.incomplete
     }
 
     pub(super) fn contents(&self) -> Contents {
@@ -62,7 +76,7 @@ impl VerifiedBackup {
 
     /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept.
     pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary, String> {
-        let VerifiedBackup { id, manifest, keys, lines } = self;
+        let VerifiedBackup { id, manifest, line_count, lines, .. } = self;
         let target = Manifest::fetch(session).await?;
         let restoring: Option<String> = fetch_json(session, "/admin/restore", "/backup").await?;
         if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session).await? {
@@ -82,7 +96,7 @@ impl VerifiedBackup {
             send_json(session, Method::POST, "/admin/recover", &confirmation).await.map_err(incomplete)?;
         }
 
-        let progress = ProgressBar::new(keys).with_finish(ProgressFinish::AndClear);
+        let progress = ProgressBar::new(line_count).with_finish(ProgressFinish::AndClear);
         let imported = import_lines(session, progress.wrap_iter(lines), &mut io::stderr()).await;
         let summary = imported.map_err(|error| incomplete(error.to_string()))?;
         if !summary.is_complete() {

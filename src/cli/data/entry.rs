@@ -1,5 +1,9 @@
-//! One line of an export: a key with its values.
+//! The lines of an export. Each key has one line with its values.
+//!
+//! A large value has `size` in place of `value_b64`, and its bytes are in part lines that precede the line of its key.
+//! No line is therefore much larger than a part, and an export that is cut off cannot yield half a value.
 
+use crate::client::{Upload, UploadOptions};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -9,47 +13,111 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 /// A parsed line.
+pub(crate) enum Line {
+    Entry(Entry),
+    Part(Part),
+}
+
+/// A key with its values.
 pub(crate) struct Entry {
-    pub(super) key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     /// Newest first.
     pub(super) siblings: Vec<Sibling>,
 }
 
 /// One value of a key.
 pub(super) struct Sibling {
-    pub(super) value: Bytes,
+    pub(super) content: Content,
     pub(super) content_type: String,
     pub(super) metadata: BTreeMap<String, String>,
     pub(super) expires_at: Option<SystemTime>,
 }
 
+/// The bytes of a value.
+pub(super) enum Content {
+    Inline(Bytes),
+    /// The bytes are in part lines. An import sets `upload` once it has stored all of them.
+    InParts {
+        size: u64,
+        upload: Option<Upload>,
+    },
+    /// The cluster had lost some of the bytes at the time of the export.
+    Incomplete,
+}
+
+/// A part of a large value.
+pub(crate) struct Part {
+    pub(super) key: Vec<u8>,
+    /// The position of the value among the siblings of its key.
+    pub(super) sibling: usize,
+    /// The position of the part in the value, in bytes.
+    pub(super) offset: u64,
+    pub(super) bytes: Vec<u8>,
+    /// The content type and metadata of the value.
+    pub(super) options: UploadOptions,
+}
+
 #[derive(Deserialize)]
 struct EncodedSibling {
-    value_b64: String,
+    value_b64: Option<String>,
+    size: Option<u64>,
+    #[serde(default)]
+    incomplete: bool,
     content_type: Option<String>,
     #[serde(default)]
     metadata: BTreeMap<String, String>,
     expires_at: Option<String>,
 }
 
-impl Entry {
+#[derive(Deserialize)]
+struct EncodedPart {
+    sibling: usize,
+    offset: u64,
+    bytes_b64: String,
+    content_type: Option<String>,
+    #[serde(default)]
+    metadata: BTreeMap<String, String>,
+}
+
+impl Line {
     /// Parses a line. The error describes what is wrong with it.
-    pub(crate) fn parse(line: &[u8]) -> Result<Entry, String> {
+    pub(crate) fn parse(line: &[u8]) -> Result<Line, String> {
         let mut line: Value = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
         let key = key_bytes(&line).ok_or("missing or invalid key")?;
+        if let Some(part) = line.get_mut("part").map(Value::take) {
+            let EncodedPart { sibling, offset, bytes_b64, content_type, metadata } =
+                serde_json::from_value(part).map_err(|error| format!("invalid part field: {error}"))?;
+            let bytes = STANDARD.decode(bytes_b64).map_err(|_| "bytes_b64 is not base64")?;
+            let options = UploadOptions { content_type, metadata, ttl: None };
+            return Ok(Line::Part(Part { key, sibling, offset, bytes, options }));
+        }
         let siblings = line.get_mut("siblings").map(Value::take).ok_or("missing siblings field")?;
         let siblings: Vec<EncodedSibling> =
             serde_json::from_value(siblings).map_err(|error| format!("invalid siblings field: {error}"))?;
-        Ok(Entry { key, siblings: siblings.into_iter().map(EncodedSibling::decode).collect::<Result<_, _>>()? })
+        let siblings = siblings.into_iter().map(EncodedSibling::decode).collect::<Result<_, _>>()?;
+        Ok(Line::Entry(Entry { key, siblings }))
+    }
+}
+
+impl Entry {
+    /// Returns whether the cluster had lost a part of one of the values.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.siblings.iter().any(|sibling| matches!(sibling.content, Content::Incomplete))
     }
 }
 
 impl EncodedSibling {
     fn decode(self) -> Result<Sibling, &'static str> {
-        let EncodedSibling { value_b64, content_type, metadata, expires_at } = self;
+        let EncodedSibling { value_b64, size, incomplete, content_type, metadata, expires_at } = self;
         let expires_at = expires_at.as_deref().map(humantime::parse_rfc3339).transpose();
+        let content = match (value_b64, size) {
+            _ if incomplete => Content::Incomplete,
+            (Some(value), _) => Content::Inline(STANDARD.decode(value).map_err(|_| "value_b64 is not base64")?.into()),
+            (None, Some(size)) => Content::InParts { size, upload: None },
+            (None, None) => return Err("invalid siblings field: missing field `value_b64`"),
+        };
         Ok(Sibling {
-            value: STANDARD.decode(value_b64).map_err(|_| "value_b64 is not base64")?.into(),
+            content,
             content_type: content_type.unwrap_or_default(),
             metadata,
             expires_at: expires_at.map_err(|_| "expires_at is not an RFC 3339 timestamp in UTC")?,
@@ -57,34 +125,50 @@ impl EncodedSibling {
     }
 }
 
-/// Converts a listing item into a line. Values become base64, and cluster-specific fields
-/// are dropped. Returns `None` if the item lacks a value.
-pub(super) fn line_of(item: &Value) -> Option<Value> {
+/// Returns the versions of a listing item that an export contains.
+pub(super) fn versions_of(item: &Value) -> &[Value] {
     // An item has a value of its own if a GET returns one. Importing its other versions would create a conflict.
-    let is_conflict = item.get("value").or(item.get("value_b64")).is_none();
+    let is_conflict = ["value", "value_b64", "truncated"].iter().all(|name| item.get(name).is_none());
     let versions = item.get("versions").and_then(Value::as_array).filter(|_| is_conflict);
-    let versions = versions.map_or(std::slice::from_ref(item), Vec::as_slice);
-    let mut line = key_fields(item);
-    line.insert("siblings".into(), versions.iter().map(encode_version).collect::<Option<_>>()?);
-    Some(Value::Object(line))
+    versions.map_or(std::slice::from_ref(item), Vec::as_slice)
 }
 
-fn encode_version(version: &Value) -> Option<Value> {
-    let value = match version.get("value").and_then(Value::as_str) {
-        Some(text) => STANDARD.encode(text).into(),
-        None => version.get("value_b64")?.clone(),
-    };
-    let mut encoded = Map::from_iter([("value_b64".to_owned(), value)]);
-    for name in ["content_type", "metadata", "modified", "expires_at"] {
-        let field = version.get(name).filter(|field| !field.is_null() && **field != json!({}));
-        encoded.extend(field.map(|field| (name.to_owned(), field.clone())));
+/// Converts a version into a sibling of a line. The value becomes base64, and cluster-specific fields are dropped. A
+/// large value, which a listing omits, has its size instead.
+pub(super) fn encode_version(version: &Value) -> Map<String, Value> {
+    let mut encoded = fields_of(version, &["value_b64", "content_type", "metadata", "modified", "expires_at"]);
+    if let Some(text) = version.get("value").and_then(Value::as_str) {
+        encoded.insert("value_b64".into(), STANDARD.encode(text).into());
+    } else if !encoded.contains_key("value_b64") {
+        encoded.extend(fields_of(version, &["size"]));
     }
-    Some(Value::Object(encoded))
+    encoded
 }
 
-/// Returns the `key` or `key_b64` field of a listing item.
-pub(super) fn key_fields(item: &Value) -> Map<String, Value> {
-    ["key", "key_b64"].into_iter().filter_map(|name| Some((name.to_owned(), item.get(name)?.clone()))).collect()
+/// Returns the line of a listing item with its encoded `siblings`.
+pub(super) fn key_line(item: &Value, siblings: Vec<Value>) -> Value {
+    line_with(item, "siblings", siblings.into())
+}
+
+/// Returns the line for the `bytes` at `offset` of `version`, which is at `position` among the item's siblings.
+pub(super) fn part_line(item: &Value, version: &Value, position: usize, offset: u64, bytes: &[u8]) -> Value {
+    let mut part = fields_of(version, &["content_type", "metadata"]);
+    let fields =
+        [("sibling", position.into()), ("offset", offset.into()), ("bytes_b64", STANDARD.encode(bytes).into())];
+    part.extend(fields.map(|(name, value): (&str, Value)| (name.to_owned(), value)));
+    line_with(item, "part", part.into())
+}
+
+fn line_with(item: &Value, name: &str, value: Value) -> Value {
+    let mut line = fields_of(item, &["key", "key_b64"]);
+    line.insert(name.into(), value);
+    Value::Object(line)
+}
+
+/// Returns those of the named fields that are neither null nor an empty object.
+fn fields_of(object: &Value, names: &[&str]) -> Map<String, Value> {
+    let field = |name: &str| object.get(name).filter(|field| !field.is_null() && **field != json!({}));
+    names.iter().filter_map(|name| Some(((*name).to_owned(), field(name)?.clone()))).collect()
 }
 
 /// Returns the key of a listing item or a line.
@@ -99,27 +183,34 @@ pub(super) fn key_bytes(item: &Value) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
+    fn line_of(item: &Value) -> Value {
+        key_line(item, versions_of(item).iter().map(|version| encode_version(version).into()).collect())
+    }
+
     #[test]
     fn export_line_has_base64_values_and_no_context() {
         let one = json!({"key": "k", "size": 1, "siblings": 1, "context": "t", "value": "x",
             "content_type": "text/plain", "modified": "m", "metadata": {"a": "b"}});
         let sibling =
             json!({"value_b64": "eA==", "content_type": "text/plain", "modified": "m", "metadata": {"a": "b"}});
-        assert_eq!(line_of(&one), Some(json!({"key": "k", "siblings": [sibling]})));
+        assert_eq!(line_of(&one), json!({"key": "k", "siblings": [sibling]}));
         let two = json!({"key_b64": "/w==", "siblings": 2, "versions": [
             {"id": "1", "value_b64": "/w==", "content_type": "t", "modified": "m", "expires_at": null, "node": "n"},
             {"id": "2", "value": "", "content_type": "t", "modified": "n", "expires_at": "e"}]});
-        let line = line_of(&two).unwrap();
+        let line = line_of(&two);
         assert_eq!(line["siblings"][0], json!({"value_b64": "/w==", "content_type": "t", "modified": "m"}));
         assert_eq!((&line["siblings"][1]["value_b64"], &line["siblings"][1]["expires_at"]), (&json!(""), &json!("e")));
         assert_eq!(key_bytes(&line), Some(vec![0xff]));
-        assert_eq!(line_of(&json!({"key": "k", "size": 9, "truncated": true})), None);
+        assert_eq!(line_of(&json!({"key": "k", "size": 9, "truncated": true}))["siblings"], json!([{"size": 9}]));
     }
 
     #[test]
     fn malformed_sibling_is_rejected() {
-        let parse = |sibling: Value| Entry::parse(json!({"key": "k", "siblings": [sibling]}).to_string().as_bytes());
-        let entry = parse(json!({"value_b64": "eA==", "expires_at": "2096-02-29T00:00:00.500Z"})).unwrap();
+        let parse = |sibling: Value| Line::parse(json!({"key": "k", "siblings": [sibling]}).to_string().as_bytes());
+        let Ok(Line::Entry(entry)) = parse(json!({"value_b64": "eA==", "expires_at": "2096-02-29T00:00:00.500Z"}))
+        else {
+            panic!("the line is valid");
+        };
         let expires_at = entry.siblings[0].expires_at.unwrap().duration_since(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(expires_at.as_millis(), 3_981_312_000_500);
         for wrong in [

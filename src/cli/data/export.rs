@@ -1,9 +1,10 @@
 //! `dunlin list` and `dunlin export`.
 
-use super::entry::{key_bytes, key_fields, line_of};
+use super::entry::key_bytes;
+use super::exporter::{ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
 use super::pages::{Pages, RangeArgs};
-use super::session::{ClusterArgs, Session};
+use super::session::ClusterArgs;
 use clap::Args;
 use serde_json::Value;
 use std::io;
@@ -25,6 +26,8 @@ pub(crate) struct ListArgs {
 
 /// Export keys and their values as JSON lines, for `dunlin import`
 ///
+/// Each key has one line. The bytes of a value above 1 MiB precede it in lines of about 8 MiB each.
+///
 /// An export has no users, tokens or namespaces. To include them, use `dunlin backup`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExportArgs {
@@ -34,41 +37,6 @@ pub(crate) struct ExportArgs {
     pub(super) range: RangeArgs,
     #[command(flatten)]
     pub(super) quorum: ReadQuorum,
-}
-
-/// The read quorum of an export or backup. The node's default does not apply, because it may be too low to see every
-/// acknowledged write.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ReadQuorum {
-    /// Read quorum: 1..N, one, quorum or all. With 1, a lone surviving node can be read, but writes that it missed are
-    /// left out
-    #[arg(long, default_value = "quorum")]
-    r: String,
-}
-
-/// Produces the lines of an export.
-pub(crate) struct Exporter<'a> {
-    pages: Pages<'a>,
-}
-
-impl<'a> Exporter<'a> {
-    pub(crate) fn new(session: &'a Session, range: &RangeArgs, quorum: &ReadQuorum) -> Exporter<'a> {
-        // A restarted node without peers serves only sloppy reads.
-        let sloppy = if matches!(quorum.r.as_str(), "1" | "one") { "true" } else { "false" };
-        let parameters = [("values", "true"), ("r", quorum.r.as_str()), ("sloppy", sloppy)];
-        Exporter { pages: Pages::new(session, range, &parameters) }
-    }
-
-    /// Returns the next lines in key order, possibly none, or `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Value>>, String> {
-        let Some(items) = self.pages.next(usize::MAX).await? else { return Ok(None) };
-        let mut lines = Vec::with_capacity(items.len());
-        for item in &items {
-            let without_value = || format!("the node sent no value for {}", Value::Object(key_fields(item)));
-            lines.push(line_of(item).ok_or_else(without_value)?);
-        }
-        Ok(Some(lines))
-    }
 }
 
 /// Prints the keys in the range. Returns `Err` only if writing the output fails.
@@ -101,19 +69,15 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         Ok(session) => session,
         Err(error) => return failed(&mut output, &error),
     };
-    let mut exporter = Exporter::new(&session, &args.range, &args.quorum);
-    loop {
-        match exporter.next().await {
-            Ok(Some(lines)) => lines.iter().try_for_each(|line| writeln!(output.stdout, "{line}"))?,
-            Ok(None) => break,
-            Err(error) => {
-                output.stdout.flush()?;
-                return failed(&mut output, &format!("{error}; to resume, pass the last exported key to --start"));
-            }
-        }
-    }
+    let mut write_line = |line: &Value| writeln!(output.stdout, "{line}");
+    let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(&args.range).await;
     output.stdout.flush()?;
-    Ok(Exit::Done)
+    match exported {
+        Ok(0) => Ok(Exit::Done),
+        Ok(keys) => failed(&mut output, &format!("all keys were exported, but {keys} have an incomplete value")),
+        Err(ExportError::Output(error)) => Err(error),
+        Err(error) => failed(&mut output, &format!("{error}; to resume, pass the last exported key to --start")),
+    }
 }
 
 /// Prints an error and returns the exit status for it.

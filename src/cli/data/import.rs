@@ -1,8 +1,9 @@
 //! `dunlin import`: writes the output of `dunlin export` into a cluster.
 
-use super::entry::Entry;
+use super::entry::{Content, Entry, Line, Part};
 use super::export::failed;
 use super::kv::{Exit, Output};
+use super::parts::{KeyParts, missing_part};
 use super::replace::{ReplaceError, Replaced, replace};
 use super::session::{ClusterArgs, Session};
 use clap::Args;
@@ -47,6 +48,9 @@ pub(crate) struct Summary {
     written: usize,
     expired: usize,
     failed: usize,
+    /// Keys with a value that was already incomplete when it was exported.
+    #[serde(skip_serializing_if = "is_zero")]
+    incomplete: usize,
     /// The error that ended the import before the last line, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<String>,
@@ -57,6 +61,8 @@ struct Importer<'a> {
     /// Each task returns its line number, key and outcome.
     writes: JoinSet<(usize, Vec<u8>, Result<Replaced, ReplaceError>)>,
     keys_in_flight: BTreeSet<Vec<u8>>,
+    /// The part lines whose key line has not been read yet, with the number of the first.
+    parts: Option<(usize, KeyParts)>,
     summary: Summary,
     problems: usize,
     stderr: &'a mut dyn Write,
@@ -76,7 +82,7 @@ pub(super) async fn import(args: &ImportArgs, input: &mut dyn BufRead, mut outpu
     if args.json {
         writeln!(output.stdout, "{}", serde_json::to_value(&summary)?)?;
     }
-    Ok(if summary.is_complete() { Exit::Done } else { Exit::Failed })
+    Ok(if summary.is_complete() && summary.incomplete == 0 { Exit::Done } else { Exit::Failed })
 }
 
 /// Imports export lines and reports problems to `stderr`. If a key occurs twice, the later line wins.
@@ -86,14 +92,16 @@ pub(crate) async fn import_lines(
     stderr: &mut dyn Write,
 ) -> io::Result<Summary> {
     let (writes, keys_in_flight) = (JoinSet::new(), BTreeSet::new());
-    let mut importer = Importer { writes, keys_in_flight, summary: Summary::default(), problems: 0, stderr };
+    let mut importer =
+        Importer { writes, keys_in_flight, parts: None, summary: Summary::default(), problems: 0, stderr };
     for (number, line) in (1..).zip(lines) {
         let line = line?;
         if line.trim_ascii().is_empty() {
             continue;
         }
-        match Entry::parse(&line) {
-            Ok(entry) => importer.start(session, number, entry).await?,
+        match Line::parse(&line) {
+            Ok(Line::Entry(entry)) => importer.start(session, number, entry).await?,
+            Ok(Line::Part(part)) => importer.add_part(session, number, part).await?,
             Err(error) => {
                 importer.summary.failed += 1;
                 importer.report(format_args!("line {number}: {error}"))?;
@@ -103,6 +111,7 @@ pub(crate) async fn import_lines(
             break;
         }
     }
+    importer.take_parts(&[]).await?;
     while !importer.writes.is_empty() {
         importer.finish_one().await?;
     }
@@ -110,7 +119,37 @@ pub(crate) async fn import_lines(
 }
 
 impl Importer<'_> {
-    async fn start(&mut self, session: &Arc<Session>, number: usize, entry: Entry) -> io::Result<()> {
+    async fn add_part(&mut self, session: &Session, number: usize, part: Part) -> io::Result<()> {
+        let earlier = self.take_parts(&part.key).await?;
+        let (first, mut parts) = earlier.unwrap_or_else(|| (number, KeyParts::new(part.key.clone())));
+        parts.add(session, part).await;
+        self.parts = Some((first, parts));
+        Ok(())
+    }
+
+    /// Returns the pending parts if they belong to `key`. Those of another key lack their key line, which is a failure.
+    async fn take_parts(&mut self, key: &[u8]) -> io::Result<Option<(usize, KeyParts)>> {
+        if let Some((number, parts)) = self.parts.take_if(|(_, parts)| parts.key() != key) {
+            self.count(number, parts.key(), Err(missing_part()))?;
+            parts.discard().await;
+        }
+        Ok(self.parts.take())
+    }
+
+    async fn start(&mut self, session: &Arc<Session>, number: usize, mut entry: Entry) -> io::Result<()> {
+        let parts = self.take_parts(&entry.key).await?;
+        let mut parts = parts.map_or_else(|| KeyParts::new(entry.key.clone()), |(_, parts)| parts);
+        let attached = parts.attach(&mut entry);
+        if entry.is_incomplete() {
+            self.summary.incomplete += 1;
+            let problem = "a value was already incomplete when it was exported, and is left out";
+            self.report(format_args!("line {number}: key \"{}\": {problem}", entry.key.escape_ascii()))?;
+            entry.siblings.retain(|sibling| !matches!(sibling.content, Content::Incomplete));
+            if entry.siblings.is_empty() {
+                parts.discard().await;
+                return Ok(());
+            }
+        }
         while self.writes.len() >= MAX_CONCURRENT_LINES || self.keys_in_flight.contains(&entry.key) {
             self.finish_one().await?;
         }
@@ -118,7 +157,14 @@ impl Importer<'_> {
             self.keys_in_flight.insert(entry.key.clone());
             let session = Arc::clone(session);
             self.writes.spawn(async move {
-                let outcome = replace(&session, &entry).await;
+                let outcome = async {
+                    attached?;
+                    replace(&session, &entry).await
+                }
+                .await;
+                if !matches!(outcome, Err(ReplaceError::Cluster(_))) {
+                    parts.discard().await;
+                }
                 (number, entry.key, outcome)
             });
         }
@@ -129,6 +175,10 @@ impl Importer<'_> {
         let Some(finished) = self.writes.join_next().await else { return Ok(()) };
         let (number, key, outcome) = finished?;
         self.keys_in_flight.remove(&key);
+        self.count(number, &key, outcome)
+    }
+
+    fn count(&mut self, number: usize, key: &[u8], outcome: Result<Replaced, ReplaceError>) -> io::Result<()> {
         let problem = match outcome {
             Ok(Replaced::Completely) => {
                 self.summary.written += 1;
@@ -166,7 +216,7 @@ impl Importer<'_> {
 }
 
 impl Summary {
-    /// Returns whether every line was written or had expired.
+    /// Returns whether every line was written, had expired, or had nothing left to write.
     pub(crate) fn is_complete(&self) -> bool {
         self.failed == 0
     }
@@ -174,8 +224,15 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { written, expired, failed, stopped } = self;
+        let Summary { written, expired, failed, incomplete, stopped } = self;
         write!(f, "{written} keys written, {expired} expired, {failed} failed")?;
+        if *incomplete > 0 {
+            write!(f, ", {incomplete} incomplete")?;
+        }
         stopped.iter().try_for_each(|error| write!(f, "; stopped before the end: {error}"))
     }
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }

@@ -1,16 +1,25 @@
 //! `dunlin put`, `get` and `delete`.
 
+use super::files::{self, Sender, TransferError};
 use crate::cli::remote::DEFAULT_URL;
 use crate::cli::remote::login::LoginArgs;
-use crate::client::{ClientError, Request, Response, StatusCode};
+use crate::client::{
+    Client, ClientError, HeaderMap, Problem, Request, RequestError, Response, ResponseBody, StatusCode, Upload,
+    UploadOptions,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use hyper::header::CONTENT_TYPE;
-use serde_json::{Map, Value};
+use hyper::header::{CONTENT_TYPE, RANGE};
+use serde_json::{Map, Value, json};
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// Maximum size in bytes of a value that `--json` prints. As in the API, a larger one has `size` and `truncated` instead.
+const MAX_JSON_VALUE_BYTES: u64 = 1 << 20;
 
 /// The exit status of a data command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +73,9 @@ pub struct PutArgs {
     /// Value; omit it or pass - to read from standard input
     #[arg(allow_hyphen_values = true)]
     pub value: Option<OsString>,
+    /// Read the value from this file, which may have any size. Repeating an interrupted command resumes the upload
+    #[arg(long, short, value_name = "FILE", conflicts_with = "value")]
+    pub file: Option<PathBuf>,
     /// Replace only the versions covered by this context from an earlier response [default: all current versions]
     #[arg(long)]
     pub context: Option<String>,
@@ -86,6 +98,10 @@ pub struct GetArgs {
     /// The key and the request options.
     #[command(flatten)]
     pub target: Target,
+    /// Write the value to this file, which appears once it is complete. Repeating an interrupted command resumes the
+    /// download from FILE.partial
+    #[arg(long, short, value_name = "FILE")]
+    pub output: Option<PathBuf>,
     /// Print the sibling with this id
     #[arg(long)]
     pub sibling: Option<String>,
@@ -129,14 +145,44 @@ impl Exit {
 
 /// Writes a value, reading it from `input` if `args` has none. Returns `Err` only if local I/O fails.
 pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'_>) -> io::Result<Exit> {
-    let value = match args.value.as_deref() {
-        Some(value) if value != "-" => value.as_bytes().to_vec(),
-        _ => {
-            let mut value = Vec::new();
-            input.read_to_end(&mut value)?;
-            value
-        }
+    if let Some(value) = args.value.as_deref().filter(|value| *value != "-") {
+        return put_whole(args, value.as_bytes().to_vec(), output).await;
+    }
+    let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
+    let named = |error| with_path(path.unwrap_or(Path::new("standard input")), &error);
+    let file = path.map(File::open).transpose().map_err(named)?;
+    let mut reader = file.as_ref();
+    let input: &mut dyn Read = match &mut reader {
+        Some(file) => file,
+        None => input,
     };
+    let first = files::read_part(input).map_err(named)?;
+    if (first.len() as u64) < Upload::part_size(0) {
+        return put_whole(args, first, output).await;
+    }
+    let target = &args.target;
+    let cluster = files::connect(&target.client().map_err(io::Error::other)?, &target.url).await?;
+    let sender = Sender {
+        cluster: &cluster,
+        key: target.key.as_bytes(),
+        options: UploadOptions { content_type: args.content_type.clone(), ttl: args.ttl.clone(), ..Default::default() },
+        customize: &|request| with_context(target.with_options(request), args.context.as_deref()),
+    };
+    let sent = match file.as_ref().filter(|file| file.metadata().is_ok_and(|metadata| metadata.is_file())) {
+        Some(file) => {
+            drop(first);
+            sender.send_file(file, output.stderr).await
+        }
+        None => sender.send_stream(first, input).await,
+    };
+    match sent {
+        Ok(response) => target.report(Ok(response), output),
+        Err(TransferError::Remote(error)) => target.report_failure(error, output),
+        Err(TransferError::Local(error)) => Err(named(error)),
+    }
+}
+
+async fn put_whole(args: &PutArgs, value: Vec<u8>, output: Output<'_>) -> io::Result<Exit> {
     let request = args.target.with_options(Request::put(args.target.key.as_bytes(), value));
     let request = with_context(request, args.context.as_deref());
     let request = with(request, "ttl", args.ttl.as_deref());
@@ -152,7 +198,73 @@ pub async fn get(args: &GetArgs, output: Output<'_>) -> io::Result<Exit> {
     let request = args.target.with_options(Request::get(args.target.key.as_bytes()));
     let request = with(request, "sibling", args.sibling.as_deref());
     let request = with(request, "resolve", args.resolve.as_deref());
-    args.target.finish(request, output).await
+    let (target, client) = (&args.target, args.target.client());
+    let opened = match (client, args.output.as_deref().filter(|path| *path != Path::new("-"))) {
+        (Ok(client), Some(path)) => return get_file(target, &client, request, path, output).await,
+        (Ok(client), None) => client.open(request).await,
+        (Err(error), _) => Err(error),
+    };
+    match opened {
+        Ok((response, body)) if response.status.is_success() => print_value(target, response, body, output).await,
+        failed => target.report(failed.map(|(response, _)| response), output),
+    }
+}
+
+async fn print_value(
+    target: &Target,
+    response: Response,
+    mut body: ResponseBody,
+    output: Output<'_>,
+) -> io::Result<Exit> {
+    let size = response.header("content-length").and_then(|length| length.parse::<u64>().ok());
+    if let Some(size) = size.filter(|size| target.json && *size > MAX_JSON_VALUE_BYTES) {
+        return print_without_value(&response, [("size", size.into()), ("truncated", true.into())], output.stdout);
+    }
+    let mut value = Vec::new();
+    while let Some(bytes) =
+        body.next().await.map_err(|error| io::Error::other(format!("the value is cut off: {error}")))?
+    {
+        let written = if target.json { value.write_all(&bytes) } else { output.stdout.write_all(&bytes) };
+        if written.is_err() {
+            return ignore_broken_pipe(written).map(|()| Exit::Done);
+        }
+    }
+    target.report(Ok(Response { body: value.into(), ..response }), output)
+}
+
+async fn get_file(
+    target: &Target,
+    client: &Client,
+    request: Request,
+    path: &Path,
+    output: Output<'_>,
+) -> io::Result<Exit> {
+    // This request is not retried, so that a wrong URL is reported at once. It also lists any siblings.
+    match client.open(request.clone().header(RANGE, "bytes=0-0")).await {
+        Ok((response, _)) if response.status.is_success() || response.status == StatusCode::RANGE_NOT_SATISFIABLE => {}
+        failed => return target.report(failed.map(|(response, _)| response), output),
+    }
+    match files::receive_file(&files::connect(client, &target.url).await?, request, path, output.stderr).await {
+        Ok(download) if target.json => {
+            let fields = [("status", 200.into()), ("size", download.position().size.into())];
+            print_without_value(download.response(), fields, output.stdout)
+        }
+        Ok(_) => Ok(Exit::Done),
+        Err(TransferError::Remote(error)) => target.report_failure(error, output),
+        Err(TransferError::Local(error)) => Err(with_path(path, &error)),
+    }
+}
+
+/// Prints the JSON form of a response whose value was not kept, with further `fields`.
+fn print_without_value(response: &Response, fields: [(&str, Value); 2], stdout: &mut dyn Write) -> io::Result<Exit> {
+    let mut printed = as_json(response).as_object().cloned().unwrap_or_default();
+    printed.remove("value");
+    printed.extend(fields.map(|(name, value)| (name.to_owned(), value)));
+    ignore_broken_pipe(writeln!(stdout, "{}", Value::Object(printed))).map(|()| Exit::Done)
+}
+
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Deletes a key. Returns `Err` only if writing the output fails.
@@ -167,12 +279,26 @@ impl Target {
         options.into_iter().fold(request, |request, (name, value)| with(request, name, value.as_deref()))
     }
 
-    async fn send(&self, request: Request) -> Result<Response, ClientError> {
-        self.login.client([self.url.as_str()])?.send(request).await
+    fn client(&self) -> Result<Client, ClientError> {
+        self.login.client([self.url.as_str()])
     }
 
     async fn finish(&self, request: Request, output: Output<'_>) -> io::Result<Exit> {
-        let response = self.send(request).await;
+        let response = async { self.client()?.send(request).await }.await;
+        self.report(response, output)
+    }
+
+    /// Prints the failure of a transfer like that of a single request.
+    fn report_failure(&self, error: RequestError, output: Output<'_>) -> io::Result<Exit> {
+        let RequestError::Refused(Problem { status, code, detail }) = error else {
+            return Err(io::Error::other(error));
+        };
+        let body =
+            json!({"status": status.as_u16(), "title": status.canonical_reason(), "code": code, "detail": detail});
+        self.report(Ok(Response { status, headers: HeaderMap::new(), body: body.to_string().into() }), output)
+    }
+
+    fn report(&self, response: Result<Response, ClientError>, output: Output<'_>) -> io::Result<Exit> {
         match response {
             Ok(response) if self.json => {
                 ignore_broken_pipe(writeln!(output.stdout, "{}", as_json(&response)))?;
@@ -283,7 +409,6 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use clap::Parser;
-    use hyper::HeaderMap;
 
     #[derive(Debug, Parser)]
     struct Line<A: Args> {

@@ -4,9 +4,12 @@
 
 pub(super) mod entry;
 pub(super) mod export;
+pub(super) mod exporter;
+mod files;
 pub(super) mod import;
 pub mod kv;
 pub(super) mod pages;
+mod parts;
 mod replace;
 pub(super) mod session;
 

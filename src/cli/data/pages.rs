@@ -5,7 +5,7 @@ use crate::client::{Method, Request};
 use crate::replication::MAX_PAGE_KEYS;
 use clap::Args;
 use serde_json::Value;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 /// Options that select a range of keys.
@@ -16,6 +16,13 @@ pub(crate) struct RangeArgs {
     /// Start at this key (inclusive); it need not exist
     #[arg(long)]
     start: Option<OsString>,
+}
+
+impl RangeArgs {
+    /// Selects the keys that start with `key`.
+    pub(super) fn starting_with(key: &[u8]) -> RangeArgs {
+        RangeArgs { prefix: Some(OsStr::from_bytes(key).to_owned()), start: None }
+    }
 }
 
 /// Iterates over the pages of a listing.

@@ -3,11 +3,12 @@
 //! The first value is a conditional write without a context. Such a write supersedes all current values, and
 //! `blind_writes` does not apply to it. Each further value has a context that covers no value, so it becomes a sibling.
 
-use super::entry::{Entry, Sibling};
+use super::entry::{Content, Entry, Sibling};
 use super::session::{Session, describe_problem};
 use crate::base::limits::MAX_SIBLINGS;
 use crate::client::{Request, Response, StatusCode};
 use crate::runtime::service::{MAX_TTL_MS, ValueAttributes};
+use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
@@ -43,10 +44,12 @@ struct KeyWriter<'a> {
     has_repeated: AtomicBool,
 }
 
-/// Makes the unexpired values of `entry` the only values of its key. Safe to repeat.
+/// Makes the unexpired values of `entry` the only values of its key. Each must be inline or have an upload.
 pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced, ReplaceError> {
     let (key, now) = (entry.key.as_slice(), SystemTime::now());
     let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.expires_at.is_none_or(|at| at > now)).collect();
+    // An upload can be completed only once, so another round would remove its value.
+    let max_rounds = if live.iter().all(|one| inline(one).is_some()) { MAX_ROUNDS } else { 1 };
     for Sibling { content_type, metadata, .. } in &live {
         let checked = ValueAttributes::new(Some(content_type), metadata.clone(), None);
         checked.map_err(|error| ReplaceError::Key(format!("the content type or metadata {error}")))?;
@@ -58,7 +61,7 @@ pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced
         rounds += 1;
         // A repeated write may have been applied twice and left an extra sibling, which the next round supersedes.
         let is_final = matches!(outcome, Err(ReplaceError::Cluster(_))) || !writer.has_repeated.into_inner();
-        if is_final || rounds == MAX_ROUNDS {
+        if is_final || rounds == max_rounds {
             return outcome;
         }
     }
@@ -82,7 +85,7 @@ impl KeyWriter<'_> {
             let absent = self.send(|| Request::head(key).query("sibling", "none")).await?;
             let context = absent.context().ok_or_else(|| refused(&absent))?;
             // Equal values remain separate siblings only if their writes are conditional.
-            let has_equal = live.iter().filter(|other| other.value == sibling.value).count() > 1;
+            let has_equal = live.iter().filter(|other| inline(other) == inline(sibling)).count() > 1;
             let write = || {
                 let request = put(key, sibling).context(context);
                 if has_equal { request.header(IF_MATCH, "*") } else { request }
@@ -134,14 +137,24 @@ fn refused(response: &Response) -> ReplaceError {
     }
 }
 
+fn inline(sibling: &Sibling) -> Option<&Bytes> {
+    match &sibling.content {
+        Content::Inline(value) => Some(value),
+        Content::InParts { .. } | Content::Incomplete => None,
+    }
+}
+
 /// Builds the write of one value. The TTL is always explicit, so that the namespace's default does not apply.
 fn put(key: &[u8], sibling: &Sibling) -> Request {
     let ttl = sibling.expires_at.map_or("none".into(), |at| {
         let left = at.duration_since(SystemTime::now()).unwrap_or_default();
         format!("{}ms", left.as_millis().clamp(1, MAX_TTL_MS.into()))
     });
-    let request =
-        Request::put(key, sibling.value.clone()).query("ttl", &ttl).header(CONTENT_TYPE, &sibling.content_type);
+    if let Content::InParts { upload: Some(upload), .. } = &sibling.content {
+        return upload.completion().query("ttl", &ttl);
+    }
+    let value = inline(sibling).cloned().unwrap_or_default();
+    let request = Request::put(key, value).query("ttl", &ttl).header(CONTENT_TYPE, &sibling.content_type);
     // `replace` has checked that the names are valid.
     let metadata = sibling.metadata.iter();
     let headers =

@@ -1,12 +1,14 @@
 //! The connection of a command that sends many requests, and that must outlast the restart of a node.
 
+use super::files::connect;
 use crate::cli::remote::DEFAULT_URL;
 use crate::cli::remote::login::LoginArgs;
-use crate::client::{Client, ClientError, Request, Response, StatusCode};
+use crate::client::{Client, ClientError, Cluster, Request, Response, StatusCode};
 use clap::Args;
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 /// Maximum attempts for a request until the first one has succeeded. They outlast a node's startup.
 const MAX_FIRST_ATTEMPTS: u32 = 8;
@@ -36,6 +38,8 @@ pub(crate) struct ClusterArgs {
 /// A client that retries transient failures. Every request must be safe to repeat.
 pub(crate) struct Session {
     client: Client,
+    url: String,
+    cluster: OnceCell<Cluster>,
     timeout: Option<String>,
     /// Until a request has succeeded, a connection failure probably means a wrong URL and is not retried.
     has_succeeded: AtomicBool,
@@ -45,11 +49,17 @@ impl ClusterArgs {
     pub(crate) fn session(&self) -> Result<Session, String> {
         let client = self.login.client([self.url.as_str()]).map_err(|error| error.to_string())?;
         let client = client.with_max_response_bytes(MAX_PAGE_RESPONSE_BYTES);
-        Ok(Session { client, timeout: self.timeout.clone(), has_succeeded: AtomicBool::new(false) })
+        let (url, cluster) = (self.url.clone(), OnceCell::new());
+        Ok(Session { client, url, cluster, timeout: self.timeout.clone(), has_succeeded: AtomicBool::new(false) })
     }
 }
 
 impl Session {
+    /// Returns the client for transfers of large values, which may use any node.
+    pub(super) async fn cluster(&self) -> Result<&Cluster, String> {
+        self.cluster.get_or_try_init(|| connect(&self.client, &self.url)).await.map_err(|error| error.to_string())
+    }
+
     /// Adds the `timeout` parameter to a request for keys, if one was given.
     pub(super) fn with_timeout(&self, request: Request) -> Request {
         match &self.timeout {

@@ -89,7 +89,7 @@ impl Session {
             ReadResult::parse(&self.send(Request::get(key.as_bytes())).await?).map_err(CommandError::Response)?;
         let values: String =
             read.siblings.iter().map(|one| format!("{}\n", String::from_utf8_lossy(&one.value))).collect();
-        Ok(match read.siblings.len() + read.omitted {
+        Ok(match read.siblings.len() + read.omitted.len() {
             0 => "(not found)\n".into(),
             1 => values,
             count => format!("({count} concurrent values)\n{values}"),

@@ -199,7 +199,7 @@ impl Probe {
             return Err(format!("a read with r=all failed: {}", response.status));
         }
         let reading = ReadResult::parse(&response)?;
-        Ok(reading.siblings.len() + reading.omitted)
+        Ok(reading.siblings.len() + reading.omitted.len())
     }
 
     async fn json<T: DeserializeOwned>(&self, node: usize, path: &str) -> Result<T, String> {

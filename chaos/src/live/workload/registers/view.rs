@@ -55,8 +55,8 @@ impl View {
 
     fn from_plain(response: &Response) -> Result<View, String> {
         let ReadResult { siblings, omitted: left_out, context } = ReadResult::parse(response)?;
-        if left_out > 0 {
-            return Err(format!("the response omitted {left_out} siblings although the values are small"));
+        if !left_out.is_empty() {
+            return Err(format!("the response omitted {} siblings although the values are small", left_out.len()));
         }
         Ok(View { values: siblings.into_iter().map(|sibling| (sibling.value, None)).collect(), token: context })
     }

@@ -1,0 +1,181 @@
+//! Produces the lines of an export, for `dunlin export` and `dunlin backup`.
+
+use super::entry::{encode_version, key_bytes, key_line, part_line, versions_of};
+use super::files::has_changed;
+use super::pages::{Pages, RangeArgs};
+use super::session::Session;
+use crate::client::{Download, Request, RequestError, Upload};
+use clap::Args;
+use hyper::header::IF_MATCH;
+use serde_json::Value;
+use std::io;
+
+/// Maximum number of times that a key is read if it keeps changing before its large values have been read.
+const MAX_READS_OF_A_KEY: usize = 16;
+
+/// The read quorum of an export or backup. The node's default does not apply, because it may be too low to see every
+/// acknowledged write.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ReadQuorum {
+    /// Read quorum: 1..N, one, quorum or all. With 1, a lone surviving node can be read, but writes that it missed are
+    /// left out
+    #[arg(long, default_value = "quorum")]
+    r: String,
+}
+
+/// Why an export ended early.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExportError {
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    #[error("{0}")]
+    Cluster(String),
+}
+
+/// Reads keys and passes their lines to a function. It holds one page of keys and one part of a large value in memory.
+pub(crate) struct Exporter<'a> {
+    session: &'a Session,
+    quorum: [(&'a str, &'a str); 2],
+    write_line: &'a mut dyn FnMut(&Value) -> io::Result<()>,
+    /// The number of keys with a value whose chunks the cluster has lost.
+    incomplete: u64,
+}
+
+/// The outcome of reading a large value.
+enum LargeValue {
+    Written,
+    Incomplete,
+    Changed,
+}
+
+impl<'a> Exporter<'a> {
+    pub(crate) fn new(
+        session: &'a Session,
+        quorum: &'a ReadQuorum,
+        write_line: &'a mut dyn FnMut(&Value) -> io::Result<()>,
+    ) -> Exporter<'a> {
+        // A restarted node without peers serves only sloppy reads.
+        let sloppy = if matches!(quorum.r.as_str(), "1" | "one") { "true" } else { "false" };
+        Exporter { session, quorum: [("r", quorum.r.as_str()), ("sloppy", sloppy)], write_line, incomplete: 0 }
+    }
+
+    /// Exports the keys of `range` in order. Keys with an incomplete value are marked in the export and reported on
+    /// standard error. Returns their number.
+    pub(crate) async fn run(mut self, range: &RangeArgs) -> Result<u64, ExportError> {
+        let mut pages = self.pages(range);
+        while let Some(items) = pages.next(usize::MAX).await.map_err(ExportError::Cluster)? {
+            for item in items {
+                self.export_key(item).await?;
+            }
+        }
+        Ok(self.incomplete)
+    }
+
+    fn pages(&self, range: &RangeArgs) -> Pages<'a> {
+        let [r, sloppy] = self.quorum;
+        Pages::new(self.session, range, &[("values", "true"), r, sloppy])
+    }
+
+    async fn export_key(&mut self, mut item: Value) -> Result<(), ExportError> {
+        let key = key_bytes(&item).ok_or_else(|| ExportError::Cluster("a listing item has no key".into()))?;
+        let mut has_written_parts = false;
+        for _ in 0..MAX_READS_OF_A_KEY {
+            if let Some(siblings) = self.export_versions(&key, &item, &mut has_written_parts).await? {
+                return Ok((self.write_line)(&key_line(&item, siblings))?);
+            }
+            match self.list_again(&key).await.map_err(ExportError::Cluster)? {
+                Some(current) => item = current,
+                // A line without values tells an import to discard the parts.
+                None if has_written_parts => return Ok((self.write_line)(&key_line(&item, Vec::new()))?),
+                None => return Ok(()),
+            }
+        }
+        Err(ExportError::Cluster(format!("key \"{}\" changes faster than it can be read", key.escape_ascii())))
+    }
+
+    /// Writes the parts of the item's large values, and returns all its encoded values. Returns `None` if the key has
+    /// changed since it was listed.
+    async fn export_versions(
+        &mut self,
+        key: &[u8],
+        item: &Value,
+        has_written_parts: &mut bool,
+    ) -> Result<Option<Vec<Value>>, ExportError> {
+        let (mut siblings, mut is_incomplete) = (Vec::new(), false);
+        for (position, version) in versions_of(item).iter().enumerate() {
+            let mut encoded = encode_version(version);
+            if !encoded.contains_key("value_b64") {
+                let line = |offset: u64, bytes: &[u8]| {
+                    *has_written_parts = true;
+                    part_line(item, version, position, offset, bytes)
+                };
+                match self.export_parts(self.request_for(key, item, version), line).await? {
+                    LargeValue::Written => {}
+                    LargeValue::Changed => return Ok(None),
+                    LargeValue::Incomplete => {
+                        is_incomplete = true;
+                        encoded.insert("incomplete".into(), true.into());
+                    }
+                }
+            }
+            siblings.push(Value::Object(encoded));
+        }
+        if is_incomplete {
+            self.incomplete += 1;
+            eprintln!("dunlin: key \"{}\": the cluster has lost a part of its value", key.escape_ascii());
+        }
+        Ok(Some(siblings))
+    }
+
+    /// Returns the request for one version of a listed key. It fails if the key has changed since it was listed.
+    fn request_for(&self, key: &[u8], item: &Value, version: &Value) -> Request {
+        let context = item.get("context").and_then(Value::as_str).unwrap_or_default();
+        let request = self.session.with_timeout(Request::get(key)).header(IF_MATCH, &format!("\"{context}\""));
+        // Strong keys, which have a revision, take no quorum.
+        let quorum = self.quorum.into_iter().filter(|_| item.get("revision").is_none());
+        let sibling = version.get("id").and_then(Value::as_str).map(|id| ("sibling", id));
+        quorum.chain(sibling).fold(request, |request, (name, value)| request.query(name, value))
+    }
+
+    async fn export_parts(
+        &mut self,
+        request: Request,
+        mut line: impl FnMut(u64, &[u8]) -> Value,
+    ) -> Result<LargeValue, ExportError> {
+        let cluster = self.session.cluster().await.map_err(ExportError::Cluster)?;
+        let mut download = match Download::start(cluster, request).await {
+            Ok(download) => download,
+            Err(error) => return classify(&error),
+        };
+        let size = download.position().size;
+        let mut part = Vec::new();
+        loop {
+            match download.next().await {
+                Ok(Some(bytes)) => part.extend_from_slice(&bytes),
+                Ok(None) => return Ok(LargeValue::Written),
+                Err(error) => return classify(&error),
+            }
+            let (end, length) = (download.position().offset, part.len() as u64);
+            if length >= Upload::part_size(size) || end == size {
+                (self.write_line)(&line(end - length, &part))?;
+                part.clear();
+            }
+        }
+    }
+
+    /// Returns the current listing item of `key`, or `None` if it has no value any more.
+    async fn list_again(&self, key: &[u8]) -> Result<Option<Value>, String> {
+        let mut pages = self.pages(&RangeArgs::starting_with(key));
+        // If the key has a value, it is the first key that starts with it.
+        let first = pages.next(1).await?.and_then(|items| items.into_iter().next());
+        Ok(first.filter(|item| key_bytes(item).is_some_and(|listed| listed == key)))
+    }
+}
+
+fn classify(error: &RequestError) -> Result<LargeValue, ExportError> {
+    match error {
+        RequestError::Refused(problem) if problem.code == "value_incomplete" => Ok(LargeValue::Incomplete),
+        error if has_changed(error) => Ok(LargeValue::Changed),
+        error => Err(ExportError::Cluster(error.to_string())),
+    }
+}

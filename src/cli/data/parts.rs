@@ -1,0 +1,90 @@
+//! Uploads the part lines of an export, so that the line of their key can complete the uploads.
+
+use super::entry::{Content, Entry, Part};
+use super::replace::ReplaceError;
+use super::session::Session;
+use crate::client::{RequestError, Upload};
+use std::collections::BTreeMap;
+
+/// The parts of one key that have been read so far.
+pub(super) struct KeyParts {
+    key: Vec<u8>,
+    /// By the position of the sibling in the key's line.
+    values: BTreeMap<usize, PartialValue>,
+    /// After a failure, the remaining parts of the key are skipped.
+    failure: Option<ReplaceError>,
+}
+
+struct PartialValue {
+    upload: Upload,
+    parts: u32,
+    size: u64,
+}
+
+impl KeyParts {
+    pub(super) fn new(key: Vec<u8>) -> KeyParts {
+        KeyParts { key, values: BTreeMap::new(), failure: None }
+    }
+
+    pub(super) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// Uploads a part. A failure is reported by [`Self::attach`].
+    pub(super) async fn add(&mut self, session: &Session, part: Part) {
+        if self.failure.is_none() {
+            self.failure = self.upload(session, part).await.err();
+        }
+    }
+
+    async fn upload(&mut self, session: &Session, part: Part) -> Result<(), ReplaceError> {
+        // An export starts a value again if the key changes while it is read.
+        if part.offset == 0 {
+            let cluster = session.cluster().await.map_err(ReplaceError::Cluster)?;
+            let upload = Upload::begin(cluster, &self.key, &part.options).await.map_err(classify)?;
+            if let Some(earlier) = self.values.insert(part.sibling, PartialValue { upload, parts: 0, size: 0 }) {
+                // If this fails, the upload expires.
+                let _ = earlier.upload.abort().await;
+            }
+        }
+        let value = self.values.get_mut(&part.sibling).filter(|value| value.size == part.offset);
+        let value = value.ok_or_else(missing_part)?;
+        value.parts += 1;
+        value.size += part.bytes.len() as u64;
+        value.upload.put_part(value.parts, part.bytes).await.map_err(classify)
+    }
+
+    /// Gives each large value of `entry` its upload. Fails unless all of its parts were stored.
+    pub(super) fn attach(&mut self, entry: &mut Entry) -> Result<(), ReplaceError> {
+        self.failure.take().map_or(Ok(()), Err)?;
+        for (position, sibling) in entry.siblings.iter_mut().enumerate() {
+            if let Content::InParts { size, upload } = &mut sibling.content {
+                let value = self.values.get(&position).filter(|value| value.size == *size).ok_or_else(missing_part)?;
+                *upload = Some(value.upload.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Aborts the uploads that were not completed. One that cannot be aborted expires.
+    pub(super) async fn discard(self) {
+        for value in self.values.into_values() {
+            let _ = value.upload.abort().await;
+        }
+    }
+}
+
+/// Returns the error for a large value whose part lines do not add up to it.
+pub(super) fn missing_part() -> ReplaceError {
+    ReplaceError::Key("a part of its value is missing from the input, or the lines are out of order".into())
+}
+
+fn classify(error: RequestError) -> ReplaceError {
+    match error {
+        RequestError::Refused(problem) if problem.status == 413 => {
+            ReplaceError::Key(format!("413: {problem}; raise limits.max_value_bytes"))
+        }
+        RequestError::Refused(problem) if problem.status != 401 => ReplaceError::Key(problem.to_string()),
+        error => ReplaceError::Cluster(error.to_string()),
+    }
+}
