@@ -186,7 +186,6 @@ def test_invalid_requests_raise_specific_errors(db: Any, key: str) -> None:
         (errors.KeyEmpty, lambda: db.get("")),
         (errors.KeyTooLong, lambda: db.get("x" * 1025)),
         (errors.TokenInvalid, lambda: db.put(key, "x", context=other)),
-        (errors.ValueTooLarge, lambda: db.put(key, b"x" * ((1 << 20) + 1))),
         (errors.ParameterInvalid, lambda: db.with_options(w=4).put(key, "x")),
         (errors.ParameterInvalid, lambda: db.put(key, "x", metadata={"long": "x" * 5000})),
         (ValueError, lambda: db.put(key, "x", metadata={"line": "a\r\nb: c"})),
@@ -194,6 +193,7 @@ def test_invalid_requests_raise_specific_errors(db: Any, key: str) -> None:
     for kind, request in requests:
         with pytest.raises(kind):
             request()
+    assert isinstance(db.batch([Put(key, b"x" * ((1 << 20) + 1))])[0], errors.ValueTooLarge)
     assert not db.get(key)
 
 

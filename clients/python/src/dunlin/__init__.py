@@ -12,7 +12,7 @@ from ._delivery import Options
 from ._strong import Lock
 from ._watch import Event
 from .errors import DunlinError
-from .values import Condition, Delete, Entry, Get, Head, Listed, Put, Sibling, Written
+from .values import Condition, Delete, Entry, Get, Head, Listed, Omitted, Put, Sibling, Upload, Written
 
 __all__ = [
     "AsyncClient",
@@ -26,9 +26,11 @@ __all__ = [
     "Head",
     "Listed",
     "Lock",
+    "Omitted",
     "Options",
     "Put",
     "Sibling",
+    "Upload",
     "Written",
     "errors",
 ]

@@ -6,17 +6,33 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any, BinaryIO, TypeVar
 
 import httpx
 
 from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
+from ._large import Download, Uploads
 from ._operations import Page
 from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
-from .values import Condition, Delete, Entry, Head, Listed, Merge, Operation, Put, Result, Seen, Ttl, Value, Written
+from .values import (
+    Condition,
+    Delete,
+    Entry,
+    Head,
+    Listed,
+    Merge,
+    Operation,
+    Put,
+    Result,
+    Seen,
+    Ttl,
+    Upload,
+    Value,
+    Written,
+)
 
 T = TypeVar("T")
 
@@ -72,6 +88,69 @@ class Client(Connection):
     ) -> Written:
         """Deletes a key if it exists. `context` and `only_if` are the same as for `put`."""
         return self._run(self._operations.delete(Delete(key, context, only_if)))
+
+    def put_file(
+        self,
+        key: str | bytes,
+        file: BinaryIO,
+        *,
+        content_type: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        ttl: Ttl | None = None,
+        context: Seen | str | None = None,
+        only_if: Condition | Seen | None = None,
+    ) -> Written:
+        """Like `put`, but reads a value of any size from a binary file, 8 MiB at a time."""
+        put = Put(key, b"", content_type, metadata, ttl, context, only_if)
+        return self._run(Uploads(self._operations).put_file(file, put))
+
+    def get_file(self, key: str | bytes, file: BinaryIO, *, sibling: str | None = None) -> int:
+        """Writes the pieces of `stream` to a binary file, and returns the size of the value."""
+        size = 0
+        for data in self.stream(key, sibling=sibling):
+            file.write(data)
+            size += len(data)
+        return size
+
+    def stream(self, key: str | bytes, *, sibling: str | None = None, start: int = 0) -> Iterator[bytes]:
+        """Yields a value of any size in pieces of up to 8 MiB, from byte `start` on.
+
+        Raises `NotFound`, `SiblingsFound` unless `sibling` is the id of one, or `PreconditionFailed` if the key changes
+        before the last piece.
+        """
+        download = Download(self._operations, key, sibling, start)
+        while data := self._run(download.next()):
+            yield data
+
+    def begin_upload(
+        self,
+        key: str | bytes,
+        *,
+        content_type: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        ttl: Ttl | None = None,
+    ) -> Upload:
+        """Starts a value that is sent in parts. Another process can continue the upload within 24 idle hours."""
+        return self._run(Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl)))
+
+    def put_part(self, upload: Upload, number: int, data: bytes) -> None:
+        """Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently."""
+        self._run(Uploads(self._operations).put_part(upload, number, data))
+
+    def upload_parts(self, upload: Upload) -> Mapping[int, int]:
+        """Returns the size of each stored part by number. Raises `NotFound` if the upload has ended."""
+        return self._run(Uploads(self._operations).parts(upload))
+
+    def complete_upload(
+        self, upload: Upload, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
+    ) -> Written:
+        """Joins the parts and writes the value. `context` and `only_if` are the same as for `put`."""
+        put = Put(upload.key, b"", context=context, only_if=only_if)
+        return self._run(Uploads(self._operations).complete(upload, put))
+
+    def abort_upload(self, upload: Upload) -> None:
+        """Discards an upload and its parts."""
+        self._run(Uploads(self._operations).abort(upload))
 
     def update(self, key: str | bytes, change: Merge) -> Written:
         """Reads a key, calls `change` with its zero or more values, and writes the result.

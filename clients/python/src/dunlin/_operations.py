@@ -127,6 +127,8 @@ class Operations:
         """Reads a key and merges its siblings, if any."""
         entry = yield from self.get(key)
         while len(entry.siblings) > 1 or entry.truncated:
+            if entry.truncated and len(entry.siblings) < 2:
+                raise errors.ValueOmitted(f"{entry.key!r} has siblings too large to merge: read them with stream()")
             yield from self.put(Put(key, merge(entry.siblings), context=entry))
             entry = yield from self.get(key)
         return entry

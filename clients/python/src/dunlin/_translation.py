@@ -17,6 +17,7 @@ from .values import (
     Entry,
     Get,
     Listed,
+    Omitted,
     Operation,
     Put,
     Result,
@@ -150,9 +151,9 @@ def sibling_of_response(response: Response) -> Sibling:
 def entry_of(envelope: Mapping[str, Any]) -> Entry:
     """Parses a siblings envelope or a 409 problem."""
     siblings = tuple(_sibling(sibling) for sibling in envelope["siblings"] if not sibling.get("truncated"))
-    return Entry(
-        key_of(envelope), envelope["context"], siblings, bool(envelope.get("truncated")), envelope.get("revision")
-    )
+    large = (sibling for sibling in envelope["siblings"] if sibling.get("truncated"))
+    omitted = tuple(Omitted(sibling["size"], sibling["content_type"], sibling.get("id")) for sibling in large)
+    return Entry(key_of(envelope), envelope["context"], siblings, bool(omitted), envelope.get("revision"), omitted)
 
 
 def listed(item: Mapping[str, Any]) -> Listed:
@@ -163,7 +164,7 @@ def listed(item: Mapping[str, Any]) -> Listed:
 
 def entry_of_item(item: Mapping[str, Any]) -> Entry:
     """Parses a listing item that includes values."""
-    has_one_value = "value" in item or "value_b64" in item
+    has_one_value = "value" in item or "value_b64" in item or "truncated" in item
     return entry_of({**item, "siblings": [item] if has_one_value else item["versions"]})
 
 
@@ -171,8 +172,8 @@ def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
     """Parses the result of one batch operation."""
     status, problem = members["status"], members.get("problem", {})
     if isinstance(operation, Get) and status in (200, 404):
-        siblings = (_sibling(members),) if status == 200 else ()
-        return Entry(key_text(operation.key), members["context"], siblings, revision=members.get("revision"))
+        key = bytes_field("key", operation.key)
+        return entry_of({**members, **key, "siblings": [members] if status == 200 else []})
     if isinstance(operation, Get) and status == 409:
         return entry_of(problem)
     if status >= 400:

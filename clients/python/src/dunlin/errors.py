@@ -89,6 +89,22 @@ class TransactionTooLarge(InvalidRequest, code="transaction_too_large"):
     """The transaction exceeds `members["limit"]` keys, bytes or levels."""
 
 
+class PartMissing(InvalidRequest, code="part_missing"):
+    """The part numbers of an upload have a gap. The upload stays open."""
+
+
+class RangeNotSatisfiable(InvalidRequest, code="range_not_satisfiable"):
+    """The requested range starts after the end of the value."""
+
+
+class ValueIncomplete(DunlinError, code="value_incomplete"):
+    """The cluster has lost a part of a large value, for example after a restore from node backups."""
+
+
+class ValueOmitted(DunlinError):
+    """A value was too large for the response that lists it. Read it with `stream` or `get_file`."""
+
+
 class NamespaceNotEmpty(DunlinError, code="namespace_not_empty"):
     """A prefix that has keys cannot become strong."""
 

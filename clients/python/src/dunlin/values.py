@@ -56,6 +56,24 @@ class Sibling:
         return json.loads(self.value)
 
 
+@dataclass(frozen=True)
+class Omitted:
+    """A value that is too large for a JSON response. Read it with `stream` or `get_file`."""
+
+    size: int
+    content_type: str
+    id: str | None = None
+    """The id of this sibling. Set only if the key has several values."""
+
+
+@dataclass(frozen=True)
+class Upload:
+    """A value that is being sent in parts."""
+
+    id: str
+    key: str
+
+
 Value: TypeAlias = bytes | str | Sibling
 """A value to write. `str` is stored as UTF-8 `text/plain`. A `Sibling` keeps its type, metadata and expiry."""
 
@@ -78,17 +96,24 @@ class Entry:
     siblings: tuple[Sibling, ...]
     """The values, newest first."""
     truncated: bool = False
-    """Whether some values did not fit in the response. The context covers only those in `siblings`."""
+    """Whether some values did not fit in the response. After a `get`, the context covers only those in `siblings`."""
     revision: int | None = None
     """The revision of a strong key's committed value."""
+    omitted: tuple[Omitted, ...] = ()
+    """The values that did not fit in the response."""
 
     def __bool__(self) -> bool:
-        return bool(self.siblings)
+        return bool(self.siblings or self.omitted)
 
     @property
     def only(self) -> Sibling:
-        """The single value. Raises `NotFound` if there is none and `SiblingsFound` if there are several."""
-        if not self.siblings:
+        """The single value. Raises `NotFound` if there is none and `SiblingsFound` if there are several.
+
+        In a listing or a batch, a value above 1 MiB raises `ValueOmitted`.
+        """
+        if not self.siblings and len(self.omitted) == 1:
+            raise errors.ValueOmitted(f"{self.key!r} has {self.omitted[0].size} bytes: read it with get() or stream()")
+        if not self:
             raise errors.NotFound(f"{self.key!r} has no value", status=404)
         if len(self.siblings) > 1 or self.truncated:
             detail = f"{self.key!r} has several values: read .siblings, or merge them with resolve()"

@@ -1,0 +1,122 @@
+"""Uploads in parts and downloads in ranges, as generators of HTTP requests. Both hold one part in memory."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Mapping
+from typing import Any, BinaryIO
+from urllib.parse import quote
+
+from . import errors
+from ._delivery import Response, Steps
+from ._operations import Operations
+from ._translation import META, bytes_field, conditions, path_of, put_attributes, written
+from .values import Put, Upload, Written, key_text
+
+PART_BYTES = 8 << 20
+"""The size of a part or a range. A failure repeats at most this much. 10,000 parts hold 78 GiB."""
+
+PART_TIMEOUTS = 10
+"""A request that transfers a part may take this many times the usual timeout."""
+
+
+class Uploads:
+    """The requests of uploads. All of them are safe to repeat, so they fail over to other nodes."""
+
+    def __init__(self, operations: Operations) -> None:
+        self._operations = operations
+        self._completing = operations.with_options(repeat_writes=True)
+        self._sending = self._completing.with_options(r=None, w=None, sloppy=None)
+
+    def begin(self, put: Put) -> Steps[Upload]:
+        """Creates an upload with the key and the attributes of `put`."""
+        headers, ttl = put_attributes(put)
+        metadata = {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)}
+        body = {**bytes_field("key", put.key), "content_type": headers["content-type"], "metadata": metadata, **ttl}
+        created = frozenset({201})
+        response = yield from self._sending.send("POST", "/uploads", body=json.dumps(body).encode(), results=created)
+        return Upload(response.json()["id"], key_text(put.key))
+
+    def put_part(self, upload: Upload, number: int, data: bytes) -> Steps[None]:
+        """Stores or replaces a part."""
+        path = f"{_path(upload)}/{number}"
+        yield from self._sending.send("PUT", path, body=data, results=frozenset({204}), rounds=PART_TIMEOUTS)
+
+    def parts(self, upload: Upload) -> Steps[Mapping[int, int]]:
+        """Returns the size of each stored part by number."""
+        response = yield from self._sending.send("GET", _path(upload))
+        return {part["number"]: part["size"] for part in response.json()["parts"]}
+
+    def complete(self, upload: Upload, put: Put) -> Steps[Written]:
+        """Joins the parts and writes the value, with the context and the condition of `put`."""
+        path, headers, results = f"{_path(upload)}/complete", conditions(put), frozenset({201, 204})
+        response = yield from self._completing.send("POST", path, None, headers, b"", results, rounds=PART_TIMEOUTS)
+        return written(upload.key, response)
+
+    def abort(self, upload: Upload) -> Steps[None]:
+        """Discards an upload, if it is still open."""
+        yield from self._sending.send("DELETE", _path(upload), results=frozenset({204, 404}))
+
+    def put_file(self, file: BinaryIO, put: Put) -> Steps[Written]:
+        """Writes the rest of `file`, with the key, attributes and conditions of `put`. A failure aborts the upload."""
+        upload = yield from self.begin(put)
+        try:
+            number, data = 1, _read_part(file)
+            # An empty file is one empty part.
+            while data or number == 1:
+                yield from self.put_part(upload, number, data)
+                number, data = number + 1, _read_part(file)
+            return (yield from self.complete(upload, put))
+        except Exception:
+            # If this fails too, the upload expires.
+            with contextlib.suppress(errors.DunlinError):
+                yield from Uploads(self._operations.with_options(retry_for=0.0)).abort(upload)
+            raise
+
+
+class Download:
+    """Reads one version of a value in ranges, each of which can come from any node."""
+
+    def __init__(self, operations: Operations, key: str | bytes, sibling: str | None, start: int) -> None:
+        self._operations, self._key, self._offset = operations, key, start
+        self._parameters: dict[str, Any] = {} if sibling is None else {"sibling": sibling}
+        self._etag: str | None = None
+        self._size: int | None = None
+
+    def next(self) -> Steps[bytes]:
+        """Returns the next range, which is empty at the end of the value."""
+        if self._size is not None and self._offset >= self._size:
+            return b""
+        headers = {"range": f"bytes={self._offset}-{self._offset + PART_BYTES - 1}", "accept-encoding": "identity"}
+        if self._etag is not None:
+            headers["if-match"] = self._etag
+        path, results = path_of(self._key), frozenset({200, 206, 416})
+        response = yield from self._operations.send(
+            "GET", path, self._parameters, headers, results=results, rounds=PART_TIMEOUTS
+        )
+        size = _total_size(response)
+        if self._size not in (None, size):
+            raise errors.PreconditionFailed("the value changed during the download", status=412)
+        self._etag, self._size = self._etag or response.headers.get("etag"), size
+        # A 200 is the whole value, for example from a proxy that ignores ranges.
+        data = {200: response.body[self._offset :], 206: response.body, 416: b""}[response.status]
+        self._offset += len(data)
+        return data
+
+
+def _total_size(response: Response) -> int:
+    content_range = response.headers.get("content-range")
+    return len(response.body) if content_range is None else int(content_range.rpartition("/")[2])
+
+
+def _read_part(file: BinaryIO) -> bytes:
+    """Reads a whole part, even from a pipe or socket that returns less at a time."""
+    part = bytearray()
+    while len(part) < PART_BYTES and (data := file.read(PART_BYTES - len(part))):
+        part += data
+    return bytes(part)
+
+
+def _path(upload: Upload) -> str:
+    return f"/uploads/{quote(upload.id, safe='')}"

@@ -1,0 +1,76 @@
+"""Tests uploads, downloads and omitted values in both clients."""
+
+from __future__ import annotations
+
+import io
+import os
+import uuid
+from typing import Any
+
+import pytest
+from conftest import Cluster
+
+from dunlin import Client, Condition, Get, _large, errors
+
+VALUE = os.urandom((1 << 20) + 1000)
+
+
+@pytest.fixture
+def key(monkeypatch: pytest.MonkeyPatch) -> str:
+    """A unique key. Small parts let `VALUE` have several."""
+    monkeypatch.setattr(_large, "PART_BYTES", 400_000)
+    return f"large/{uuid.uuid4()}"
+
+
+def test_file_round_trips_and_is_omitted_from_json(db: Any, key: str) -> None:
+    assert db.put_file(key, io.BytesIO(VALUE), content_type="video/mp4", metadata={"a": "b"}, ttl=600).created
+    target = io.BytesIO()
+    assert (db.get_file(key, target), target.getvalue()) == (len(VALUE), VALUE)
+    assert b"".join(db.stream(key, start=len(VALUE) - 5)) == VALUE[-5:]
+    head = db.head(key)
+    assert (head.size, head.content_type, head.metadata) == (len(VALUE), "video/mp4", {"a": "b"})
+    assert head.expires_at
+    for entry in [*db.entries(key), *db.batch([Get(key)])]:
+        assert entry
+        assert [omitted.size for omitted in entry.omitted] == [len(VALUE)]
+        with pytest.raises(errors.ValueOmitted):
+            _ = entry.value
+    with pytest.raises(errors.PreconditionFailed):
+        db.put_file(key, io.BytesIO(b"other"), only_if=Condition.ABSENT)
+    db.put_file(key, io.BytesIO())
+    assert list(db.stream(key)) == []
+
+
+def test_upload_resumes_from_its_parts(db: Any, key: str) -> None:
+    upload = db.begin_upload(key)
+    db.put_part(upload, 2, b"world")
+    assert db.upload_parts(upload) == {2: 5}
+    with pytest.raises(errors.PartMissing):
+        db.complete_upload(upload)
+    db.put_part(upload, 1, b"hello ")
+    db.complete_upload(upload)
+    assert db.get(key).value == b"hello world"
+    upload = db.begin_upload(key)
+    db.abort_upload(upload)
+    with pytest.raises(errors.NotFound):
+        db.upload_parts(upload)
+
+
+def test_download_never_mixes_versions(cluster: Cluster, key: str) -> None:
+    with Client(cluster.urls) as db:
+        db.put(key, VALUE)
+        ranges = iter(db.stream(key))
+        next(ranges)
+        db.put(key, VALUE[::-1])
+        with pytest.raises(errors.PreconditionFailed):
+            next(ranges)
+
+
+def test_large_sibling_is_read_by_id_and_not_merged(db: Any, key: str) -> None:
+    absent = db.get(key)
+    db.put(key, "small", context=absent)
+    db.put(key, VALUE, context=absent)
+    [omitted] = db.get(key).omitted
+    assert b"".join(db.stream(key, sibling=omitted.id)) == VALUE
+    with pytest.raises(errors.ValueOmitted):
+        db.resolve(key, lambda siblings: "merged")
