@@ -4,7 +4,7 @@ use super::run_config::RunConfig;
 use dunlin_core::base::{ClusterId, NodeId, Random};
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use dunlin_core::membership::Identity;
-use dunlin_core::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_core::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,10 +22,7 @@ pub(crate) fn full_layout(config: &RunConfig, random: &mut Random) -> Arc<Layout
         })
         .collect();
     let cluster = ClusterId(u128::from(random.u64()));
-    Arc::new(
-        Layout::first(cluster, partitioning, config.replicas, nodes)
-            .expect("the configuration describes a valid cluster"),
-    )
+    Arc::new(plan(config, cluster, partitioning, nodes).expect("the configuration describes a valid cluster"))
 }
 
 /// Returns the layout that the cluster starts with, which contains the first `config.initial_nodes` nodes of `all`.
@@ -34,8 +31,30 @@ pub(crate) fn first_layout(config: &RunConfig, all: &Arc<Layout>) -> Arc<Layout>
         return Arc::clone(all);
     }
     let nodes = all.nodes.iter().take(config.initial_nodes).cloned().collect();
-    let first = Layout::first(all.cluster, all.partitioning, config.replicas, nodes);
+    let first = plan(config, all.cluster, all.partitioning, nodes);
     Arc::new(first.expect("a subset of a valid layout is valid"))
+}
+
+fn plan(
+    config: &RunConfig,
+    cluster: ClusterId,
+    partitioning: Partitioning,
+    nodes: Vec<LayoutNode>,
+) -> Result<Layout, LayoutError> {
+    match replica_groups(&nodes, config.replicas).filter(|_| config.replica_groups) {
+        Some(groups) => Layout::first_with_groups(cluster, partitioning, groups, nodes),
+        None => Layout::first(cluster, partitioning, config.replicas, nodes),
+    }
+}
+
+/// Divides `nodes` into groups of `size`. Returns `None` if some would be left over.
+pub(crate) fn replica_groups(nodes: &[LayoutNode], size: usize) -> Option<Vec<ReplicaGroup>> {
+    let group = |(nodes, index): (&[LayoutNode], u32)| ReplicaGroup {
+        name: format!("g{index}"),
+        index,
+        nodes: nodes.iter().map(|node| node.id).collect(),
+    };
+    nodes.len().is_multiple_of(size).then(|| nodes.chunks(size).zip(0..).map(group).collect())
 }
 
 /// Returns the view of node `me`. `up` holds the boot number of each node that it considers up.

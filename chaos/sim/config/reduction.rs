@@ -47,6 +47,8 @@ pub enum Part {
     LayoutChanges,
     /// Permanent node failures during layout changes.
     Deaths,
+    /// Static shards.
+    ReplicaGroups,
     /// Actor GC.
     ActorGc,
     /// Policy changes.
@@ -89,6 +91,7 @@ impl Part {
             Part::NetworkFaults,
             Part::LayoutChanges,
             Part::Deaths,
+            Part::ReplicaGroups,
             Part::ActorGc,
             Part::PolicyChanges,
             Part::Strong,
@@ -117,6 +120,7 @@ impl Part {
                 (config.initial_nodes, config.max_replicas) = (config.nodes, config.replicas);
             }
             Part::Deaths => config.deaths = false,
+            Part::ReplicaGroups => config.replica_groups = false,
             Part::ActorGc => (config.actor_gc_requests, config.actor_gc) = (None, ActorGcMode::Never),
             Part::PolicyChanges => config.policy_changes = None,
             Part::Strong => config.strong = None,

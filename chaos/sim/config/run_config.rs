@@ -207,6 +207,8 @@ pub struct RunConfig {
     pub max_replicas: usize,
     /// The number of nodes in the first layout. The others start as spares without partitions.
     pub initial_nodes: usize,
+    /// Whether a layout has static shards whenever its nodes can be divided into groups of N.
+    pub replica_groups: bool,
     /// The classes of faults to inject.
     pub faults: BTreeSet<Fault>,
     /// The mean time between two faults.
@@ -232,6 +234,7 @@ impl RunConfig {
             initial_nodes: nodes,
             replicas,
             max_replicas: replicas,
+            replica_groups: false,
             listings: 0.0,
             watchers: 0,
             // Differs from `NONE`, so that the run does not count as fault-free and requests may fail.
@@ -293,6 +296,7 @@ impl RunConfig {
             policy_changes: None,
             max_replicas: replicas,
             initial_nodes: nodes,
+            replica_groups: false,
             faults,
             hint_bytes: NodeConfig::default().hint_bytes,
             durability: Durability::Fsync,
@@ -314,6 +318,7 @@ impl RunConfig {
         config.draw_node_config(&mut fork.fork());
         config.draw_strong(&mut fork.fork());
         config.draw_memory(&mut fork.fork());
+        config.draw_replica_groups(&mut fork.fork());
         config
     }
 
@@ -462,6 +467,11 @@ impl RunConfig {
         // A restarted node bootstraps, which needs more than a quorum of the nodes.
         (self.durability, self.survivors) = (Durability::Memory, Survivors::All);
         (self.scrub, self.deaths) = (None, false);
+    }
+
+    /// Enables static shards in a third of the runs that have more nodes than replicas.
+    fn draw_replica_groups(&mut self, random: &mut Random) {
+        self.replica_groups = self.nodes > self.replicas && random.chance(0.33);
     }
 
     /// Returns whether layout changes may change the replication factor.

@@ -1,7 +1,7 @@
 //! Operators who change the layout and pause transfers at random.
 
 use super::deaths;
-use crate::config::RunConfig;
+use crate::config::{RunConfig, replica_groups};
 use crate::engine::{Event, Phase, Stream};
 use crate::world::World;
 use dunlin_core::control::{ControlInput, TransferMode};
@@ -66,7 +66,12 @@ impl LayoutOperator {
 
     fn propose_change(&self, world: &mut World, node: usize) {
         let Some(newest) = world.nodes[node].view().map(|view| Arc::clone(view.layouts.newest())) else { return };
-        let Some(layout) = self.draw_change(world, &newest) else { return };
+        let Some(mut layout) = self.draw_change(world, &newest) else { return };
+        let groups = replica_groups(&layout.nodes, layout.replicas).filter(|_| world.cx.config().replica_groups);
+        if let Some(groups) = groups {
+            layout = newest.change_groups(layout.nodes, groups).expect("the groups divide the nodes");
+            world.cx.count("layout: static shards requested");
+        }
         world.cx.record(node, "layout change", layout.version, layout.hash());
         world.cx.count("layout: change requested");
         world.propose_layout(node, newest.version, layout);

@@ -77,6 +77,7 @@ const EXPECTED: &[(u64, &[&str])] = &[
             "layout: change applied during a partition",
             "layout: node failed permanently",
             "layout: node declared dead",
+            "layout: static shards requested",
             "recovery: segment quarantined",
             "scrub: corruption repaired",
         ],

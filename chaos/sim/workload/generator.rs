@@ -491,7 +491,9 @@ impl Workload {
             _ => return Vec::new(),
         };
         self.succeeded += 1;
-        let reads = self.count(pending.options.r);
+        // A sloppy listing may use one node of a static shard.
+        let is_relaxed = self.config.replica_groups && pending.options.sloppiness == Sloppiness::Sloppy;
+        let reads = if is_relaxed { 1 } else { self.count(pending.options.r) };
         check_listing(
             &self.oracle,
             &self.keys,

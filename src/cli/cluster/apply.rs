@@ -1,6 +1,8 @@
 //! `dunlin cluster apply`: commits a layout change and optionally waits for it.
 
 use super::progress::Progress;
+use super::sharding::ShardingFile;
+use super::stage_shards::Members;
 use crate::cli::process::exit::Failure;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::{Method, StatusCode};
@@ -8,6 +10,7 @@ use crate::ring::Change;
 use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport};
 use crate::runtime::settings::{duration_text, parse_duration};
 use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -41,6 +44,10 @@ pub(crate) struct Apply {
     /// Remove these nodes. Keep them running until the change has finished
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     remove: Vec<String>,
+    /// Set the static shards to those in this TOML file: add the members at new addresses, and remove the nodes that it
+    /// omits. With --wait, first wait for the new nodes to start
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["add", "remove"])]
+    sharding: Option<PathBuf>,
     /// Stop waiting after this time, with exit status 1
     #[arg(long, value_name = "DURATION", requires = "wait", value_parser = duration)]
     timeout: Option<Duration>,
@@ -50,10 +57,14 @@ pub(crate) struct Apply {
 
 impl Apply {
     pub(super) fn run(self) -> Result<(), Failure> {
-        if self.wait {
-            return self.apply_and_wait();
+        let started = Instant::now();
+        if let Some(path) = &self.sharding {
+            self.stage_shards(path, started)?;
         }
-        if !self.add.is_empty() || !self.remove.is_empty() {
+        if self.wait {
+            return self.apply_and_wait(started);
+        }
+        if self.names_nodes() {
             self.stage_named(&self.admin.request(Method::GET, "/admin/layout", None)?)?;
             let report = self.report()?;
             // Applying an empty change would add the waiting nodes instead of the named ones.
@@ -67,12 +78,34 @@ impl Apply {
         self.admin.show(&response, &text)
     }
 
-    fn apply_and_wait(&self) -> Result<(), Failure> {
-        let started = Instant::now();
+    fn names_nodes(&self) -> bool {
+        !self.add.is_empty() || !self.remove.is_empty() || self.sharding.is_some()
+    }
+
+    fn stage_shards(&self, path: &Path, started: Instant) -> Result<(), Failure> {
+        let file = ShardingFile::load(path).map_err(Failure::usage)?;
+        let mut announced = String::new();
+        let request = loop {
+            match Members::fetch(&self.admin)?.request(&file) {
+                Ok(request) => break request,
+                Err(reason) if !self.wait => return Err(Failure::new(reason)),
+                Err(reason) if reason == announced => self.pause(started)?,
+                Err(reason) => {
+                    eprintln!("waiting: {reason}");
+                    announced = reason;
+                }
+            }
+        };
+        let _: Value = self.admin.request(Method::POST, "/admin/layout/changes", Some(json!(request).to_string()))?;
+        eprintln!("{}", file.fault_tolerance());
+        Ok(())
+    }
+
+    fn apply_and_wait(&self, started: Instant) -> Result<(), Failure> {
         let mut report = self.wait_for_new_nodes(started)?;
         self.stage_named(&report)?;
         report = self.report()?;
-        let adds_all = self.add.is_empty() && self.remove.is_empty() && !has_staged(&report);
+        let adds_all = !self.names_nodes() && !has_staged(&report);
         let mut has_changed = report.live.len() > 1;
         let mut has_work = has_staged(&report) || (adds_all && !report.waiting.is_empty());
         loop {
@@ -84,6 +117,9 @@ impl Apply {
             if !has_work {
                 break;
             }
+        }
+        if adds_all && !has_changed && !report.layout.groups.is_empty() {
+            eprintln!("this cluster has static shards, so new nodes are added only by --sharding FILE");
         }
         let (version, replicas) = (report.layout.version, report.layout.copies());
         let mut nodes: Vec<&str> = report.layout.nodes.iter().map(|node| node.name.as_str()).collect();
@@ -97,10 +133,13 @@ impl Apply {
     fn wait_for_new_nodes(&self, started: Instant) -> Result<LayoutReport, Failure> {
         // The first request is not retried, so that a wrong URL or token is reported at once.
         let mut report: LayoutReport = self.admin.request(Method::GET, "/admin/layout", None)?;
-        let is_idle =
-            |report: &LayoutReport| report.live.len() == 1 && !has_staged(report) && report.waiting.is_empty();
-        while self.add.is_empty() && self.remove.is_empty() && is_idle(&report) && started.elapsed() < NEW_NODE_TIMEOUT
-        {
+        let is_idle = |report: &LayoutReport| {
+            report.live.len() == 1
+                && !has_staged(report)
+                && report.waiting.is_empty()
+                && report.layout.groups.is_empty()
+        };
+        while !self.names_nodes() && is_idle(&report) && started.elapsed() < NEW_NODE_TIMEOUT {
             sleep(POLL_INTERVAL);
             report = self.report()?;
         }

@@ -191,7 +191,7 @@ impl ShowLayout {
     }
 }
 
-fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<(), Failure> {
+pub(super) fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<(), Failure> {
     let body = serde_json::to_string(request).map_err(|error| Failure::new(error.to_string()))?;
     let _: Value = admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
     let report = report(admin)?;

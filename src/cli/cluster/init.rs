@@ -2,6 +2,7 @@
 
 use super::files::{AUTHORITY_FILE, create, create_shared};
 use super::plan::{Plan, PlannedNode};
+use super::sharding::{ShardNode, ShardingFile};
 use crate::base::NodeId;
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
@@ -13,6 +14,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+/// The distance between the peer port and the membership port of a node in a sharding file. The next port would not do,
+/// because nodes on one machine usually have consecutive ports.
+const MEMBERSHIP_PORT_OFFSET: u16 = 10_000;
+
 /// Create the certificates and configuration files for a new cluster
 ///
 /// Writes one directory per node. Copy DIR/<name>/ to each node's machine and run `dunlin serve --config
@@ -23,8 +28,14 @@ use std::path::PathBuf;
 #[derive(clap::Args)]
 pub(crate) struct Init {
     /// Node names and peer addresses. Each node also uses PORT+1 for membership
-    #[arg(long, value_name = "NAME=HOST:PORT,...", required = true, value_delimiter = ',', value_parser = named_address)]
+    #[arg(long, value_name = "NAME=HOST:PORT,...", required_unless_present = "sharding", value_delimiter = ',', value_parser = named_address)]
     nodes: Vec<(String, HostPort)>,
+    /// Create static shards from this TOML file. Its nodes are named node1, node2 and so on, in the order of the file
+    ///
+    /// A node with HTTP port PORT uses UDP ports PORT for replication and PORT+10000 for membership (PORT-10000 if PORT
+    /// is above 55535).
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "replicas", "http_port_base", "shared"])]
+    sharding: Option<PathBuf>,
     /// Number of replicas of each key (N)
     #[arg(long, default_value_t = 3)]
     replicas: u32,
@@ -65,7 +76,8 @@ pub(crate) struct Init {
 
 impl Init {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let plan = self.plan().map_err(Failure::usage)?;
+        let sharding = self.sharding.as_deref().map(ShardingFile::load).transpose().map_err(Failure::usage)?;
+        let plan = self.plan(sharding.as_ref()).map_err(Failure::usage)?;
         let directory = self.dir.display();
         if self.if_absent && self.dir.join(AUTHORITY_FILE).exists() {
             eprintln!("{directory} already contains a cluster");
@@ -86,6 +98,9 @@ impl Init {
                 node.name, node.name, node.name
             );
         }
+        if let Some(file) = &sharding {
+            self.describe_shards(&plan, file);
+        }
         eprintln!("\nKeep {directory}/ca-key.pem private: it allows anyone to add nodes.");
         if let Some(issuer) = &plan.issuer {
             eprintln!(
@@ -94,6 +109,22 @@ impl Init {
             );
         }
         self.format.print(&self.as_json(&plan), &format!("{}\n", plan.cluster))
+    }
+
+    fn describe_shards(&self, plan: &Plan, file: &ShardingFile) {
+        eprintln!("\nThe shards are:\n");
+        for group in &plan.groups {
+            let nodes = plan.nodes.iter().filter(|node| group.nodes.contains(&node.id));
+            let nodes: Vec<String> = nodes.map(|node| format!("{} ({})", node.name, node.address)).collect();
+            eprintln!("  {}: {}", group.name, nodes.join(", "));
+        }
+        eprintln!("\n{}", file.fault_tolerance());
+        if !self.https && file.nodes().any(|node| !node.address.is_loopback()) {
+            eprintln!(
+                "\nA node serves plain HTTP on a non-loopback address only with tls.require_https = false in its \
+                 node.toml. To serve HTTPS instead, create the cluster with --https."
+            );
+        }
     }
 
     fn run_shared(&self, plan: &Plan) -> Result<(), Failure> {
@@ -115,6 +146,7 @@ impl Init {
         let nodes = plan.nodes.iter().map(|node| {
             json!({
                 "name": node.name,
+                "shard": plan.groups.iter().find(|group| group.nodes.contains(&node.id)).map(|group| &group.name),
                 "id": node.id.to_string(),
                 "directory": self.dir.join(&node.name).display().to_string(),
                 "peer_address": node.address.to_string(),
@@ -124,19 +156,40 @@ impl Init {
         json!({"cluster": plan.cluster.to_string(), "issuer": plan.issuer, "nodes": nodes.collect::<Vec<_>>()})
     }
 
-    fn plan(&self) -> Result<Plan, String> {
+    fn plan(&self, sharding: Option<&ShardingFile>) -> Result<Plan, String> {
         let partitioning = Partitioning::new(self.partitions).map_err(|error| error.to_string())?;
+        let mut plan = Plan::new(self.replicas as usize, partitioning);
+        plan.consistency = self.consistency;
+        plan.durability = if self.memory { Durability::Memory } else { Durability::Fsync };
+        if let Some(file) = sharding {
+            plan.nodes =
+                file.nodes().zip(1..).map(|(node, number)| planned_in_shard(node, number)).collect::<Result<_, _>>()?;
+            plan.set_shards(file);
+        } else {
+            plan.nodes = self.listed_nodes()?;
+        }
+        if plan.groups.len() > self.partitions as usize {
+            return Err(format!("{} shards need at least as many --partitions", plan.groups.len()));
+        }
+        for (name, zone) in &self.zones {
+            let node = plan.nodes.iter_mut().find(|node| node.name == *name);
+            node.ok_or_else(|| format!("--zones names {name}, which is not one of the nodes"))?.zone.clone_from(zone);
+        }
+        for node in plan.nodes.iter_mut().filter(|_| self.https) {
+            node.https_names = https_names(node.address.host());
+        }
+        plan.issuer = plan.nodes.first().filter(|_| !self.keyless).map(|node| node.name.clone());
+        distinct_nodes(&plan)?;
+        Ok(plan)
+    }
+
+    /// Returns the nodes of `--nodes`.
+    fn listed_nodes(&self) -> Result<Vec<PlannedNode>, String> {
         if self.nodes.len() < self.replicas as usize {
             let (nodes, replicas) = (self.nodes.len(), self.replicas);
             return Err(format!("{nodes} nodes cannot hold {replicas} replicas; add nodes or lower --replicas"));
         }
-        let zones: BTreeMap<_, _> = self.zones.iter().cloned().collect();
-        if let Some(unknown) = zones.keys().find(|zone| self.nodes.iter().all(|(name, _)| name != *zone)) {
-            return Err(format!("--zones names {unknown}, which is not in --nodes"));
-        }
-        let mut plan = Plan::new(self.replicas as usize, partitioning);
-        plan.consistency = self.consistency;
-        plan.durability = if self.memory { Durability::Memory } else { Durability::Fsync };
+        let mut nodes = Vec::new();
         let mut on_host: BTreeMap<&str, u16> = BTreeMap::new();
         for (name, address) in &self.nodes {
             let before = on_host.entry(address.host()).or_default();
@@ -144,23 +197,28 @@ impl Init {
             let http_port = http_port
                 .ok_or_else(|| format!("{name}: the HTTP port is out of range; choose another --http-port-base"))?;
             *before += 1;
-            let zone = zones.get(name).cloned().unwrap_or_default();
-            let mut node = planned(name, address, zone, http_port)?;
-            if self.https {
-                node.https_names = https_names(address.host());
-            }
-            plan.nodes.push(node);
+            nodes.push(planned(name, address, address.next_port(), http_port)?);
         }
-        plan.issuer = plan.nodes.first().filter(|_| !self.keyless).map(|node| node.name.clone());
-        distinct_nodes(&plan)?;
-        Ok(plan)
+        Ok(nodes)
     }
 }
 
-fn planned(name: &str, address: &HostPort, zone: String, http_port: u16) -> Result<PlannedNode, String> {
-    let membership = address
-        .next_port()
-        .ok_or_else(|| format!("{name}: {address} leaves no port for membership, which uses PORT+1"))?;
+/// Plans a node of a sharding file, which has only its HTTP address. Peers use UDP, so they can share its port number.
+fn planned_in_shard(ShardNode { address, .. }: &ShardNode, number: usize) -> Result<PlannedNode, String> {
+    let port = address.port();
+    let membership = port.checked_add(MEMBERSHIP_PORT_OFFSET).unwrap_or_else(|| port - MEMBERSHIP_PORT_OFFSET);
+    let node = planned(&format!("node{number}"), address, address.with_port(membership), port)?;
+    Ok(PlannedNode { http_listener: node.peer_listener, ..node })
+}
+
+fn planned(
+    name: &str,
+    address: &HostPort,
+    membership: Option<HostPort>,
+    http_port: u16,
+) -> Result<PlannedNode, String> {
+    let membership =
+        membership.ok_or_else(|| format!("{name}: {address} leaves no port for membership, which uses PORT+1"))?;
     // A host name may not resolve to a local address (for example behind NAT), so listen on all interfaces.
     let listens = match (address.ip(), address.host()) {
         (Some(ip), _) => ip,
@@ -170,7 +228,7 @@ fn planned(name: &str, address: &HostPort, zone: String, http_port: u16) -> Resu
     Ok(PlannedNode {
         name: name.into(),
         id: NodeId(rand::random()),
-        zone,
+        zone: String::new(),
         peer_listener: SocketAddr::new(listens, address.port()),
         membership_listener: SocketAddr::new(listens, membership.port()),
         http_listener: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), http_port),
@@ -194,8 +252,9 @@ fn distinct_nodes(plan: &Plan) -> Result<(), String> {
         }
         for address in [&node.address, &node.membership_address] {
             if let Some(other) = taken.insert(address, &node.name) {
+                let offset = if plan.groups.is_empty() { 1 } else { MEMBERSHIP_PORT_OFFSET };
                 return Err(format!(
-                    "{address} is used by both {other} and {}: each node needs PORT and PORT+1",
+                    "{address} is used by both {other} and {}: each node needs PORT and PORT+{offset}",
                     node.name
                 ));
             }

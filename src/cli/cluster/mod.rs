@@ -8,8 +8,10 @@ mod invite;
 mod plan;
 mod progress;
 mod recover;
+mod sharding;
 mod show;
 mod show_plan;
+mod stage_shards;
 
 use crate::cli::process::exit::Failure;
 use clap::Subcommand;
@@ -20,13 +22,14 @@ pub(super) use files::{
 };
 pub(super) use invite::member_id;
 pub(super) use plan::{Plan, PlannedNode};
+pub(super) use sharding::ShardingFile;
 
 /// Create, inspect and resize a cluster
 ///
 /// To add nodes, run `invite`, start each node with `dunlin serve --join TICKET`, and run `apply --wait`.
 ///
-/// Other layout changes have three steps: stage changes (join, leave, replace, weight, zone, replicas), preview them with
-/// `plan`, then run `apply`. Staged changes are local to one node, so use the same --url for all steps.
+/// Other layout changes have three steps: stage changes (join, leave, replace, weight, zone, replicas, shards), preview
+/// them with `plan`, then run `apply`. Staged changes are local to one node, so use the same --url for all steps.
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
     Init(init::Init),
@@ -39,6 +42,7 @@ pub(super) enum ClusterCommand {
     Weight(change::Weight),
     Zone(change::Zone),
     Replicas(change::Replicas),
+    Shards(stage_shards::Shards),
     Plan(change::ShowPlan),
     Apply(apply::Apply),
     Abort(change::Abort),
@@ -61,6 +65,7 @@ impl ClusterCommand {
             Self::Weight(weight) => weight.run(),
             Self::Zone(zone) => zone.run(),
             Self::Replicas(replicas) => replicas.run(),
+            Self::Shards(shards) => shards.run(),
             Self::Plan(plan) => plan.run(),
             Self::Apply(apply) => apply.run(),
             Self::Abort(abort) => abort.run(),

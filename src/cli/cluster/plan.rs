@@ -1,8 +1,9 @@
 //! The description of a new cluster.
 
 use super::files::{AUTHORITY_KEY_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE};
+use super::sharding::ShardingFile;
 use crate::base::{ClusterId, NodeId};
-use crate::ring::{Layout, LayoutError, LayoutNode, Partitioning};
+use crate::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
 use crate::runtime::settings::{Consistency, Durability, HostPort};
 use std::net::SocketAddr;
 
@@ -21,6 +22,8 @@ pub(crate) struct Plan {
     pub(crate) consistency: Consistency,
     /// The storage mode of all nodes.
     pub(crate) durability: Durability,
+    /// The static shards, or none for automatic placement.
+    pub(crate) groups: Vec<ReplicaGroup>,
 }
 
 /// A node of a new cluster.
@@ -55,7 +58,14 @@ impl Plan {
             issuer: None,
             durability: Durability::default(),
             consistency,
+            groups: Vec::new(),
         }
+    }
+
+    /// Divides the nodes into the shards of `file`, which lists them in the same order.
+    pub(crate) fn set_shards(&mut self, file: &ShardingFile) {
+        self.replicas = file.replicas();
+        self.groups = file.groups(self.nodes.iter().map(|node| node.id));
     }
 
     fn consistency_setting(&self) -> Option<(&'static str, String)> {
@@ -96,7 +106,12 @@ impl Plan {
             address: node.address.to_string(),
             membership_address: node.membership_address.to_string(),
         };
-        Layout::first(self.cluster, self.partitioning, self.replicas, self.nodes.iter().map(node).collect())
+        let nodes = self.nodes.iter().map(node).collect();
+        if self.groups.is_empty() {
+            Layout::first(self.cluster, self.partitioning, self.replicas, nodes)
+        } else {
+            Layout::first_with_groups(self.cluster, self.partitioning, self.groups.clone(), nodes)
+        }
     }
 }
 

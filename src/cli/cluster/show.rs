@@ -150,9 +150,12 @@ fn transfers(status: &Value) -> String {
 
 fn ring_table(ring: &Value) -> String {
     let mut rows = vec![vec!["PARTITION".to_owned(), "PRIMARIES".to_owned()]];
+    let has_shards = ring.pointer("/partitions/0/shard").is_some();
+    rows.iter_mut().for_each(|header| header.extend(has_shards.then(|| "SHARD".to_owned())));
     for row in array(ring, "partitions") {
         let primaries: Vec<String> = array(row, "primaries").iter().map(text).collect();
-        rows.push(vec![field(row, "/partition"), primaries.join(" ")]);
+        let cells = [field(row, "/partition"), primaries.join(" ")];
+        rows.push(cells.into_iter().chain(row.get("shard").map(text)).collect());
     }
     columns(&rows)
 }
@@ -164,7 +167,8 @@ fn preference_table(key: &Value) -> String {
             rows.push(vec![role.to_owned(), field(node, "/name"), field(node, "/id"), field(node, "/up")]);
         }
     }
-    format!("partition {}\n{}", field(key, "/partition"), columns(&rows))
+    let shard = key.get("shard").map(|name| format!(", shard {}", text(name))).unwrap_or_default();
+    format!("partition {}{shard}\n{}", field(key, "/partition"), columns(&rows))
 }
 
 #[cfg(test)]

@@ -30,11 +30,12 @@ pub(super) fn staged_table(staged: &StagedChanges, layout: &Layout) -> String {
 /// Returns a function that looks up the name of a current or joining node.
 fn name_in<'a>(staged: &'a StagedChanges, layout: &'a Layout) -> impl Fn(NodeId) -> String + 'a {
     let newcomer = |change: &'a Change| match change {
-        Change::Join { node } | Change::Replace { new: node, .. } => Some(node),
-        _ => None,
+        Change::Join { node } | Change::Replace { new: node, .. } => std::slice::from_ref(node),
+        Change::Shards { joining, .. } => joining.as_slice(),
+        _ => &[],
     };
     move |id| {
-        let joins = || staged.changes.iter().filter_map(newcomer).find(|node| node.id == id);
+        let joins = || staged.changes.iter().flat_map(newcomer).find(|node| node.id == id);
         layout.node(id).or_else(joins).map_or_else(|| id.to_string(), |node| node.name.clone())
     }
 }
@@ -60,6 +61,12 @@ fn change_cells(change: &Change, name: &impl Fn(NodeId) -> String) -> [String; 3
         Change::Weight { node, capacity } => ["weight".into(), name(*node), format!("capacity {capacity}")],
         Change::Zone { node, zone } => ["zone".into(), name(*node), in_zone(zone)],
         Change::Replicas(replicas) => ["replicas".into(), String::new(), format!("replication factor {replicas}")],
+        Change::Shards { groups, .. } => {
+            let shards = groups.iter().map(|group| {
+                format!("{} ({})", group.name, group.nodes.iter().map(|id| name(*id)).collect::<Vec<_>>().join(" "))
+            });
+            ["shards".into(), String::new(), shards.collect::<Vec<_>>().join(", ")]
+        }
     }
 }
 

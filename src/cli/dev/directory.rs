@@ -1,7 +1,9 @@
 //! Creates or reopens the directory of a development cluster.
 
 use crate::base::NodeId;
-use crate::cli::cluster::{AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, create, replace_file};
+use crate::cli::cluster::{
+    AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, ShardingFile, create, replace_file,
+};
 use crate::ring::Partitioning;
 use crate::runtime::auth::ADMIN_TOKEN_FILE;
 use crate::runtime::process::reserved_port::ReservedPort;
@@ -91,7 +93,7 @@ impl DevDirectory {
     /// Returns the nodes of the cluster in this directory, creating the cluster first if there is none.
     pub(super) fn prepare(&mut self, nodes: Option<usize>, http_port: u16) -> Result<Vec<DevNode>, String> {
         let directory = self.directory.display();
-        let found = if self.directory.join(AUTHORITY_FILE).exists() { self.found() } else { 0 };
+        let found = self.stopped_nodes()?;
         let count = match (found, nodes) {
             (0, wanted) => wanted.unwrap_or(DEFAULT_NODES),
             (found, Some(wanted)) if wanted != found => {
@@ -99,21 +101,61 @@ impl DevDirectory {
             }
             (found, _) => found,
         };
-        if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
-            return Err(format!("the cluster in {directory} is already running; stop it, or choose another directory"));
+        self.open_nodes(&consecutive_addresses(count, http_port)?, None)
+    }
+
+    /// Like [`Self::prepare`], with the shards of `file`. The nodes use the file's addresses unless there is an
+    /// `http_port`.
+    pub(super) fn prepare_shards(
+        &mut self,
+        file: &ShardingFile,
+        http_port: Option<u16>,
+    ) -> Result<Vec<DevNode>, String> {
+        let (directory, found, count) = (self.directory.display(), self.stopped_nodes()?, file.nodes().count());
+        if found > 0 && found != count {
+            return Err(format!("{directory} already holds a cluster of {found} nodes, but --sharding lists {count}"));
         }
-        self.ports = http_ports(count, http_port)?;
+        if found > 0 {
+            eprintln!(
+                "dunlin dev: the cluster in {directory} keeps its layout; change it with `dunlin cluster apply --sharding`"
+            );
+        }
+        eprintln!("dunlin dev: {}", file.fault_tolerance());
+        let addresses = http_port.map_or_else(|| local_addresses(file), |port| consecutive_addresses(count, port))?;
+        self.open_nodes(&addresses, Some(file))
+    }
+
+    /// Reserves the HTTP `addresses`, creates the cluster if there is none, and loads its nodes.
+    fn open_nodes(
+        &mut self,
+        addresses: &[SocketAddr],
+        sharding: Option<&ShardingFile>,
+    ) -> Result<Vec<DevNode>, String> {
+        self.ports = reserve(addresses)?;
         let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
-        if found == 0 {
-            create(
-                &Plan { consistency: self.consistency, durability: self.durability, ..plan(&http)? },
-                &self.directory,
-            )?;
+        if self.found() == 0 {
+            let mut plan = Plan { consistency: self.consistency, durability: self.durability, ..plan(&http)? };
+            if let Some(file) = sharding {
+                plan.set_shards(file);
+            }
+            create(&plan, &self.directory)?;
         }
         http.into_iter().enumerate().map(|(index, http)| self.node(index, http)).collect()
     }
 
+    /// Returns the number of nodes in the directory. Fails if one of them is running.
+    fn stopped_nodes(&self) -> Result<usize, String> {
+        let (directory, found) = (self.directory.display(), self.found());
+        if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
+            return Err(format!("the cluster in {directory} is already running; stop it, or choose another directory"));
+        }
+        Ok(found)
+    }
+
     fn found(&self) -> usize {
+        if !self.directory.join(AUTHORITY_FILE).exists() {
+            return 0;
+        }
         (0..).take_while(|index| self.node_directory(*index).join(NODE_FILE).exists()).count()
     }
 
@@ -199,20 +241,38 @@ fn host_port(address: SocketAddr) -> Result<HostPort, String> {
     address.to_string().parse().map_err(|error: crate::runtime::settings::HostPortError| error.to_string())
 }
 
-/// Reserves the nodes' HTTP ports, so that a port conflict is reported before any node starts.
-fn http_ports(count: usize, first: u16) -> Result<Vec<ReservedPort>, String> {
-    let port = |index: usize| {
-        if first == 0 { Some(0) } else { u16::try_from(index).ok().and_then(|index| first.checked_add(index)) }
+/// Returns `count` addresses on 127.0.0.1 from port `first` on. If `first` is 0, all ports are 0.
+fn consecutive_addresses(count: usize, first: u16) -> Result<Vec<SocketAddr>, String> {
+    let address = |index: usize| {
+        let port =
+            if first == 0 { Some(0) } else { u16::try_from(index).ok().and_then(|index| first.checked_add(index)) };
+        port.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+            .ok_or_else(|| format!("--http-port {first} is too high: {count} consecutive ports are needed"))
     };
-    let bind = |index| {
-        let port = port(index)
-            .ok_or_else(|| format!("--http-port {first} is too high: {count} consecutive ports are needed"))?;
-        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
-            format!("cannot listen on 127.0.0.1:{port}: {error}; choose another --http-port, or 0 for any free ports")
+    (0..count).map(address).collect()
+}
+
+/// Returns the addresses in `file`, which must be loopback addresses.
+fn local_addresses(file: &ShardingFile) -> Result<Vec<SocketAddr>, String> {
+    let addresses = file.nodes().map(|node| {
+        let (address, position) = (&node.address, &node.position);
+        let local = SocketAddr::new(address.ip().unwrap_or(Ipv4Addr::LOCALHOST.into()), address.port());
+        address.is_loopback().then_some(local).ok_or_else(|| {
+            format!("{position}: {address} is not a loopback address; pass --http-port to run these shards locally")
+        })
+    });
+    addresses.collect()
+}
+
+/// Reserves the nodes' HTTP addresses, so that a port conflict is reported before any node starts.
+fn reserve(addresses: &[SocketAddr]) -> Result<Vec<ReservedPort>, String> {
+    let bind = |address: &SocketAddr| {
+        TcpListener::bind(address).map_err(|error| {
+            format!("cannot listen on {address}: {error}; choose another --http-port, or 0 for any free ports")
         })
     };
     // Bind all ports first: each reservation also uses an ephemeral port, which could be the next node's port.
-    let listeners: Vec<TcpListener> = (0..count).map(bind).collect::<Result<_, _>>()?;
+    let listeners: Vec<TcpListener> = addresses.iter().map(bind).collect::<Result<_, _>>()?;
     let reserve = |listener| ReservedPort::of(listener).map_err(|error| format!("cannot reserve a port: {error}"));
     listeners.into_iter().map(reserve).collect()
 }

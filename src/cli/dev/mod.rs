@@ -11,6 +11,7 @@ mod process;
 mod readiness;
 mod restarted;
 
+use crate::cli::cluster::ShardingFile;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::shutdown::Signals;
@@ -23,6 +24,9 @@ use std::path::PathBuf;
 
 /// Upper bound on `--nodes`. Each node is a separate process.
 const MAX_NODES: u64 = 32;
+
+/// The HTTP port of the first node, unless a flag sets another.
+const DEFAULT_HTTP_PORT: u16 = 8101;
 
 /// Run a local development cluster
 ///
@@ -39,8 +43,12 @@ pub(super) struct Dev {
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// HTTP port of the first node on 127.0.0.1; the others use the following ports. 0 picks free ports
-    #[arg(long, value_name = "PORT", default_value_t = 8101)]
-    http_port: u16,
+    /// [default: 8101, or the addresses in --sharding]
+    #[arg(long, value_name = "PORT")]
+    http_port: Option<u16>,
+    /// Create static shards from this TOML file, with one node for each address in it
+    #[arg(long, value_name = "FILE", conflicts_with = "nodes")]
+    sharding: Option<PathBuf>,
     /// Strong makes all keys strong, and eventual creates no strong namespace [default: the keys under strong/ are strong]
     #[arg(long)]
     consistency: Option<Consistency>,
@@ -51,10 +59,18 @@ pub(super) struct Dev {
 
 impl Dev {
     pub(super) fn run(self) -> Result<(), Failure> {
+        let sharding = self.sharding.as_deref().map(ShardingFile::load).transpose().map_err(Failure::usage)?;
+        if sharding.iter().flat_map(ShardingFile::nodes).count() > MAX_NODES as usize {
+            return Err(Failure::usage(format!("a development cluster can have at most {MAX_NODES} nodes")));
+        }
         let mut home = DevDirectory::open(self.data).map_err(Failure::new)?;
         home.set_consistency(self.consistency.unwrap_or_default());
         home.set_durability(if self.memory { Durability::Memory } else { Durability::Fsync });
-        let nodes = home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port).map_err(Failure::new)?;
+        let nodes = match &sharding {
+            Some(file) => home.prepare_shards(file, self.http_port),
+            None => home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port.unwrap_or(DEFAULT_HTTP_PORT)),
+        };
+        let nodes = nodes.map_err(Failure::new)?;
         block_on(supervise(&nodes, self.consistency)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)
     }
 }

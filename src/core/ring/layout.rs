@@ -1,5 +1,6 @@
 //! The layout: a versioned list of nodes with its placement table.
 
+use super::group::{self, GroupError, ReplicaGroup};
 use super::record::LayoutRecord;
 use super::spread::Spread;
 use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
@@ -43,6 +44,8 @@ pub struct Layout {
     pub actors: Vec<u64>,
     /// The strongly consistent key prefixes.
     pub strong: StrongKeys,
+    /// The static shards, sorted by index. Empty if the planner places each copy by itself.
+    pub groups: Vec<ReplicaGroup>,
 }
 
 /// A node's entry in a layout.
@@ -127,6 +130,15 @@ pub enum LayoutError {
         /// The partition of the invalid row.
         partition: PartitionId,
     },
+    /// The replica groups are invalid.
+    #[error(transparent)]
+    Groups(#[from] GroupError),
+    /// The layout has replica groups, and a row's primaries are not the nodes of one group.
+    #[error("the copies of partition {partition} are not on the nodes of one shard")]
+    SplitGroup {
+        /// The partition of the invalid row.
+        partition: PartitionId,
+    },
     /// A node declared dead is still in the layout, or the list of dead nodes is not strictly ascending.
     #[error("node {0} cannot be declared dead: it is still in the layout, or is listed twice")]
     Dead(NodeId),
@@ -157,25 +169,42 @@ impl Layout {
         replicas: usize,
         nodes: Vec<LayoutNode>,
     ) -> Result<Self, LayoutError> {
-        Self::planned(1, cluster, partitioning, replicas, nodes, None)
+        Self::planned(1, cluster, partitioning, replicas, nodes, Vec::new(), None)
+    }
+
+    /// Plans the first layout of a cluster with static shards. Each node must be in exactly one of `groups`, whose size
+    /// is the replication factor.
+    pub fn first_with_groups(
+        cluster: ClusterId,
+        partitioning: Partitioning,
+        groups: Vec<ReplicaGroup>,
+        nodes: Vec<LayoutNode>,
+    ) -> Result<Self, LayoutError> {
+        Self::planned(1, cluster, partitioning, group_size(&groups), nodes, groups, None)
     }
 
     /// Plans the next version with a new node list and replication factor. The result transfers the fewest copies
-    /// possible for the new quotas.
+    /// possible for the new quotas. It has no replica groups.
     pub fn change(&self, nodes: Vec<LayoutNode>, replicas: usize) -> Result<Self, LayoutError> {
-        self.change_replacing(nodes, replicas, &[])
+        self.change_replacing(nodes, replicas, Vec::new(), &[])
     }
 
-    /// Like [`Self::change`], but in each pair of `replacements` the second node inherits the copies of the first.
+    /// Plans the next version with a new node list and static shards, as in [`Self::first_with_groups`].
+    pub fn change_groups(&self, nodes: Vec<LayoutNode>, groups: Vec<ReplicaGroup>) -> Result<Self, LayoutError> {
+        self.change_replacing(nodes, group_size(&groups), groups, &[])
+    }
+
+    /// Plans the next version. In each pair of `replacements` the second node inherits the copies of the first.
     pub(super) fn change_replacing(
         &self,
         nodes: Vec<LayoutNode>,
         replicas: usize,
+        groups: Vec<ReplicaGroup>,
         replacements: &[(NodeId, NodeId)],
     ) -> Result<Self, LayoutError> {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
         let before = self.placement.with_replacements(replacements);
-        let next = Self::planned(version, self.cluster, self.partitioning, replicas, nodes, Some(&before))?;
+        let next = Self::planned(version, self.cluster, self.partitioning, replicas, nodes, groups, Some(&before))?;
         let earlier = self.departed.iter().copied().chain(self.nodes.iter().map(|node| node.id));
         let mut departed: Vec<NodeId> = earlier.filter(|id| next.node(*id).is_none()).collect();
         departed.drain(..departed.len().saturating_sub(MAX_NODES));
@@ -241,11 +270,14 @@ impl Layout {
         partitioning: Partitioning,
         replicas: usize,
         mut nodes: Vec<LayoutNode>,
+        groups: Vec<ReplicaGroup>,
         before: Option<&Placement>,
     ) -> Result<Self, LayoutError> {
         nodes.sort_by_key(|node| node.id);
         check_nodes(&nodes, replicas)?;
-        let placement = Placement::plan(partitioning, replicas, &nodes, before)?;
+        let groups = group::sorted(groups);
+        group::check(&groups, &nodes, replicas)?;
+        let placement = Placement::plan(partitioning, replicas, &nodes, &groups, before)?;
         let (dead, departed, actors, strong) = Default::default();
         let layout = Self {
             version,
@@ -259,6 +291,7 @@ impl Layout {
             epoch: 0,
             actors,
             strong,
+            groups,
         };
         layout.validate()?;
         Ok(layout)
@@ -271,6 +304,7 @@ impl Layout {
             return Err(LayoutError::Version(0));
         }
         check_nodes(&self.nodes, self.replicas)?;
+        group::check(&self.groups, &self.nodes, self.replicas)?;
         self.check_dead()?;
         if self.departed.len() > MAX_NODES {
             return Err(LayoutError::TooManyNodes(self.departed.len()));
@@ -308,6 +342,11 @@ impl Layout {
         if indices.iter().collect::<BTreeSet<_>>().len() != row.len() {
             return Err(LayoutError::RepeatedNode { partition });
         }
+        if !self.groups.is_empty() {
+            let is_group = |group: &ReplicaGroup| self.primaries(partition).iter().all(|id| group.nodes.contains(id));
+            let is_valid = self.group_of(partition).is_some_and(is_group);
+            return if is_valid { Ok(()) } else { Err(LayoutError::SplitGroup { partition }) };
+        }
         let primaries = indices.get(..self.copies()).unwrap_or_default();
         if spread.allows(primaries) { Ok(()) } else { Err(LayoutError::CrowdedZone { partition }) }
     }
@@ -338,6 +377,12 @@ impl Layout {
             hash.update(&(prefix.as_bytes().len() as u64).to_le_bytes());
             hash.update(prefix.as_bytes());
         }
+        for group in &self.groups {
+            hash.update(&group.index.to_le_bytes());
+            hash.update(&(group.name.len() as u64).to_le_bytes());
+            hash.update(group.name.as_bytes());
+            group.nodes.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
+        }
         hash.digest()
     }
 
@@ -366,6 +411,12 @@ impl Layout {
         self.placement.fallbacks(partition)
     }
 
+    /// Returns the replica group that stores the partition, if the layout has groups.
+    pub fn group_of(&self, partition: PartitionId) -> Option<&ReplicaGroup> {
+        let leader = self.primaries(partition).first()?;
+        self.groups.iter().find(|group| group.nodes.contains(leader))
+    }
+
     /// Returns whether `node` is a primary of the partition.
     pub fn is_primary(&self, partition: PartitionId, node: NodeId) -> bool {
         self.primaries(partition).contains(&node)
@@ -379,6 +430,10 @@ impl Layout {
     pub(super) fn index_of(&self, id: NodeId) -> Option<usize> {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok()
     }
+}
+
+fn group_size(groups: &[ReplicaGroup]) -> usize {
+    groups.first().map_or(0, |group| group.nodes.len())
 }
 
 /// Checks the counts, names and capacities, and the order by id that lookups rely on.

@@ -5,10 +5,11 @@
 //! Every row contains distinct nodes, spread over the zones as evenly as possible.
 //!
 //! The planner computes a `quota` per node, fills the `table` in ring `order`, runs `balance`, and picks each `leader`.
-//! See docs/internals/placement.md.
+//! With static shards, it assigns whole partitions to each replica `group` instead. See docs/internals/placement.md.
 
 mod balance;
 mod change;
+mod group;
 mod hasher;
 mod layout;
 mod leader;
@@ -26,6 +27,7 @@ pub use change::{
     ALL_COPIES, BeforeAfter, Change, ChangeError, ChangePlan, DataAtRisk, Departure, Estimates, FailureImpact, Impact,
     MAX_STAGED, Move, NodePlan, Ownership, StagedChanges, TransferLink, ZonePlan, moves,
 };
+pub use group::{GroupError, ReplicaGroup};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};

@@ -1,6 +1,7 @@
 //! The placement table and the top level of its planner.
 
 use super::balance;
+use super::group::{self, ReplicaGroup};
 use super::leader;
 use super::order::RingOrder;
 use super::quota::quotas;
@@ -70,24 +71,31 @@ impl Placement {
         Ok(Self { primaries, row_length, nodes: ids })
     }
 
-    /// Plans the table for `nodes`, which are sorted by id, with the fewest transfers from `before`.
+    /// Plans the table for `nodes`, which are sorted by id, with the fewest transfers from `before`. If there are
+    /// `groups`, the primaries of each partition are the nodes of one group.
     pub(super) fn plan(
         partitioning: Partitioning,
         replicas: usize,
         nodes: &[LayoutNode],
+        groups: &[ReplicaGroup],
         before: Option<&Placement>,
     ) -> Result<Self, LayoutError> {
         let order = RingOrder::of(partitioning, nodes)?;
         let spread = Spread::of(nodes, replicas);
         let before = previous_rows(partitioning, nodes, before);
-        let quotas = quotas(partitioning.count() as usize, nodes, &spread, &load_of(nodes.len(), &before.rows));
-
-        let mut table = Table::new(&spread, &before.rows);
-        keep(&mut table, &before.rows, &quotas);
-        fill(&mut table, &quotas, &order);
-        balance::even_out(&mut table, &quotas, &order)?;
-
-        let rows = leader::arrange(table.rows(), table.load(), &before.leaders, &order)?;
+        let rows = if groups.is_empty() {
+            let quotas = quotas(partitioning.count() as usize, nodes, &spread, &load_of(nodes.len(), &before.rows));
+            let mut table = Table::new(&spread, &before.rows);
+            keep(&mut table, &before.rows, &quotas);
+            fill(&mut table, &quotas, &order);
+            balance::even_out(&mut table, &quotas, &order)?;
+            table.rows().to_vec()
+        } else {
+            let index = |id: &NodeId| nodes.binary_search_by_key(id, |node| node.id).ok();
+            let indices = |group: &ReplicaGroup| group.nodes.iter().filter_map(index).collect();
+            group::assign(&groups.iter().map(indices).collect::<Vec<Vec<usize>>>(), &before.rows)
+        };
+        let rows = leader::arrange(&rows, &load_of(nodes.len(), &rows), &before.leaders, &order)?;
         let with_fallbacks: Vec<Vec<u16>> = rows
             .into_iter()
             .zip(0..)

@@ -1,7 +1,7 @@
 //! The serialized form of a layout.
 
 use super::layout::{Layout, LayoutError, LayoutNode};
-use super::{Partitioning, Placement, StrongKeys};
+use super::{Partitioning, Placement, ReplicaGroup, StrongKeys};
 use crate::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -23,9 +23,12 @@ pub(super) struct LayoutRecord {
     /// Omitted if empty, unless `strong` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     departed: Option<Vec<NodeId>>,
-    /// Omitted if no key is strong.
+    /// Omitted if no key is strong, unless `groups` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     strong: Option<StrongKeys>,
+    /// Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<ReplicaGroup>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -33,7 +36,8 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
-        let strong = Some(layout.strong.clone()).filter(|strong| *strong != StrongKeys::default());
+        let strong =
+            Some(layout.strong.clone()).filter(|strong| *strong != StrongKeys::default() || !layout.groups.is_empty());
         let departed = Some(layout.departed.clone()).filter(|departed| !departed.is_empty() || strong.is_some());
         let actor_gc = (layout.epoch > 0 || departed.is_some()).then(|| (layout.epoch, layout.actors.clone()));
         Self {
@@ -47,6 +51,7 @@ impl From<Layout> for LayoutRecord {
             actor_gc,
             departed,
             strong,
+            groups: layout.groups,
         }
     }
 }
@@ -65,12 +70,25 @@ impl TryFrom<LayoutRecord> for Layout {
             actor_gc,
             departed,
             strong,
+            groups,
         } = record;
         let (departed, strong) = (departed.unwrap_or_default(), strong.unwrap_or_default());
         let (dead, (epoch, actors)) = (dead.unwrap_or_default(), actor_gc.unwrap_or_default());
         let placement = Placement::from_rows(replicas.min(nodes.len()), &nodes, &rows)?;
-        let layout =
-            Self { version, cluster, partitioning, replicas, nodes, placement, dead, departed, epoch, actors, strong };
+        let layout = Self {
+            version,
+            cluster,
+            partitioning,
+            replicas,
+            nodes,
+            placement,
+            dead,
+            departed,
+            epoch,
+            actors,
+            strong,
+            groups,
+        };
         layout.validate()?;
         Ok(layout)
     }

@@ -7,11 +7,13 @@ use super::transfer_estimate::TransferEstimate;
 use crate::base::NodeId;
 use crate::control::{ApplyError, TransferMode};
 use crate::membership::Identity;
+use crate::register::revision_at;
 use crate::replication::{LayoutTracker, Quorum};
 use crate::ring::{
-    ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, StagedChanges,
+    ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, ReplicaGroup, StagedChanges,
 };
 use crate::runtime::process::error::ServeError;
+use crate::runtime::process::wall_clock::system_wall_clock;
 use crate::runtime::settings::Settings;
 use crate::runtime::telemetry::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
@@ -96,6 +98,23 @@ pub enum ChangeRequest {
         #[schema(minimum = 1, maximum = 9)]
         replicas: usize,
     },
+    /// Sets the static shards. Members that are named for the first time are added, and omitted nodes are removed.
+    Shards {
+        /// All shards of the cluster.
+        shards: Vec<ShardRequest>,
+    },
+}
+
+/// A static shard: a named group of nodes that store the same partitions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShardRequest {
+    /// The shard's unique name.
+    pub name: String,
+    /// The shard's unique number.
+    pub idx: u32,
+    /// The shard's nodes. Every shard has equally many.
+    pub nodes: Vec<String>,
 }
 
 /// This node's view of the layouts.
@@ -113,9 +132,10 @@ pub struct LayoutReport {
     /// Whether data transfers are running or paused.
     #[schema(schema_with = transfer_mode_schema)]
     pub transfers: TransferMode,
-    /// The progress of each node.
+    /// The progress of each node that is not declared dead.
     pub nodes: Vec<NodeProgress>,
     /// The names of the new members that the next change adds, unless a staged change adds or removes a node.
+    /// Empty in a cluster with static shards.
     pub waiting: Vec<String>,
     /// The changes staged at this node.
     #[schema(required, value_type = Option<Object>)]
@@ -209,14 +229,16 @@ impl LayoutService {
     pub fn report(&self) -> LayoutReport {
         let members = self.members();
         let layouts = &members.view.layouts;
+        let waiting = if layouts.newest().groups.is_empty() { waiting_nodes(&members) } else { Vec::new() };
+        let trackers = members.trackers.iter().filter(|(node, _)| !layouts.declared_dead(**node));
         LayoutReport {
             layout: Layout::clone(layouts.newest()),
             live: layouts.versions.iter().map(|layout| layout.version).collect(),
             reading: layouts.reading().version,
             settled: layouts.settled,
             transfers: layouts.transfers,
-            nodes: members.trackers.iter().map(|(node, tracker)| progress(&members, *node, tracker)).collect(),
-            waiting: waiting_nodes(&members).into_iter().map(|node| node.name).collect(),
+            nodes: trackers.map(|(node, tracker)| progress(&members, *node, tracker)).collect(),
+            waiting: waiting.into_iter().map(|node| node.name).collect(),
             staged: self.staged.get(layouts.newest()),
         }
     }
@@ -238,7 +260,7 @@ impl LayoutService {
             // Changes staged before another change was applied are stale, and using them returns an error.
             let mut staged = staged.unwrap_or_else(|| StagedChanges::on(layout));
             staged.stage(layout, change)?;
-            Ok(Some(staged))
+            Ok(Some(staged).filter(|staged| !staged.changes.is_empty()))
         })
         .await
     }
@@ -313,14 +335,24 @@ impl LayoutService {
         let layout = with_current_addresses(&members);
         let mut staged = self.staged.get(&layout).unwrap_or_else(|| StagedChanges::on(&layout));
         // An operator who names the nodes to add or remove gets exactly those.
-        let names_nodes =
-            |change: &Change| matches!(change, Change::Join { .. } | Change::Leave { .. } | Change::Replace { .. });
+        // With static shards, a waiting node only makes an empty change fail with an explanation.
+        let names_nodes = |change: &Change| {
+            !layout.groups.is_empty()
+                || !matches!(change, Change::Weight { .. } | Change::Zone { .. } | Change::Replicas(_))
+        };
         if !staged.changes.iter().any(names_nodes) {
             for node in waiting_nodes(&members) {
                 staged.stage(&layout, Change::Join { node })?;
             }
         }
-        let next = staged.plan(&layout)?;
+        let mut next = staged.plan(&layout)?;
+        // Two voters have no majority without one of them, so the change could never hand over their votes. The other
+        // voter has accepted every committed write, so a recovery loses nothing that declaring the node dead does not.
+        let has_two_voters = members.view.layouts.versions.iter().any(|live| live.copies() == 2);
+        if has_two_voters && !next.dead.is_empty() && next.strong_generation().is_some() {
+            let base_revision = revision_at(system_wall_clock());
+            next.strong.base_revision = base_revision.max(next.strong.base_revision.saturating_add(1));
+        }
         Ok((layout, next))
     }
 
@@ -398,7 +430,31 @@ fn change_of(
         ChangeRequest::Weight { node, capacity } => Change::Weight { node: owner(layout, node)?, capacity: *capacity },
         ChangeRequest::Zone { node, zone } => Change::Zone { node: owner(layout, node)?, zone: zone.clone() },
         ChangeRequest::Replicas { replicas } => Change::Replicas(*replicas),
+        ChangeRequest::Shards { shards } => shards_change(members, layout, shards)?,
     })
+}
+
+fn shards_change(
+    members: &ClusterSnapshot,
+    layout: &Layout,
+    shards: &[ShardRequest],
+) -> Result<Change, LayoutServiceError> {
+    let (mut groups, mut joining) = (Vec::new(), Vec::new());
+    for shard in shards {
+        let mut nodes = Vec::new();
+        for name in &shard.nodes {
+            if let Ok(id) = owner(layout, name) {
+                nodes.push(id);
+                continue;
+            }
+            let node = unassigned_member(members, layout, name)?;
+            nodes.push(node.id);
+            // A gateway advertises capacity 0. Capacities do not affect static shards.
+            joining.push(LayoutNode { capacity: node.capacity.max(1), ..node });
+        }
+        groups.push(ReplicaGroup { name: shard.name.clone(), index: shard.idx, nodes });
+    }
+    Ok(Change::Shards { groups, joining })
 }
 
 /// Finds a node that an unfinished change has removed and is still waiting for.

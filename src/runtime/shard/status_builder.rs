@@ -196,6 +196,7 @@ fn rows_of(view: &View) -> Arc<Vec<PartitionRow>> {
     let row = |partition| PartitionRow {
         primaries: layout.primaries(partition).to_vec(),
         fallbacks: layout.fallbacks(partition).to_vec(),
+        group: layout.group_of(partition).map(|group| group.name.clone()),
     };
     Arc::new(layout.partitioning.all().map(row).collect())
 }

@@ -201,6 +201,8 @@ pub struct PartitionRow {
     pub primaries: Vec<NodeId>,
     /// The fallback nodes, in preference order.
     pub fallbacks: Vec<NodeId>,
+    /// The name of the static shard that the primaries form, if the cluster has static shards.
+    pub group: Option<String>,
 }
 
 /// The durable state of one partition on this node.

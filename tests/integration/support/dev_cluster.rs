@@ -21,8 +21,15 @@ impl Cluster {
 
     /// Like [`Cluster::start`], but with the default of `dunlin dev`: the keys under `strong/` are strong.
     pub(crate) fn start_with_strong_namespace(nodes: usize, configure: impl FnOnce(&mut Command)) -> Cluster {
+        let cluster = Cluster::start_with(|dev| configure(dev.args(["--nodes", &nodes.to_string()])));
+        assert_eq!(cluster.urls.len(), nodes);
+        cluster
+    }
+
+    /// Starts `dunlin dev` on free ports, with the arguments that `configure` adds.
+    pub(crate) fn start_with(configure: impl FnOnce(&mut Command)) -> Cluster {
         let mut command = dunlin();
-        command.args(["dev", "--nodes", &nodes.to_string(), "--http-port", "0"]);
+        command.args(["dev", "--http-port", "0"]);
         configure(&mut command);
         let mut dev = Process::start(command);
         let urls: Vec<String> = wait_for("dunlin dev to become ready", || {
@@ -31,7 +38,6 @@ impl Cluster {
                 .lines()
                 .find_map(|line| Some(line.strip_prefix("ready ")?.split(' ').map(str::to_owned).collect()))
         });
-        assert_eq!(urls.len(), nodes);
         Cluster { dev, client: BlockingClient::new(&urls), urls }
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod declared;
 pub(crate) mod dev_cluster;
 pub(crate) mod fake_core;
+pub(crate) mod guide;
 pub(crate) mod manual_cluster;
 pub(crate) mod process;
 pub(crate) mod single_connection;

@@ -5,7 +5,9 @@ use crate::base::{NodeId, Nodes, Random, Time};
 use crate::control::View;
 use crate::node::context::Effect;
 use crate::node::local::ReadablePartitions;
-use crate::replication::{Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Outcome};
+use crate::replication::{
+    Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum, Sloppiness,
+};
 use crate::ring::PartitionId;
 use crate::store::{KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,6 +99,14 @@ impl ListingContext<'_> {
     }
 }
 
+/// Returns whether a listing with the default quorum makes do with one replica, because a static shard of two has a node
+/// down. Its other node takes part in every write meanwhile, as it does in every sloppy read.
+fn is_served_by_one_of_two(view: &View, options: &Options) -> bool {
+    let layout = view.layout();
+    (layout.replicas, options.r, options.sloppiness) == (2, Quorum::Majority, Sloppiness::Sloppy)
+        && layout.groups.iter().flat_map(|group| &group.nodes).any(|node| !view.is_up(*node))
+}
+
 impl Listings {
     /// Starts ids at a random number, so that a late response to a previous process matches no request of this one.
     pub(crate) fn new(random: &mut Random) -> Self {
@@ -115,6 +125,7 @@ impl Listings {
         let Some(required) = options.r.of(replicas) else {
             return cx.fail(request, Failure::QuorumTooLarge { replicas });
         };
+        let required = if is_served_by_one_of_two(cx.view, &options) { 1 } else { required };
         if self.open.len() >= MAX_OPEN_LISTINGS {
             return cx.fail(request, Failure::Overloaded);
         }

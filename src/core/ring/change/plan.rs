@@ -274,7 +274,10 @@ fn node_plans(transition: &Transition<'_>, failures: &FailureAnalysis, estimates
 
 fn held(layout: &Layout) -> BTreeMap<NodeId, Ownership> {
     let spread = Spread::of(&layout.nodes, layout.replicas);
-    let shares = fair_shares(layout.partitioning.count() as usize, &layout.nodes, &spread);
+    let shares = match layout.groups.len() {
+        0 => fair_shares(layout.partitioning.count() as usize, &layout.nodes, &spread),
+        groups => vec![f64::from(layout.partitioning.count()) / groups as f64; layout.nodes.len()],
+    };
     let mut held: BTreeMap<NodeId, Ownership> =
         layout.nodes.iter().zip(shares).map(|(node, share)| (node.id, Ownership { partitions: 0, share })).collect();
     for id in layout.partitioning.all().flat_map(|partition| layout.primaries(partition)) {

@@ -1,7 +1,7 @@
 //! Changes that an operator has staged for the next layout.
 
 use crate::base::NodeId;
-use crate::ring::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
+use crate::ring::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS, ReplicaGroup, group};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -49,6 +49,14 @@ pub enum Change {
     },
     /// Changes the replication factor N, which must be 1 to [`MAX_REPLICAS`].
     Replicas(usize),
+    /// Sets the static shards. Nodes that are in none of the groups leave, and the size of the groups becomes the
+    /// replication factor.
+    Shards {
+        /// All replica groups of the next layout.
+        groups: Vec<ReplicaGroup>,
+        /// The nodes of those groups that are not in the layout yet.
+        joining: Vec<LayoutNode>,
+    },
 }
 
 /// How a node leaves. Only an operator can decide that a node has failed permanently.
@@ -134,6 +142,12 @@ pub enum ChangeError {
     /// The change would remove the last node.
     #[error("node {0:?} is the last node; add another one first")]
     LastNode(String),
+    /// The change contradicts the static shards, which determine the nodes, their shares and the replication factor.
+    #[error(
+        "this cluster has static shards, which determine its nodes, their shares and the number of replicas; edit the \
+     sharding file and run `dunlin cluster apply --sharding FILE`, or exchange one node with `dunlin cluster replace`"
+    )]
+    StaticShards,
     /// The change would have no effect.
     #[error("{0} already; there is nothing to change")]
     Same(String),
@@ -150,12 +164,22 @@ impl StagedChanges {
 
     /// Validates `change` against the current `layout` and the staged changes, and appends it. On error the list is
     /// unchanged.
+    ///
+    /// [`Change::Shards`] replaces an earlier change of that kind, and is omitted if it has no effect.
     pub fn stage(&mut self, layout: &Layout, change: Change) -> Result<(), ChangeError> {
         if self.changes.len() >= MAX_STAGED {
             return Err(ChangeError::TooMany);
         }
-        self.draft(layout)?.apply(&change)?;
-        self.changes.push(change);
+        let is_shards = |change: &Change| matches!(change, Change::Shards { .. });
+        let mut next = self.clone();
+        next.changes.retain(|earlier| !(is_shards(earlier) && is_shards(&change)));
+        let mut draft = next.draft(layout)?;
+        let groups = draft.groups.clone();
+        draft.apply(&change)?;
+        if !is_shards(&change) || draft.groups != groups {
+            next.changes.push(change);
+        }
+        *self = next;
         Ok(())
     }
 
@@ -169,7 +193,7 @@ impl StagedChanges {
         }
         let draft = self.draft(layout)?;
         let replacements = draft.replacements();
-        let next = layout.change_replacing(draft.nodes, draft.replicas, &replacements)?;
+        let next = layout.change_replacing(draft.nodes, draft.replicas, draft.groups, &replacements)?;
         Ok(next.declaring_dead(draft.dead)?)
     }
 
@@ -181,6 +205,7 @@ impl StagedChanges {
             layout,
             nodes: layout.nodes.clone(),
             replicas: layout.replicas,
+            groups: layout.groups.clone(),
             dead: BTreeSet::new(),
             replaced: Vec::new(),
         };
@@ -189,11 +214,12 @@ impl StagedChanges {
     }
 }
 
-/// The node list and replication factor after some of the staged changes.
+/// The node list, replication factor and replica groups after some of the staged changes.
 struct Draft<'a> {
     layout: &'a Layout,
     nodes: Vec<LayoutNode>,
     replicas: usize,
+    groups: Vec<ReplicaGroup>,
     dead: BTreeSet<NodeId>,
     /// Pairs of (replaced node, replacement).
     replaced: Vec<(NodeId, NodeId)>,
@@ -202,12 +228,17 @@ struct Draft<'a> {
 impl Draft<'_> {
     fn apply(&mut self, change: &Change) -> Result<(), ChangeError> {
         match change {
-            Change::Join { node } => self.add_node(node, None),
             // The node left in an earlier change that may still be waiting for it. The caller checks that.
             Change::Leave { node, declared: Departure::Dead } if self.has_left(*node) => {
                 self.dead.insert(*node);
                 Ok(())
             }
+            Change::Join { .. } | Change::Leave { .. } | Change::Weight { .. } | Change::Replicas(_)
+                if !self.groups.is_empty() =>
+            {
+                Err(ChangeError::StaticShards)
+            }
+            Change::Join { node } => self.add_node(node, None),
             Change::Leave { node, declared } => {
                 if let [last] = &self.nodes[..]
                     && last.id == *node
@@ -223,6 +254,9 @@ impl Draft<'_> {
                 self.add_node(new, Some(*old))?;
                 self.remove(*old, *declared);
                 self.replaced.push((*old, new.id));
+                let members = self.groups.iter_mut().flat_map(|group| &mut group.nodes);
+                members.filter(|id| **id == *old).for_each(|id| *id = new.id);
+                self.groups = group::sorted(std::mem::take(&mut self.groups));
                 Ok(())
             }
             Change::Weight { node, capacity } => self.set_capacity(*node, *capacity),
@@ -235,7 +269,22 @@ impl Draft<'_> {
                 Ok(())
             }
             Change::Replicas(replicas) => self.set_replicas(*replicas),
+            Change::Shards { groups, joining } => self.set_groups(groups, joining),
         }
+    }
+
+    fn set_groups(&mut self, groups: &[ReplicaGroup], joining: &[LayoutNode]) -> Result<(), ChangeError> {
+        self.replicas = groups.first().ok_or(LayoutError::NoNodes)?.nodes.len();
+        self.nodes.retain(|node| groups.iter().any(|group| group.nodes.contains(&node.id)));
+        for node in joining {
+            // An earlier staged change may add the same node.
+            if self.nodes.iter().all(|other| other.id != node.id) {
+                self.add_node(node, None)?;
+            }
+        }
+        group::check(groups, &self.nodes, self.replicas).map_err(LayoutError::from)?;
+        self.groups = group::sorted(groups.to_vec());
+        Ok(())
     }
 
     /// Adds a node. It may reuse the name and addresses of the node that it replaces.
@@ -308,12 +357,12 @@ impl Draft<'_> {
     }
 
     /// Returns the replacements within one zone. A replacement in another zone must not inherit the old node's copies,
-    /// because that would displace copies that could stay.
+    /// because that would displace copies that could stay. Zones do not affect replica groups.
     fn replacements(&self) -> Vec<(NodeId, NodeId)> {
         let zone_of = |id: NodeId| self.nodes.iter().find(|node| node.id == id).map(|node| node.zone.as_str());
         let same =
             |(old, new): &&(NodeId, NodeId)| self.layout.node(*old).map(|old| old.zone.as_str()) == zone_of(*new);
-        self.replaced.iter().filter(same).copied().collect()
+        self.replaced.iter().filter(|pair| !self.groups.is_empty() || same(pair)).copied().collect()
     }
 
     fn node(&mut self, id: NodeId) -> Result<&mut LayoutNode, ChangeError> {

@@ -62,6 +62,7 @@ pub(super) async fn get_ring(request: ApiRequest) -> Response {
     let status = request.state.service.core().status();
     let partitions = status.rows.iter().enumerate().map(|(partition, row)| RingPartition {
         partition,
+        shard: row.group.clone(),
         primaries: row.primaries.iter().map(|id| status.name_of(*id)).collect(),
     });
     let ring =
@@ -80,8 +81,8 @@ pub(super) async fn get_key_placement(request: ApiRequest) -> Result<Response, P
         found.ok_or_else(|| Problem::new(Code::NotReady, "this node has no layout yet").retryable())?;
     let (key, key_b64) = text_or_base64(key.as_bytes());
     let (primaries, fallbacks) = (status.preferred(&row.primaries), status.preferred(&row.fallbacks));
-    let placement =
-        KeyPlacement { key, key_b64, partition, layout_version: status.layout_version, primaries, fallbacks };
+    let (shard, layout_version) = (row.group.clone(), status.layout_version);
+    let placement = KeyPlacement { key, key_b64, partition, shard, layout_version, primaries, fallbacks };
     Ok(response::json(StatusCode::OK, &placement))
 }
 

@@ -28,6 +28,9 @@ pub(crate) struct Ring {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct RingPartition {
     pub(crate) partition: usize,
+    /// The name of the static shard that stores the partition. Absent unless the cluster has static shards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shard: Option<String>,
     /// Names of the nodes that store the partition.
     pub(crate) primaries: Vec<String>,
 }
@@ -40,6 +43,9 @@ pub(crate) struct KeyPlacement {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key_b64: Option<String>,
     pub(crate) partition: usize,
+    /// The name of the static shard that stores the key. Absent unless the cluster has static shards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shard: Option<String>,
     pub(crate) layout_version: u64,
     pub(crate) primaries: Vec<PreferredNode>,
     /// The nodes that store hints for unreachable primaries, in order of preference.

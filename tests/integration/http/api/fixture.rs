@@ -91,7 +91,7 @@ pub(crate) fn status() -> ClusterStatus {
     };
     let rows = (0..4u64).map(|first| {
         let order: Vec<NodeId> = (0..4).map(|i| NodeId((first + i) % 4 + 1)).collect();
-        PartitionRow { primaries: order[..3].to_vec(), fallbacks: order[3..].to_vec() }
+        PartitionRow { primaries: order[..3].to_vec(), fallbacks: order[3..].to_vec(), group: None }
     });
     ClusterStatus {
         node: NodeStatus { id: NodeId(1), name: "n1".into() },

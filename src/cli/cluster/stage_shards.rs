@@ -1,0 +1,89 @@
+//! `dunlin cluster shards`: stages the static shards of a sharding file.
+
+use super::change::stage;
+use super::sharding::{ShardNode, ShardingFile, normalized};
+use crate::base::NodeId;
+use crate::cli::process::exit::Failure;
+use crate::cli::remote::admin::AdminArgs;
+use crate::client::Method;
+use crate::ring::ReplicaGroup;
+use crate::runtime::cluster::layout_service::{ChangeRequest, ShardRequest};
+use serde::Deserialize;
+use std::path::PathBuf;
+
+/// Stage the static shards of a sharding file
+///
+/// The file describes the whole cluster: running members at new addresses are added, and nodes that it omits are
+/// removed. `apply --sharding FILE` stages and applies it in one step.
+#[derive(clap::Args)]
+pub(crate) struct Shards {
+    /// TOML file with one [[shard]] table per shard
+    file: PathBuf,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// The fields of `GET /cluster` that map HTTP addresses to nodes.
+#[derive(Deserialize)]
+pub(super) struct Members {
+    members: Vec<Member>,
+}
+
+#[derive(Deserialize)]
+struct Member {
+    id: String,
+    name: String,
+    state: String,
+    addresses: Addresses,
+}
+
+#[derive(Deserialize)]
+struct Addresses {
+    http: String,
+}
+
+impl Shards {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let file = ShardingFile::load(&self.file).map_err(Failure::usage)?;
+        stage(&self.admin, &Members::fetch(&self.admin)?.request(&file).map_err(Failure::new)?)
+    }
+}
+
+impl Members {
+    pub(super) fn fetch(admin: &AdminArgs) -> Result<Self, Failure> {
+        admin.request(Method::GET, "/cluster", None)
+    }
+
+    /// Returns the request that stages `file`. Fails unless each address belongs to one member.
+    pub(super) fn request(&self, file: &ShardingFile) -> Result<ChangeRequest, String> {
+        let ids: Vec<NodeId> = file.nodes().map(|node| self.id_of(node)).collect::<Result<_, _>>()?;
+        let shard = |ReplicaGroup { name, index, nodes }| ShardRequest {
+            name,
+            idx: index,
+            nodes: nodes.iter().map(NodeId::to_string).collect(),
+        };
+        Ok(ChangeRequest::Shards { shards: file.groups(ids).into_iter().map(shard).collect() })
+    }
+
+    fn id_of(&self, ShardNode { address, position }: &ShardNode) -> Result<NodeId, String> {
+        let wanted = normalized(address);
+        let is_there = |member: &&Member| member.addresses.http.parse().is_ok_and(|http| normalized(&http) == wanted);
+        let mut found: Vec<&Member> = self.members.iter().filter(is_there).collect();
+        // A new node may have taken the address of a lost one.
+        let is_running = |member: &&Member| matches!(member.state.as_str(), "alive" | "suspect");
+        if found.iter().any(is_running) {
+            found.retain(is_running);
+        }
+        match found.as_slice() {
+            [member] => member.id.parse().map_err(|_| format!("/cluster: invalid node id {:?}", member.id)),
+            [] => Err(format!(
+                "{position}: no member has the HTTP address {address}. Start a new node there with `dunlin serve \
+                 --join TICKET --node-http-address {address}`; `dunlin cluster status` lists the known addresses"
+            )),
+            several => {
+                let names: Vec<&str> = several.iter().map(|member| member.name.as_str()).collect();
+                Err(format!("{position}: several members have the HTTP address {address}: {}", names.join(", ")))
+            }
+        }
+    }
+}
