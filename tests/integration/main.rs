@@ -5,6 +5,7 @@
 
 mod clock_skew;
 mod cluster;
+mod compat;
 mod concurrency;
 mod configs;
 mod deployment;
@@ -13,6 +14,7 @@ mod http;
 mod memory;
 mod placement;
 mod procedures;
+mod static_shards;
 mod strong;
 mod support;
 mod tidy;

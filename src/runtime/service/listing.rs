@@ -26,6 +26,10 @@ const MAX_PAGE_BYTES: usize = 8 << 20;
 /// While all permits are in use, a page ends after this long, so that long timeouts do not delay other listings.
 const CONTENDED_PAGE_TIME: Duration = Duration::from_millis(500);
 
+/// Attempts per page of a streamed listing. Together with [`RETRY_DELAY`] this is long enough for a node to restart.
+const MAX_ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// A listing in progress. It is not a snapshot: each key is read when the listing reaches it.
 #[derive(Debug)]
 pub struct Listing {
@@ -127,6 +131,20 @@ impl Listing {
         match self.fill(&mut page, limit).await {
             Err(error) if page.continue_after.is_none() => Err(error),
             _ => Ok(page),
+        }
+    }
+
+    /// Like [`Self::next_page`], for a response that has already started and therefore cannot ask its client to retry.
+    pub async fn next_page_with_retries(&mut self, limit: usize) -> Result<ListPage, ServiceError> {
+        let mut attempts = 1;
+        loop {
+            match self.next_page(limit).await {
+                // The stream has only been waiting for its turn.
+                Err(ServiceError::TooManyListings) => continue,
+                Err(_) if attempts < MAX_ATTEMPTS => attempts += 1,
+                result => return result,
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 

@@ -32,6 +32,9 @@ impl Operation<'_> {
         let path = key
             .map_or(path.clone(), |key| path.replace(&format!("{{{}}}", text(&key["name"])), &text(&key["example"])));
         let request = Request::raw(Method::from_bytes(self.method.to_uppercase().as_bytes()).unwrap(), path);
+        let required =
+            self.parameters().filter(|parameter| parameter["in"] == "query" && parameter["required"] == true);
+        let request = required.fold(request, |request, one| request.query(&text(&one["name"]), &text(&one["example"])));
         let Some((content_type, content)) =
             self.spec["requestBody"]["content"].as_object().and_then(|content| content.iter().next())
         else {
@@ -273,7 +276,7 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
         if (operation.method, operation.path) == ("post", "/admin/tokens") {
             token = response.json().unwrap()["id"].as_str().unwrap().to_owned();
         }
-        for parameter in operation.parameters().filter(|parameter| parameter["in"] != "path") {
+        for parameter in operation.parameters().filter(|parameter| parameter["required"] != true) {
             let name = parameter["name"].as_str().unwrap();
             let Some(example) = parameter.pointer("/schema/examples/0") else {
                 let link = format!("{}.{name}", operation.spec["operationId"].as_str().unwrap());

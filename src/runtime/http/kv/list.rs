@@ -15,17 +15,12 @@ use futures_util::{Stream, stream};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Page size of a JSON listing without `limit`.
 const DEFAULT_LIMIT: usize = 100;
 
 /// Items per chunk of a stream.
 const CHUNK_ITEMS: usize = 256;
-
-/// Attempts per chunk of a stream. Together with [`RETRY_DELAY`] this is long enough for a node to restart.
-const MAX_ATTEMPTS: u32 = 5;
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// List keys in byte order
 ///
@@ -90,7 +85,7 @@ fn chunks(state: Arc<HttpState>, listing: Listing, first: ListPage) -> impl Stre
     stream::unfold((state, listing, Step::Send(first)), |(state, mut listing, step)| async move {
         let page = match step {
             Step::Send(page) => Ok(page),
-            Step::Fetch => next_with_retries(&mut listing).await,
+            Step::Fetch => listing.next_page_with_retries(CHUNK_ITEMS).await,
             Step::Abort(error) => {
                 // Lets the connection send the line with the problem first.
                 tokio::task::yield_now().await;
@@ -108,17 +103,4 @@ fn chunks(state: Arc<HttpState>, listing: Listing, first: ListPage) -> impl Stre
         };
         Some((Ok(chunk), (state, listing, next)))
     })
-}
-
-async fn next_with_retries(listing: &mut Listing) -> Result<ListPage, ServiceError> {
-    let mut attempts = 1;
-    loop {
-        match listing.next_page(CHUNK_ITEMS).await {
-            // The stream has only been waiting for its turn.
-            Err(ServiceError::TooManyListings) => continue,
-            Err(_) if attempts < MAX_ATTEMPTS => attempts += 1,
-            result => return result,
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
 }

@@ -28,7 +28,8 @@ pub(crate) async fn admit(
         return (Caller::Unauthenticated, Err(Problem::transient(Code::NotReady, detail)));
     }
     match authenticate(state, &head.headers, peer).await {
-        Ok(caller) if endpoint.scope == Scope::PerKey && caller.has_role(endpoint.role) => (caller, Ok(())),
+        Ok(Caller::Unauthenticated) if endpoint.scope == Scope::CredentialsInBody => (Caller::Unauthenticated, Ok(())),
+        Ok(caller) if endpoint.scope != Scope::AllKeys && caller.has_role(endpoint.role) => (caller, Ok(())),
         Ok(caller) => {
             let allowed = caller.authorize(endpoint.role, b"").map_err(Problem::from);
             (caller, allowed)

@@ -22,6 +22,9 @@ pub(crate) enum Scope {
     AllKeys,
     /// A grant for any prefix admits the request. The service then authorizes each key.
     PerKey,
+    /// Like `PerKey`, but the body may carry the credentials. A request without others reaches the handler, which must
+    /// authenticate it.
+    CredentialsInBody,
 }
 
 /// A request parameter, with its description for the OpenAPI document.
@@ -39,6 +42,8 @@ pub(crate) struct Parameter {
 pub(crate) enum Location {
     Path,
     Query,
+    /// A query parameter without which the request is invalid.
+    RequiredQuery,
     Header,
 }
 
@@ -87,7 +92,8 @@ impl Endpoint {
 
     /// Returns the names of the accepted query parameters.
     pub(crate) fn query_names(&self) -> impl Iterator<Item = &'static str> + use<> {
-        self.parameters.iter().filter(|parameter| parameter.location == Location::Query).map(|parameter| parameter.name)
+        let is_query = |parameter: &&Parameter| matches!(parameter.location, Location::Query | Location::RequiredQuery);
+        self.parameters.iter().filter(is_query).map(|parameter| parameter.name)
     }
 
     /// Calls `visit` with the name and the still percent-encoded value of each query parameter. Fails on an unknown or

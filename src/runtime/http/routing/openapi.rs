@@ -42,6 +42,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
     tags(
         (name = "kv", description = "Read, write and list keys"),
         (name = "transactions", description = "Atomic operations on several strong keys"),
+        (name = "compat", description = "The routes of simple HTTP key-value stores"),
         (name = "status", description = "Health checks, metrics and cluster state"),
         (name = "layout", description = "Add, remove and reweight nodes"),
         (name = "access", description = "Namespaces, users and tokens"),
@@ -114,7 +115,7 @@ fn parameter(parameter: &Parameter) -> Value {
         Kind::OneOf(values) => json!({"type": "string", "enum": values}),
         Kind::Text => json!({"type": "string"}),
     };
-    let required = location == Location::Path;
+    let required = matches!(location, Location::Path | Location::RequiredQuery);
     let mut described =
         json!({"name": name, "in": location_name(location), "required": required, "description": description});
     if let Example::Value(text) = example {
@@ -131,7 +132,7 @@ fn parameter(parameter: &Parameter) -> Value {
 fn location_name(location: Location) -> &'static str {
     match location {
         Location::Path => "path",
-        Location::Query => "query",
+        Location::Query | Location::RequiredQuery => "query",
         Location::Header => "header",
     }
 }

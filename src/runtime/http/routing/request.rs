@@ -7,6 +7,7 @@ use crate::runtime::http::state::HttpState;
 use axum::extract::FromRequestParts;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
+use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -21,6 +22,8 @@ pub(crate) type SharedBody = Arc<Mutex<Incoming>>;
 pub(crate) struct ApiRequest {
     pub(crate) state: Arc<HttpState>,
     pub(crate) caller: Caller,
+    /// The client's IP address.
+    pub(crate) address: Option<IpAddr>,
     pub(crate) head: Arc<Parts>,
     pub(crate) body: SharedBody,
     /// The length of the fixed part of the path.

@@ -144,7 +144,15 @@ async fn admit(
     }
     let mut response = match admitted {
         Ok(()) => {
-            request.extensions_mut().insert(ApiRequest { state, caller: caller.clone(), head, body, prefix_len });
+            let address = peer.address.map(|address| address.ip());
+            request.extensions_mut().insert(ApiRequest {
+                state,
+                caller: caller.clone(),
+                address,
+                head,
+                body,
+                prefix_len,
+            });
             next.run(request).await
         }
         Err(problem) => problem.into_response(),

@@ -10,7 +10,7 @@ use crate::runtime::http::protocol::body;
 use crate::runtime::http::protocol::response::{self, NODE, Response};
 use crate::runtime::http::routing::{Api, Routed, SharedBody};
 use crate::runtime::http::state::HttpState;
-use crate::runtime::http::{admin, docs, kv, watch};
+use crate::runtime::http::{admin, compat, docs, kv, watch};
 use axum::response::IntoResponse;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, TRANSFER_ENCODING};
@@ -21,7 +21,7 @@ use std::time::Instant;
 
 static API: LazyLock<Api> = LazyLock::new(|| {
     Api::new(
-        [kv::routes(), kv::transaction_routes(), watch::routes(), admin::routes(), docs::routes()]
+        [kv::routes(), kv::transaction_routes(), watch::routes(), compat::routes(), admin::routes(), docs::routes()]
             .into_iter()
             .flatten()
             .collect(),

@@ -1,0 +1,186 @@
+//! The compatibility routes and their handlers.
+
+use super::input::{CompatRequest, Input};
+use super::output::{CompatResponse, Shape, all_pairs};
+use crate::base::Key;
+use crate::runtime::auth::Role;
+use crate::runtime::http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::Response;
+use crate::runtime::http::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
+use crate::runtime::service::{
+    EntityTags, GetRequest, ListDetail, ListRequest, Preconditions, RequestOptions, Selection, ServiceError,
+    ValueAttributes, WriteRequest,
+};
+use std::collections::BTreeMap;
+use utoipa_axum::routes;
+
+const KEY: Parameter = Parameter {
+    name: "key",
+    location: Location::RequiredQuery,
+    kind: Kind::Key,
+    example: Example::Value("color"),
+    description: "The key, encoded as in an HTML form",
+};
+const VALUE: Parameter = Parameter {
+    name: "value",
+    kind: Kind::Text,
+    example: Example::Value("green"),
+    description: "The value, encoded as in an HTML form",
+    ..KEY
+};
+
+const SET: Endpoint = endpoint("compat_put", Role::Write, Scope::PerKey, &[KEY, VALUE]);
+const GET: Endpoint = endpoint("compat_get", Role::Read, Scope::PerKey, &[KEY]);
+const DELETE: Endpoint = endpoint("compat_delete", Role::Write, Scope::PerKey, &[KEY]);
+const GET_PAIRS: Endpoint = Endpoint { parameters: &[Parameter { location: Location::Query, ..KEY }], ..GET };
+
+const fn endpoint(operation: &'static str, role: Role, scope: Scope, parameters: &'static [Parameter]) -> Endpoint {
+    Endpoint { operation, role, scope, parameters }
+}
+
+pub(crate) fn routes() -> Vec<Route> {
+    let common = [KEY_ERRORS, &[Code::ParameterInvalid, Code::TooFewReplicas, Code::OutcomeUnknown]].concat();
+    let read = &[Code::NotFound];
+    let write = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked, Code::Siblings, Code::ValueTooLarge];
+    let with_body = |endpoint: Endpoint| Endpoint { parameters: &[], ..endpoint };
+    let with_user = |endpoint: Endpoint| Endpoint { scope: Scope::CredentialsInBody, ..with_body(endpoint) };
+    let routes = [
+        Route::new(SET, routes!(compat_set)).errors(&[write]),
+        Route::new(SET, routes!(compat_update)).errors(&[read, write]),
+        Route::new(GET, routes!(compat_get)).errors(&[read]),
+        Route::new(DELETE, routes!(compat_delete)).errors(&[write]),
+        Route::new(GET_PAIRS, routes!(compat_get_pairs)).errors(&[read]),
+        Route::new(with_body(SET), routes!(compat_put_pair)).errors(&[BODY_ERRORS, write]),
+        Route::new(with_body(DELETE), routes!(compat_delete_pair)).errors(&[BODY_ERRORS, write]),
+        Route::new(with_user(GET), routes!(compat_get_value)).errors(&[BODY_ERRORS, read]),
+        Route::new(with_user(DELETE), routes!(compat_clear_key)).errors(&[BODY_ERRORS, write]),
+    ];
+    routes.map(|route| route.errors(&[&common])).into()
+}
+
+/// Write a key
+#[utoipa::path(put, path = "/compat/set", tag = "compat", responses(
+    (status = 200, description = "The value was stored", body = CompatResponse),
+))]
+async fn compat_set(request: ApiRequest) -> Result<Response, Problem> {
+    put(&request, &Input::from_query(&request, &SET)?, None).await
+}
+
+/// Replace the value of an existing key
+#[utoipa::path(post, path = "/compat/update", tag = "compat", responses(
+    (status = 200, description = "The value was stored", body = CompatResponse),
+))]
+async fn compat_update(request: ApiRequest) -> Result<Response, Problem> {
+    put(&request, &Input::from_query(&request, &SET)?, Some(EntityTags::Any)).await
+}
+
+/// Read the newest value of a key
+#[utoipa::path(get, path = "/compat/get", tag = "compat", responses(
+    (status = 200, description = "The key and its value", body = CompatResponse),
+))]
+async fn compat_get(request: ApiRequest) -> Result<Response, Problem> {
+    get(&request, &Input::from_query(&request, &GET)?, Shape::String).await
+}
+
+/// Delete a key
+#[utoipa::path(delete, path = "/compat/delete", tag = "compat", responses(
+    (status = 200, description = "The key was deleted, or it had no value", body = CompatResponse),
+))]
+async fn compat_delete(request: ApiRequest) -> Result<Response, Problem> {
+    delete(&request, &Input::from_query(&request, &DELETE)?).await
+}
+
+/// Read one key, or all keys
+#[utoipa::path(get, path = "/compat/kv", tag = "compat", responses(
+    (status = 200, description = "`key` and `value`. Without the `key` parameter, one member per key.", body = Object),
+))]
+async fn compat_get_pairs(request: ApiRequest) -> Result<Response, Problem> {
+    let input = Input::from_query(&request, &GET_PAIRS)?;
+    if input.has_key() {
+        return get(&request, &input, Shape::String).await;
+    }
+    let all = ListRequest { detail: ListDetail::Values, ..ListRequest::default() };
+    all_pairs(request.state.service.list(&input.caller, all)?).await
+}
+
+/// Write a key that the body names
+#[utoipa::path(
+    put, path = "/compat/kv", tag = "compat",
+    request_body(content = CompatRequest, example = json!({"key": "color", "value": "green"})),
+    responses((status = 200, description = "The value was stored", body = CompatResponse)),
+)]
+async fn compat_put_pair(request: ApiRequest) -> Result<Response, Problem> {
+    put(&request, &Input::from_body(&request, Role::Write).await?, None).await
+}
+
+/// Delete a key that the body names
+#[utoipa::path(
+    delete, path = "/compat/kv", tag = "compat",
+    request_body(content = CompatRequest, example = json!({"key": "color"})),
+    responses((status = 200, description = "The key was deleted, or it had no value", body = CompatResponse)),
+)]
+async fn compat_delete_pair(request: ApiRequest) -> Result<Response, Problem> {
+    delete(&request, &Input::from_body(&request, Role::Write).await?).await
+}
+
+/// Read a value as an array of strings
+#[utoipa::path(
+    post, path = "/compat/get_value", tag = "compat",
+    request_body(content = CompatRequest, example = json!({"key": "0"})),
+    responses((status = 200, description = "The concatenation of the strings is the value", body = CompatResponse)),
+)]
+async fn compat_get_value(request: ApiRequest) -> Result<Response, Problem> {
+    get(&request, &Input::from_body(&request, Role::Read).await?, Shape::Array).await
+}
+
+/// Delete a key, and discard the user's unfinished value for it
+#[utoipa::path(
+    post, path = "/compat/clear_key", tag = "compat",
+    request_body(content = CompatRequest, example = json!({"key": "draft"})),
+    responses((status = 200, description = "The key was deleted, or it had no value", body = CompatResponse)),
+)]
+async fn compat_clear_key(request: ApiRequest) -> Result<Response, Problem> {
+    let input = Input::from_body(&request, Role::Write).await?;
+    delete(&request, &input).await
+}
+
+async fn get(request: &ApiRequest, input: &Input<'_>, shape: Shape) -> Result<Response, Problem> {
+    let (key, options, preconditions) = (input.key()?, RequestOptions::default(), Preconditions::default());
+    let newest = GetRequest { key, options, preconditions, selection: Selection::Newest };
+    let read = request.state.service.get(&input.caller, newest).await.result?;
+    let content = &read.selected().first().ok_or_else(not_found)?.content;
+    Ok(CompatResponse::of_key(&read.key).with_value(content, shape).into_response())
+}
+
+async fn put(request: &ApiRequest, input: &Input<'_>, if_match: Option<EntityTags>) -> Result<Response, Problem> {
+    let (key, value, state) = (input.key()?, input.value()?, &request.state);
+    let attributes = attributes(&value)?;
+    let prepared = state.service.prepare_put(&input.caller, write_request(&key, if_match))?;
+    match prepared.execute(attributes, value).await.result {
+        Ok(_) => Ok(CompatResponse::of_key(&key).into_response()),
+        Err(ServiceError::PreconditionFailed { .. }) => Err(not_found()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn delete(request: &ApiRequest, input: &Input<'_>) -> Result<Response, Problem> {
+    let key = input.key()?;
+    request.state.service.delete(&input.caller, write_request(&key, None)).await.result?;
+    Ok(CompatResponse::of_key(&key).into_response())
+}
+
+fn write_request(key: &Key, if_match: Option<EntityTags>) -> WriteRequest {
+    let preconditions = Preconditions { if_match, ..Preconditions::default() };
+    WriteRequest { key: key.clone(), options: RequestOptions::default(), preconditions }
+}
+
+fn attributes(value: &[u8]) -> Result<ValueAttributes, Problem> {
+    let content_type = std::str::from_utf8(value).is_ok().then_some("text/plain; charset=utf-8");
+    let attributes = ValueAttributes::new(content_type, BTreeMap::new(), None);
+    attributes.map_err(|error| Problem::new(Code::ParameterInvalid, format!("the content type {error}")))
+}
+
+fn not_found() -> Problem {
+    Problem::new(Code::NotFound, "the key has no value")
+}

@@ -1,0 +1,106 @@
+//! Reads the key, the value and the user from the query or the JSON body of a request.
+
+use crate::base::Key;
+use crate::runtime::auth::{Caller, Credentials, Role};
+use crate::runtime::http::protocol::body::Received;
+use crate::runtime::http::protocol::endpoint::Endpoint;
+use crate::runtime::http::protocol::path::{parse_key, percent_decoded};
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::TRANSACTION;
+use crate::runtime::http::routing::ApiRequest;
+use bytes::Bytes;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+/// The body of a compatibility request. Each route uses some of the fields.
+#[derive(Deserialize, ToSchema)]
+pub(super) struct CompatRequest {
+    #[schema(required, value_type = String)]
+    key: Option<String>,
+    value: Option<String>,
+    /// Ends a value that is sent in parts.
+    #[serde(default)]
+    finish_value: bool,
+    user: Option<CompatUser>,
+}
+
+/// A user name and password. They are checked if the cluster has users.
+#[derive(Deserialize, ToSchema)]
+struct CompatUser {
+    user_id: String,
+    /// The password, exactly as it was given to `dunlin user add`.
+    #[serde(default)]
+    password_hash: String,
+}
+
+/// An authenticated request.
+pub(super) struct Input<'a> {
+    pub(super) caller: Caller,
+    key: Option<Vec<u8>>,
+    value: Option<Bytes>,
+    /// The `user_id` of the body, or empty.
+    pub(super) user: String,
+    pub(super) is_last_part: bool,
+    /// Holds the body's share of the memory budget.
+    _body: Option<Received<'a>>,
+}
+
+impl<'a> Input<'a> {
+    /// Parses the query as an HTML form, in which `+` is a space. URL libraries encode parameters that way.
+    pub(super) fn from_query(request: &ApiRequest, endpoint: &Endpoint) -> Result<Self, Problem> {
+        let (mut key, mut value) = (None, None);
+        endpoint.visit_query(request.head.uri.query(), |name, raw| {
+            let malformed = || Problem::invalid_parameter(name, "has a malformed escape", &["%XX for any byte"]);
+            let decoded = percent_decoded(&raw.replace('+', " ")).ok_or_else(malformed)?;
+            if name == "key" {
+                key = Some(decoded)
+            } else {
+                value = Some(decoded.into())
+            }
+            Ok(())
+        })?;
+        reject_transaction(request)?;
+        Ok(Input { caller: request.caller.clone(), key, value, user: String::new(), is_last_part: false, _body: None })
+    }
+
+    /// Parses the JSON body, authenticates its `user`, and checks that the caller has `role` for some key.
+    pub(super) async fn from_body(request: &'a ApiRequest, role: Role) -> Result<Self, Problem> {
+        let body = request.read_body(request.state.limits.max_batch_bytes).await?;
+        let CompatRequest { key, value, finish_value, user } = serde_json::from_slice(&body.value)
+            .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
+        let (service, mut caller) = (&request.state.service, request.caller.clone());
+        let has_users = !service.authenticator().rules().users.is_empty();
+        if let Some(user) = user.as_ref().filter(|_| has_users) {
+            let basic = Some((user.user_id.as_str(), user.password_hash.as_bytes()));
+            let credentials = Credentials { basic, address: request.address, ..Credentials::default() };
+            caller = service.authenticator().authenticate(credentials, service.now()).await?;
+        }
+        if !caller.has_role(role) {
+            caller.authorize(role, b"")?;
+        }
+        reject_transaction(request)?;
+        let (key, value) = (key.map(String::into_bytes), value.map(Bytes::from));
+        let user = user.map(|user| user.user_id).unwrap_or_default();
+        Ok(Input { caller, key, value, user, is_last_part: finish_value, _body: Some(body) })
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+
+    pub(super) fn key(&self) -> Result<Key, Problem> {
+        parse_key(self.key.as_deref().unwrap_or_default())
+    }
+
+    pub(super) fn value(&self) -> Result<Bytes, Problem> {
+        self.value.clone().ok_or_else(|| Problem::invalid_parameter("value", "is missing", &["any text, also empty"]))
+    }
+}
+
+/// Ignoring the header would apply a write at once that its sender expects to commit later.
+fn reject_transaction(request: &ApiRequest) -> Result<(), Problem> {
+    if request.head.headers.contains_key(TRANSACTION) {
+        return Err(Problem::invalid_parameter("Dunlin-Transaction", "is not supported under /compat", &["/kv"]));
+    }
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! `/compat`: the routes of simple HTTP key-value stores, translated into service calls. See
+//! docs/guide/compatibility-routes.md.
+
+mod handlers;
+mod input;
+mod output;
+
+pub(super) use handlers::routes;

@@ -1,0 +1,106 @@
+//! The JSON responses of the compatibility routes. Those that can be large are streamed.
+
+use crate::base::Key;
+use crate::causal::Content;
+use crate::runtime::http::json::value::text_or_base64;
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::http::protocol::response::{self, Response, to_json};
+use crate::runtime::service::{ListItem, Listing, ServiceError};
+use axum::body::Body;
+use bytes::Bytes;
+use futures_util::stream::{self, Stream, StreamExt};
+use hyper::StatusCode;
+use percent_encoding::{CONTROLS, percent_encode};
+use serde::Serialize;
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+/// The number of keys that the listing of all pairs reads at a time.
+const PAGE_KEYS: usize = 256;
+
+/// The key of a compatibility request and, after a read, its newest value.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub(super) struct CompatResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_b64: Option<String>,
+    /// A string, or for `get_value` an array of strings whose concatenation is the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Value>,
+    /// Replaces `value` if the bytes are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_b64: Option<Value>,
+}
+
+/// The JSON type of a returned value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    String,
+    Array,
+}
+
+impl CompatResponse {
+    pub(super) fn of_key(key: &Key) -> CompatResponse {
+        let (key, key_b64) = text_or_base64(key.as_bytes());
+        CompatResponse { key, key_b64, ..CompatResponse::default() }
+    }
+
+    pub(super) fn with_value(self, content: &Content, shape: Shape) -> CompatResponse {
+        let shaped = |text: String| if shape == Shape::Array { json!([text]) } else { json!(text) };
+        let (value, value_b64) = text_or_base64(&content.value);
+        CompatResponse { value: value.map(shaped), value_b64: value_b64.map(shaped), ..self }
+    }
+
+    pub(super) fn into_response(self) -> Response {
+        json_response(to_json(&self))
+    }
+}
+
+fn json_response(body: impl Into<Body>) -> Response {
+    let mut response = response::with_body(StatusCode::OK, "application/json", body);
+    response::set_untrusted(&mut response);
+    response::set_revalidate(&mut response);
+    response
+}
+
+/// Streams `middle` between two constant parts. An error breaks the connection, so the client never gets valid JSON.
+fn streamed(
+    start: Vec<u8>,
+    middle: impl Stream<Item = Result<Vec<u8>, ServiceError>> + Send + 'static,
+    end: &'static str,
+) -> Response {
+    let chunks = stream::iter([Ok(start)]).chain(middle).chain(stream::iter([Ok(end.into())]));
+    json_response(Body::from_stream(chunks.map(|chunk| chunk.map(Bytes::from))))
+}
+
+/// Returns one JSON object with all keys of `listing` and their newest values.
+pub(super) async fn all_pairs(mut listing: Listing) -> Result<Response, Problem> {
+    // A failure of the first page still gets its status code.
+    let first = listing.next_page(PAGE_KEYS).await?;
+    let mut separator = "";
+    let mut members = move |items: Vec<ListItem>| {
+        let members = items.iter().map(|item| format!("{}{}", std::mem::replace(&mut separator, ","), member(item)));
+        members.collect::<String>().into_bytes()
+    };
+    let start = [b"{".to_vec(), members(first.items)].concat();
+    let pages = stream::try_unfold(first.continue_after.map(|_| listing), |listing| async move {
+        let Some(mut listing) = listing else { return Ok(None) };
+        let page = listing.next_page_with_retries(PAGE_KEYS).await?;
+        Ok::<_, ServiceError>(Some((page.items, page.continue_after.map(|_| listing))))
+    });
+    Ok(streamed(start, pages.map(move |items| items.map(&mut members)), "}"))
+}
+
+/// Formats a key and its value as a member of a JSON object.
+fn member(item: &ListItem) -> String {
+    let key = item.key.as_bytes();
+    let name = text_or_base64(key).0.unwrap_or_else(|| percent_encode(key, CONTROLS).to_string());
+    let newest = item.values.as_ref().and_then(|values| values.siblings.first());
+    let value = match newest.map(|newest| text_or_base64(&newest.content.value)) {
+        Some((Some(text), _)) => json!(text),
+        Some((None, encoded)) => json!({"value_b64": encoded}),
+        None => json!({"size": item.size, "truncated": true}),
+    };
+    format!("{}:{value}", json!(name))
+}
