@@ -116,10 +116,16 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     (state.access, state.issuer) = (Some(access), issuer);
     state.strong = Some(StrongAdmin::new(control.clone(), cluster.clone(), &settings));
     state.layouts = Some(LayoutService::new(control, cluster, drivers.status.clone(), &settings));
-    state.tls = http_tls;
+    (state.tls, state.reports) = (http_tls, Some(Arc::clone(&drivers.reports)));
     let state = Arc::new(state);
-    tracing::info!(node = %identity.node, name = settings.node.name, http = %http_address, "serving");
+    log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, drivers, http, state, lifecycle, thread).await
+}
+
+fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
+    let scheme = if settings.tls.http_certificate.is_some() { "https" } else { "http" };
+    let console = format!("{scheme}://{}/ui/", settings.advertised_http_address(http));
+    tracing::info!(%node, name = settings.node.name, %http, %console, "serving");
 }
 
 /// Like [`serve_until`], but also shuts down if the setting `cluster.consistency` cannot take effect.

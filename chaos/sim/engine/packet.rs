@@ -81,6 +81,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
             let keys = page.iter().flat_map(|page| &page.keys).fold(0, |sum, key| sum ^ key.hash64());
             [*request, keys, u64::from(page.is_some()), refused.len() as u64]
         }
+        Message::Report(_) => [0; 4],
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
         Message::Strong(StrongMessage::Request(id, _) | StrongMessage::Response(id, _)) => [*id, 0, 0, 0],

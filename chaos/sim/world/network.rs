@@ -218,6 +218,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => "pull response",
         Message::List(ListMessage::Request { .. }) => "list",
         Message::List(ListMessage::Response { .. }) => "list response",
+        Message::Report(_) => "status report",
         Message::LatencyQuery { .. } => "latency query",
         Message::LatencyResponse { .. } => "latency response",
         Message::Strong(StrongMessage::Request(_, request)) if request.is_at_most_once() => "forward",

@@ -186,6 +186,8 @@ impl Shard {
             // `Node` handles listings and watches, and `Control` handles the rest.
             Message::List(_) | Message::Watch(_) => {}
             Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => {}
+            // The runtime handles status reports.
+            Message::Report(_) => {}
         }
     }
 

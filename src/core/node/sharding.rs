@@ -68,6 +68,7 @@ impl Sharding {
             }
             Message::ForwardResponse { request, .. } => self.of_id(*request),
             // Between nodes with equal shard counts, a query reaches the shard that has the same partitions.
+            Message::Report(_) => 0,
             Message::LatencyQuery { request, .. } | Message::LatencyResponse { request, .. } => self.of_id(*request),
             Message::ReadResponse { request, .. } | Message::ReplicateResponse { request, .. } => {
                 self.of_id(request.number())

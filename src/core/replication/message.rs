@@ -63,6 +63,8 @@ pub enum Message {
     Run(Box<RunReport>),
     /// A message that measures clock skew, handled by the control plane.
     Time(TimeMessage),
+    /// A message about a node's status report, handled by the runtime.
+    Report(ReportMessage),
     /// Requests the latency of the receiver's clients, to which the sender adapts its background transfers.
     LatencyQuery {
         /// The sender's id for the request.
@@ -81,6 +83,23 @@ pub enum Message {
     Strong(StrongMessage),
     /// A message about the keys that have changed, for watches.
     Watch(WatchMessage),
+}
+
+/// A request for a node's status report, or the response. Reports are only displayed, and no protocol depends on them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReportMessage {
+    /// Requests the receiver's report.
+    Request {
+        /// The sender's id for the request.
+        request: u64,
+    },
+    /// The response to [`ReportMessage::Request`].
+    Response {
+        /// The id from the request.
+        request: u64,
+        /// The report, in the format of the HTTP API.
+        json: String,
+    },
 }
 
 /// A summary of the client reads and writes that a node finished within some period.

@@ -33,7 +33,7 @@ pub use layout_message::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdat
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
     ClientLoad, Eligibility, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest, Refusal,
-    ReplicateRequest, RequestId, StoreReply, Want, WriteId,
+    ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
 };
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;

@@ -2,6 +2,7 @@
 
 use super::password::PasswordHash;
 use super::role::{Grant, Role};
+use crate::policy::KeyPrefix;
 use std::sync::Arc;
 
 /// The sender of a request.
@@ -128,6 +129,16 @@ impl Caller {
             Caller::Unrestricted | Caller::Unsynchronized | Caller::Unauthenticated => {
                 self.authorize(role, b"").is_ok()
             }
+        }
+    }
+
+    /// Returns the caller's grants. Fails if it has no credentials and needs them, or if that is not known yet.
+    pub fn grants(&self) -> Result<Vec<Grant>, AccessDenied> {
+        match self {
+            Caller::Authenticated(principal) => Ok(principal.grants.clone()),
+            Caller::Unrestricted => Ok(vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }]),
+            Caller::Unsynchronized => Err(AccessDenied::NotSynchronized),
+            Caller::Unauthenticated => Err(AccessDenied::Unauthenticated),
         }
     }
 

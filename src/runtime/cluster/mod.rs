@@ -6,6 +6,7 @@
 pub mod clock;
 pub(crate) mod control_handle;
 pub mod layout_service;
+pub(crate) mod reports;
 pub(crate) mod snapshot;
 mod staged_file;
 mod transfer_estimate;

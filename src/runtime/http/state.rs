@@ -8,6 +8,7 @@ use super::protocol::body_budget::BodyBudget;
 use super::protocol::problem::Problem;
 use super::tls::HttpTls;
 use crate::runtime::cluster::layout_service::LayoutService;
+use crate::runtime::cluster::reports::ReportExchange;
 use crate::runtime::join::JoinServer;
 use crate::runtime::service::{AccessAdmin, KeyValueService};
 use crate::runtime::settings::{Durability, HostPattern};
@@ -38,6 +39,8 @@ pub struct HttpState {
     pub access: Option<AccessAdmin>,
     /// Creates join tickets, if this node has the CA key.
     pub(crate) issuer: Option<Arc<JoinServer>>,
+    /// Serves `/cluster/nodes`. Without it, that endpoint responds with 503.
+    pub(crate) reports: Option<Arc<ReportExchange>>,
     /// The server certificate, or `None` for plain HTTP.
     pub tls: Option<Arc<HttpTls>>,
     /// The host names that are accepted without credentials, besides IP addresses and the names in the certificate.
@@ -67,6 +70,7 @@ impl HttpState {
             strong: None,
             access: None,
             issuer: None,
+            reports: None,
             tls: None,
             batch_values: Semaphore::new(limits.max_held_response_bytes.min(Semaphore::MAX_PERMITS)),
             audit: AuditLog::default(),

@@ -11,6 +11,7 @@ use crate::control::View;
 use crate::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding};
 use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
+use crate::runtime::cluster::reports::ReportExchange;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::maintenance::compactor::{self, NodeLoad};
 use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
@@ -59,6 +60,7 @@ pub(crate) struct Drivers {
     pub(crate) core: CoreHandle,
     pub(crate) status: watch::Receiver<Arc<ClusterStatus>>,
     pub(crate) transport: Arc<Transport>,
+    pub(crate) reports: Arc<ReportExchange>,
 }
 
 impl Drivers {
@@ -101,6 +103,7 @@ impl Drivers {
             space,
             memory: memory.map(MemoryMeter::new),
             statuses: StatusAggregator::new(shards),
+            reports: Arc::new(ReportExchange::new(&transport, status.clone(), &metrics)),
             metrics,
             loopback,
             consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),
@@ -122,7 +125,7 @@ impl Drivers {
         let mut drivers = drivers.into_iter();
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
         let core = CoreHandle::sharded(requests, sharding, status.clone()).with_consistency(context.consistency);
-        Ok(Drivers { first, others: drivers.collect(), core, status, transport })
+        Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports: context.reports })
     }
 }
 

@@ -6,6 +6,7 @@ use crate::base::Now;
 use crate::node::DiskSpace;
 use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
+use crate::runtime::cluster::reports::ReportExchange;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::memory::MemoryMeter;
 use crate::runtime::service::ConsistencyMap;
@@ -29,6 +30,7 @@ pub(super) struct ShardContext {
     /// Present in in-memory mode, in which its budget determines `space`.
     pub(super) memory: Option<MemoryMeter>,
     pub(super) statuses: StatusAggregator,
+    pub(super) reports: Arc<ReportExchange>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) loopback: Loopback,
     pub(super) consistency: ConsistencyMap,

@@ -305,6 +305,7 @@ impl ShardDriver {
                     let refusal = StrongResponse::Proposed(Err(Failure::NotReady));
                     transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
                 }
+                Message::Report(message) => self.context.reports.on_message(from, message),
                 Message::Layout(message) => control.message(ControlInput::Layout { from, message }),
                 Message::Time(message) => control.message(ControlInput::Time { from, message }),
                 Message::Policy(message) => {

@@ -25,6 +25,8 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(HEALTH, routes!(status::get_readiness)),
         Route::new(METRICS, routes!(status::get_metrics)),
         Route::new(CLUSTER, routes!(status::get_cluster)),
+        Route::new(CLUSTER, routes!(status::get_node_reports)),
+        Route::new(CLUSTER, routes!(status::get_caller)),
         Route::new(CLUSTER, routes!(status::get_ring)),
         Route::new(Endpoint { parameters: &[KEY], ..CLUSTER }, routes!(status::get_key_placement))
             .errors(&[KEY_ERRORS]),

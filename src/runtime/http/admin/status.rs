@@ -1,12 +1,13 @@
 //! Health checks, metrics and the node's view of the cluster.
 
-use crate::runtime::http::json::status::{KeyPlacement, Live, Partitions, Ready, Ring, RingPartition};
+use crate::runtime::http::json::status::{CallerInfo, KeyPlacement, Live, Partitions, Ready, Ring, RingPartition};
 use crate::runtime::http::json::value::text_or_base64;
 use crate::runtime::http::protocol::path;
 use crate::runtime::http::protocol::problem::{Code, Problem};
 use crate::runtime::http::protocol::response::{self, RETRY_AFTER_SECONDS, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::telemetry::metrics::CONTENT_TYPE as OPEN_METRICS;
+use crate::runtime::telemetry::metrics::report::NodeReports;
 use crate::runtime::telemetry::status::ClusterStatus;
 use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
@@ -52,6 +53,28 @@ pub(super) async fn get_metrics(request: ApiRequest) -> Response {
 ))]
 pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     response::json(StatusCode::OK, &*request.state.service.core().status())
+}
+
+/// Get the state and the request counters of every node
+///
+/// This node asks the members that are up, and leaves out those that do not respond within 500 ms. The result is reused
+/// for 250 ms.
+#[utoipa::path(get, path = "/cluster/nodes", tag = "status", responses(
+    (status = 200, description = "One report for each node that responded", body = NodeReports),
+))]
+pub(super) async fn get_node_reports(request: ApiRequest) -> Result<Response, Problem> {
+    let reports = request.state.reports.as_ref();
+    let reports = reports.ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))?;
+    Ok(response::json(StatusCode::OK, &*reports.collect().await))
+}
+
+/// Get the caller's name and permissions
+#[utoipa::path(get, path = "/whoami", tag = "access", responses(
+    (status = 200, description = "The caller. On a cluster without users and tokens, it is an anonymous admin.", body = CallerInfo),
+))]
+pub(super) async fn get_caller(request: ApiRequest) -> Result<Response, Problem> {
+    let caller = CallerInfo { name: request.caller.name().to_owned(), grants: request.caller.grants()? };
+    Ok(response::json(StatusCode::OK, &caller))
 }
 
 /// List all partitions with their primaries

@@ -1,5 +1,6 @@
 //! Responses of the health and cluster endpoints.
 
+use crate::runtime::auth::Grant;
 use crate::runtime::telemetry::status::{PartitionStatus, PreferredNode};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -14,6 +15,14 @@ pub(crate) struct Ready {
     pub(crate) ready: bool,
     /// The reasons that the node is not ready. Empty if it is ready.
     pub(crate) reasons: Vec<String>,
+}
+
+/// The sender of a request.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct CallerInfo {
+    /// `user NAME`, `token ID` or `anonymous`.
+    pub(crate) name: String,
+    pub(crate) grants: Vec<Grant>,
 }
 
 /// The assignment of partitions to nodes.

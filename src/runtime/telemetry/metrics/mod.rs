@@ -6,6 +6,7 @@ mod partitions;
 mod peers;
 mod process;
 mod quorums;
+pub mod report;
 mod thread_family;
 mod transfers;
 mod watches;

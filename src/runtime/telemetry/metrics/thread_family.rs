@@ -45,6 +45,18 @@ impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
     fn change(&self, labels: L, change: impl FnOnce(&mut M)) {
         change(self.0.get_or(|| ThreadSlot(Mutex::default())).lock().entry(labels).or_default());
     }
+
+    /// Returns the sum over all threads for each label set.
+    pub(super) fn sums(&self) -> BTreeMap<L, M>
+    where
+        L: Clone,
+    {
+        let mut sums = BTreeMap::<L, M>::new();
+        for share in self.0.iter() {
+            share.lock().iter().for_each(|(labels, measure)| sums.entry(labels.clone()).or_default().add(measure));
+        }
+        sums
+    }
 }
 
 impl<L: Ord + Send> ThreadFamily<L, Count> {
@@ -76,11 +88,7 @@ impl<L: Send, M: Send> Default for ThreadFamily<L, M> {
 
 impl<L: Ord + Clone + Send + EncodeLabelSet, M: Measure> EncodeMetric for ThreadFamily<L, M> {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
-        let mut sums = BTreeMap::<L, M>::new();
-        for share in self.0.iter() {
-            share.lock().iter().for_each(|(labels, measure)| sums.entry(labels.clone()).or_default().add(measure));
-        }
-        sums.iter().try_for_each(|(labels, sum)| sum.encode(encoder.encode_family(labels)?))
+        self.sums().iter().try_for_each(|(labels, sum)| sum.encode(encoder.encode_family(labels)?))
     }
 
     fn metric_type(&self) -> MetricType {
@@ -95,6 +103,19 @@ impl<L: Ord + Clone + Send + EncodeLabelSet, M: Measure> EncodeMetric for Thread
 impl<L, M> ThreadSlot<L, M> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<L, M>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Count {
+    pub(super) fn get(&self) -> u64 {
+        self.0
+    }
+}
+
+impl Latencies {
+    /// Returns the number of samples in each bucket.
+    pub(super) fn counts(&self) -> &[u64] {
+        &self.counts
     }
 }
 

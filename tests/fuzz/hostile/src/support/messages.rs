@@ -9,9 +9,9 @@ use dunlin::replication::{
     AntiEntropyMessage, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command, Condition,
     Eligibility, Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
     ListMessage, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest, PullResponse,
-    PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, RequestId,
-    Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongRequest, StrongResponse, TimeMessage,
-    VoterCoverage, Want, WriteId, WriteResult,
+    PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
+    ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongRequest,
+    StrongResponse, TimeMessage, VoterCoverage, Want, WriteId, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
@@ -127,6 +127,8 @@ pub(crate) fn messages() -> Vec<Message> {
     messages.push(Message::Run(Box::new(report)));
     let time = TimeMessage::Response { sent_at: 1, wall: WallTime(1 << 40), cluster: None };
     messages.extend([TimeMessage::Request { sent_at: 1 }, time].map(Message::Time));
+    let status = ReportMessage::Response { request: 1, json: "{}".into() };
+    messages.extend([ReportMessage::Request { request: 1 }, status].map(Message::Report));
     messages.extend(strong_messages().into_iter().map(Message::Strong));
     messages
 }

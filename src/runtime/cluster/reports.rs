@@ -1,0 +1,106 @@
+//! Collects the status reports of all nodes on demand. Nothing is sent while no client asks.
+
+use crate::base::NodeId;
+use crate::replication::{Message, ReportMessage};
+use crate::runtime::telemetry::metrics::Metrics;
+use crate::runtime::telemetry::metrics::report::{NodeReport, NodeReports};
+use crate::runtime::telemetry::status::{ClusterStatus, MemberState};
+use crate::runtime::transport::Transport;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+/// How long a round waits for the members that are up.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long the result of a round is reused. This bounds the traffic between nodes, however many clients ask.
+const MAX_RESULT_AGE: Duration = Duration::from_millis(250);
+
+/// Requests reports from the other members, and responds to their requests.
+pub(crate) struct ReportExchange {
+    transport: Arc<Transport>,
+    status: watch::Receiver<Arc<ClusterStatus>>,
+    metrics: Arc<Metrics>,
+    started: Instant,
+    round: watch::Sender<Round>,
+    /// The end and the result of the last round. The lock is held during a round, so only one runs at a time.
+    last: Mutex<Option<(Instant, Arc<NodeReports>)>>,
+}
+
+/// The responses to the latest request.
+#[derive(Default)]
+struct Round {
+    request: u64,
+    reports: BTreeMap<NodeId, NodeReport>,
+}
+
+impl ReportExchange {
+    pub(crate) fn new(
+        transport: &Arc<Transport>,
+        status: watch::Receiver<Arc<ClusterStatus>>,
+        metrics: &Arc<Metrics>,
+    ) -> ReportExchange {
+        let (transport, metrics) = (Arc::clone(transport), Arc::clone(metrics));
+        let (round, last) = (watch::Sender::new(Round::default()), Mutex::default());
+        ReportExchange { transport, status, metrics, started: Instant::now(), round, last }
+    }
+
+    /// Returns the reports of this node and of the members that respond within [`ROUND_TIMEOUT`].
+    pub(crate) async fn collect(&self) -> Arc<NodeReports> {
+        let mut last = self.last.lock().await;
+        if let Some((_, reports)) = last.as_ref().filter(|(ended, _)| ended.elapsed() < MAX_RESULT_AGE) {
+            return Arc::clone(reports);
+        }
+        let (peers, request) = (self.peers(), rand::random());
+        self.round.send_replace(Round { request, reports: BTreeMap::new() });
+        self.transport.send(&peers, &Message::Report(ReportMessage::Request { request }));
+        let mut round = self.round.subscribe();
+        let is_complete = |round: &Round| peers.iter().all(|peer| round.reports.contains_key(peer));
+        // A member that does not respond in time is left out.
+        let _ = tokio::time::timeout(ROUND_TIMEOUT, round.wait_for(is_complete)).await;
+        let received = self.round.send_replace(Round::default()).reports.into_values();
+        let reports = Arc::new(NodeReports::new(std::iter::once(self.own_report()).chain(received).collect()));
+        *last = Some((Instant::now(), Arc::clone(&reports)));
+        reports
+    }
+
+    /// Handles a message from a peer.
+    pub(crate) fn on_message(&self, from: NodeId, message: ReportMessage) {
+        match message {
+            ReportMessage::Request { request } => {
+                // Serializing cannot fail, because a report contains no map.
+                let json = serde_json::to_string(&self.own_report()).unwrap_or_default();
+                self.transport.send(&[from], &Message::Report(ReportMessage::Response { request, json }));
+            }
+            ReportMessage::Response { request, json } => match serde_json::from_str(&json) {
+                Ok(report) => self.round.send_modify(|round| {
+                    if round.request == request {
+                        round.reports.insert(from, report);
+                    }
+                }),
+                Err(error) => tracing::debug!(peer = %from, %error, "ignoring an invalid status report"),
+            },
+        }
+    }
+
+    fn peers(&self) -> Vec<NodeId> {
+        let status = self.status.borrow();
+        let up =
+            status.members.iter().filter(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect));
+        up.map(|member| member.id).filter(|id| *id != status.node.id).collect()
+    }
+
+    fn own_report(&self) -> NodeReport {
+        let status = Arc::clone(&self.status.borrow());
+        NodeReport::new(&status, &self.metrics, self.started.elapsed())
+    }
+}
+
+impl fmt::Debug for ReportExchange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReportExchange").finish_non_exhaustive()
+    }
+}
