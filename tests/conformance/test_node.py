@@ -16,6 +16,10 @@ ENDPOINTS = {
     "/cluster/ring": {"GET", "HEAD"},
     "/cluster/ring/some-key": {"GET", "HEAD"},
     "/batch": {"POST"},
+    "/": {"GET", "HEAD"},
+    "/ui/": {"GET", "HEAD"},
+    "/cluster/nodes": {"GET", "HEAD"},
+    "/whoami": {"GET", "HEAD"},
     "/openapi.json": {"GET", "HEAD"},
     "/docs": {"GET", "HEAD"},
     "/redoc": {"GET", "HEAD"},
@@ -33,7 +37,7 @@ def test_unsupported_method_is_405_with_allow(node: Node, path: str) -> None:
         assert {name.strip() for name in (response["allow"] or "").split(",")} == ENDPOINTS[path]
 
 
-@pytest.mark.parametrize("path", ["/", "/KV/a", "/kvs", "/livez/", "//livez", "/kv/../livez/..", "/metrics/x"])
+@pytest.mark.parametrize("path", ["/KV/a", "/kvs", "/livez/", "//livez", "/kv/../livez/..", "/metrics/x"])
 def test_unknown_path_is_404(node: Node, path: str) -> None:
     node.request("GET", path).problem(404, "not_found")
 

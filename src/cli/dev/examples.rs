@@ -14,6 +14,8 @@ pub(super) fn try_next(nodes: &[DevNode]) -> String {
         "\
 The cluster is running with {count} node(s). Press Ctrl-C to stop it. Things to try:
 
+  # Open the web console in a browser: {one}/ui/
+
   # Write through one node, read through another, then delete.
   curl -i -X PUT {one}/kv/greeting -d 'hello'
   curl -i {other}/kv/greeting

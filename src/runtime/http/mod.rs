@@ -9,7 +9,7 @@
 //! - `connections`: tracks the open connections and chooses the ones to shed.
 //! - `routing`: builds the axum router and the OpenAPI document from one list of routes.
 //! - `middleware`: authentication, authorization and cross-site checks.
-//! - `kv`, `watch`, `compat`, `admin`, `docs`: the handlers.
+//! - `kv`, `watch`, `compat`, `admin`, `console`, `docs`: the handlers.
 //! - `protocol`: parsing of paths, queries and bodies, and construction of responses.
 //! - `json`: the JSON request and response types.
 //!
@@ -19,6 +19,7 @@ mod admin;
 mod audit;
 mod compat;
 mod connections;
+mod console;
 mod docs;
 mod json;
 mod kv;

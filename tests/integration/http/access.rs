@@ -125,6 +125,25 @@ fn every_route_requires_its_role() {
 }
 
 #[test]
+fn script_can_read_its_grants_and_gets_no_basic_challenge() {
+    let grants = r#"[{"role":"read","prefix":"a%20b/"}]"#;
+    let (authenticator, token) = authenticator(grants);
+    with_server(access_with(authenticator), HttpLimits::default(), async |address| {
+        let request = || Request::raw(Method::GET, "/whoami");
+        let caller = bearer(address, &token).send(request()).await.unwrap().json().unwrap();
+        assert_eq!(caller["grants"], serde_json::from_str::<serde_json::Value>(grants).unwrap());
+        assert!(caller["name"].as_str().unwrap().starts_with("token "));
+
+        let anonymous = Client::new([format!("http://{address}")]).unwrap();
+        let from_script = request().header(hyper::header::HeaderName::from_static("x-requested-with"), "console");
+        for (request, offers_basic) in [(request(), true), (from_script, false)] {
+            let response = anonymous.send(request).await.unwrap();
+            assert_eq!(response.header("www-authenticate").unwrap().contains("Basic"), offers_basic);
+        }
+    });
+}
+
+#[test]
 fn grant_applies_only_to_its_prefix() {
     let (authenticator, token) = authenticator(r#"[{"role":"read","prefix":"a/"},{"role":"write","prefix":"a/b/"}]"#);
     with_server(access_with(authenticator), HttpLimits::default(), async |address| {

@@ -163,12 +163,15 @@ impl Explorer {
         self.cluster.send(request)
     }
 
-    /// Sends a request and validates the response. It must be a success, a 304 or a 412.
+    /// Sends a request and validates the response. It must be a success, a 302, a 304 or a 412.
     fn send_checked(&self, operation: &Operation<'_>, request: Request) -> Response {
         let summary = format!("{request:?}");
         let response = self.send(request);
         let body = String::from_utf8_lossy(&response.body);
-        assert!(response.status.is_success() || [304, 412].contains(&response.status.as_u16()), "{summary}: {body}");
+        assert!(
+            response.status.is_success() || [302, 304, 412].contains(&response.status.as_u16()),
+            "{summary}: {body}"
+        );
         assert_eq!(check_response(&self.document, operation.spec, &response), [""; 0], "{summary}: {body}");
         response
     }
@@ -272,7 +275,8 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
             false => operation.example(token),
         };
         let response = explorer.send_checked(&operation, request_for(&token));
-        assert!(response.status.is_success(), "{} {}", operation.method, operation.path);
+        let succeeded = if operation.path == "/ui" { response.status == 302 } else { response.status.is_success() };
+        assert!(succeeded, "{} {}", operation.method, operation.path);
         if (operation.method, operation.path) == ("post", "/admin/tokens") {
             token = response.json().unwrap()["id"].as_str().unwrap().to_owned();
         }

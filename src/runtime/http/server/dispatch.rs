@@ -10,10 +10,10 @@ use crate::runtime::http::protocol::body;
 use crate::runtime::http::protocol::response::{self, NODE, Response};
 use crate::runtime::http::routing::{Api, Routed, SharedBody};
 use crate::runtime::http::state::HttpState;
-use crate::runtime::http::{admin, compat, docs, kv, watch};
+use crate::runtime::http::{admin, compat, console, docs, kv, watch};
 use axum::response::IntoResponse;
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, TRANSFER_ENCODING};
+use hyper::header::{CONNECTION, TRANSFER_ENCODING, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use std::sync::{Arc, LazyLock};
@@ -21,10 +21,18 @@ use std::time::Instant;
 
 static API: LazyLock<Api> = LazyLock::new(|| {
     Api::new(
-        [kv::routes(), kv::transaction_routes(), watch::routes(), compat::routes(), admin::routes(), docs::routes()]
-            .into_iter()
-            .flatten()
-            .collect(),
+        [
+            kv::routes(),
+            kv::transaction_routes(),
+            watch::routes(),
+            compat::routes(),
+            admin::routes(),
+            console::routes(),
+            docs::routes(),
+        ]
+        .into_iter()
+        .flatten()
+        .collect(),
     )
 });
 
@@ -55,6 +63,10 @@ async fn respond(state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer
     // connection prevents request smuggling (RFC 9112, section 6.1).
     if head.headers.contains_key(TRANSFER_ENCODING) || state.is_draining() {
         response::set(&mut response, CONNECTION, "close");
+    }
+    // A `Basic` challenge makes a browser show its own login dialog, which a script with a login form does not want.
+    if response.status() == StatusCode::UNAUTHORIZED && head.headers.contains_key("x-requested-with") {
+        response::set(&mut response, WWW_AUTHENTICATE, "Bearer realm=\"dunlin\"");
     }
     audit(state, peer, &head, routed.as_ref(), &response);
     let operation = routed.map_or("other", |routed| routed.endpoint.operation);

@@ -1,6 +1,7 @@
 //! Tests of statuses, headers and error codes, over real sockets against a fake core.
 
 mod batches;
+mod console;
 mod docs;
 mod fixture;
 mod greedy_clients;

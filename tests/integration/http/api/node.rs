@@ -91,7 +91,7 @@ fn unknown_method_is_405_and_unknown_path_is_404() {
         }
         // This server has no layout service.
         assert_eq!(status_and_code(&api.get("/admin/layout").await), problem(503, "not_ready"));
-        for path in ["/", "/nothing", "/KV/k", "/kvk", "/kv%2Fa", "/livez/", "/admin/nothing"] {
+        for path in ["/nothing", "/KV/k", "/kvk", "/kv%2Fa", "/livez/", "/admin/nothing"] {
             assert_eq!(status_and_code(&api.get(path).await), problem(404, "not_found"), "{path}");
         }
     });

@@ -1,0 +1,183 @@
+// The users and tokens, and the forms that create them.
+
+import { get, isAnonymous, sendsCredentials, serverNow, send, session, signIn } from '../lib/api.js';
+import { fromDisplay, fromPercent, toDisplay, toPercent } from '../lib/bytes.js';
+import { confirm, Dialog, openDialog, showSecret, toast } from '../lib/dialogs.js';
+import { DURATION_PATTERN, parseDuration } from '../lib/format.js';
+import { html, useResource, useState } from '../lib/view.js';
+import { Badge, Button, Card, Empty, Field, Loaded, Notice, PageHeader, Select, Table, Time } from '../lib/widgets.js';
+
+const REFRESH_MS = 5000;
+
+const isCaller = (name) => session.value.caller?.name === name;
+const takesPrefix = (role) => role === 'read' || role === 'write';
+
+export const AccessPage = () => html`
+  <${PageHeader} title="Access"
+    description="The users and tokens of the cluster. Changes reach all nodes within seconds." />
+  ${isAnonymous() && html`
+    <${Notice} tone="info">
+      <strong>Authentication is off.</strong> Once the first user or token exists, every client needs credentials.
+    <//>`}
+  <${Users} />
+  <${Tokens} />`;
+
+const Grants = ({ grants }) =>
+  grants.map(
+    ({ role, prefix }) => html`
+  <${Badge} tone=${role === 'admin' ? 'info' : ''}>${role}${prefix && `: ${toDisplay(fromPercent(prefix))}`}<//>${' '}`,
+  );
+
+/** `name` is the name that `/whoami` returns for these credentials. */
+function confirmRemoval({ action, name, path, resource }) {
+  const own = isCaller(name) ? ', including this console' : '';
+  confirm({
+    title: `${action} ${name}?`,
+    text: `Clients that use these credentials will be rejected${own}. This cannot be undone.`,
+    action,
+    async run() {
+      await send('DELETE', path);
+      toast(`Removed ${name}`);
+      resource.reload();
+    },
+  });
+}
+
+function Users() {
+  const resource = useResource(() => get('admin/users'), [], REFRESH_MS);
+  const edit = (user) =>
+    openDialog(html`<${UserForm} user=${user} all=${resource.data?.users ?? []} onSaved=${resource.reload} />`);
+  const remove = ({ name }) =>
+    confirmRemoval({
+      action: 'Remove',
+      name: `user ${name}`,
+      path: `admin/users/${encodeURIComponent(name)}`,
+      resource,
+    });
+  const columns = {
+    Name: ({ name }) => html`<b>${name}</b>${isCaller(`user ${name}`) && html`<span class="muted"> (you)</span>`}`,
+    Roles: ({ grants }) => html`<${Grants} grants=${grants} />`,
+    'Signs in with': ({ has_password }) => (has_password ? 'Password' : 'Client certificate'),
+    Actions: (user) => html`
+      <${Button} onClick=${() => edit(user)}>Edit<//>
+      <${Button} kind="destructive" onClick=${() => remove(user)}>Remove<//>`,
+  };
+  return html`
+    <${Card} title="Users" actions=${html`<${Button} icon="plus" onClick=${() => edit()}>New user<//>`}>
+      <${Loaded} resource=${resource}>
+        ${({ users }) =>
+          users.length
+            ? html`<${Table} rows=${users} rowKey=${({ name }) => name} columns=${columns} />`
+            : html`
+              <${Empty} icon="access" title="No users">A user signs in with a password or a client certificate.<//>`}
+      <//>
+    <//>`;
+}
+
+function Tokens() {
+  const resource = useResource(() => get('admin/tokens'), [], REFRESH_MS);
+  const create = () => openDialog(html`<${TokenForm} onSaved=${resource.reload} />`);
+  const revoke = ({ id }) =>
+    confirmRemoval({ action: 'Revoke', name: `token ${id}`, path: `admin/tokens/${id}`, resource });
+  const columns = {
+    Id: ({ id }) =>
+      html`<span class="mono">${id}</span>${isCaller(`token ${id}`) && html`<span class="muted"> (you)</span>`}`,
+    Note: ({ note }) => note || null,
+    Roles: ({ grants }) => html`<${Grants} grants=${grants} />`,
+    Created: ({ created_at }) => html`<${Time} value=${created_at} />`,
+    Expires: ({ expires_at }) =>
+      !expires_at
+        ? 'Never'
+        : Date.parse(expires_at) < serverNow()
+          ? html`<${Badge} tone="warning">Expired<//>`
+          : html`<${Time} value=${expires_at} />`,
+    Actions: (token) => html`<${Button} kind="destructive" onClick=${() => revoke(token)}>Revoke<//>`,
+  };
+  return html`
+    <${Card} title="Tokens" actions=${html`<${Button} icon="plus" onClick=${create}>New token<//>`}>
+      <${Loaded} resource=${resource}>
+        ${({ tokens }) =>
+          tokens.length
+            ? html`<${Table} rows=${tokens} rowKey=${({ id }) => id} columns=${columns} />`
+            : html`<${Empty} icon="keys" title="No tokens">A program sends its token in the Authorization header.<//>`}
+      <//>
+    <//>`;
+}
+
+/** Returns the grants in the format of the API, and the controls that edit them. */
+function useGrants(initial = [{ role: isAnonymous() ? 'admin' : 'read' }]) {
+  const [rows, setRows] = useState(
+    initial.map(({ role, prefix = '' }) => ({ role, prefix: toDisplay(fromPercent(prefix)) })),
+  );
+  const setter = (index, field) => (event) =>
+    setRows(rows.with(index, { ...rows[index], [field]: event.target.value }));
+  const controls = html`
+    <fieldset>
+      <legend>Roles</legend>
+      ${rows.map(({ role, prefix }, index) => html`
+        <div class="input-row">
+          <${Select} aria-label="Role" options=${['metrics', 'read', 'write', 'admin']} value=${role}
+            onInput=${setter(index, 'role')} />
+          <input aria-label="Key prefix" class="mono"
+            placeholder=${takesPrefix(role) ? 'All keys, or a prefix' : 'The whole cluster'}
+            disabled=${!takesPrefix(role)} value=${takesPrefix(role) ? prefix : ''}
+            onInput=${setter(index, 'prefix')} />
+          <${Button} kind="quiet" icon="close" label="Remove role" disabled=${rows.length === 1}
+            onClick=${() => setRows(rows.toSpliced(index, 1))} />
+        </div>`)}
+      <${Button} icon="plus" onClick=${() => setRows([...rows, { role: 'read', prefix: '' }])}>Role<//>
+    </fieldset>
+    ${isAnonymous() && html`
+      <${Notice} tone="warning">This turns authentication on. Clients without credentials will be rejected.<//>`}`;
+  const grants = rows.map(({ role, prefix }) => ({
+    role,
+    prefix: takesPrefix(role) ? toPercent(fromDisplay(prefix)) : '',
+  }));
+  return [grants, controls];
+}
+
+function UserForm({ user, all, onSaved }) {
+  const [grants, grantControls] = useGrants(user?.grants);
+  async function save({ name = user.name, password }) {
+    if (!user && all.some((other) => other.name === name)) throw new Error('This user already exists.');
+    // Without the new password, the next request of the console would be rejected.
+    const needsSignIn = password && (isAnonymous() || (isCaller(`user ${name}`) && sendsCredentials()));
+    await send('PUT', `admin/users/${encodeURIComponent(name)}`, { password: password || undefined, grants });
+    if (needsSignIn) await signIn({ name, password });
+    toast(`Saved user ${name}`);
+    onSaved();
+  }
+  const hint = user
+    ? 'Leave it empty to keep the current one.'
+    : !isAnonymous() && 'Without one, the user needs a client certificate.';
+  return html`
+    <${Dialog} title=${user ? `Edit ${user.name}` : 'New user'} action="Save" onSubmit=${save}>
+      ${!user && html`<${Field} label="Name" name="name" required />`}
+      <${Field} label="Password" name="password" type="password" autocomplete="new-password"
+        required=${isAnonymous()} hint=${hint} />
+      ${grantControls}
+    <//>`;
+}
+
+function TokenForm({ onSaved }) {
+  const [grants, grantControls] = useGrants();
+  async function create({ note, ttl }) {
+    const needsSignIn = isAnonymous();
+    const { token } = await send('POST', 'admin/tokens', { grants, note, ttl_ms: parseDuration(ttl) });
+    showSecret({
+      title: 'Token created',
+      label: 'Token',
+      secret: token,
+      text: 'Copy it now. It cannot be shown again.',
+    });
+    if (needsSignIn) await signIn({ token });
+    onSaved();
+  }
+  return html`
+    <${Dialog} title="New token" action="Create" onSubmit=${create}>
+      <${Field} label="Note" name="note" maxlength="200" placeholder="What the token is for" />
+      <${Field} label="Expires in" name="ttl" pattern=${DURATION_PATTERN} placeholder="Never"
+        hint="For example 12h or 30d." />
+      ${grantControls}
+    <//>`;
+}

@@ -1,0 +1,140 @@
+// The namespaces, and the form that creates or changes one.
+
+import { get, send } from '../lib/api.js';
+import { fromDisplay, fromPercent, toDisplay, toPercent } from '../lib/bytes.js';
+import { confirm, Dialog, openDialog, toast } from '../lib/dialogs.js';
+import { duration, DURATION_PATTERN, parseDuration } from '../lib/format.js';
+import { link } from '../lib/route.js';
+import { html, useResource, useState } from '../lib/view.js';
+import { Badge, Button, Card, Empty, Field, Loaded, Notice, PageHeader, Select, Table } from '../lib/widgets.js';
+
+const REFRESH_MS = 5000;
+const DEFAULT = ['', 'Default'];
+
+/** Stands for the empty JSON Pointer, which indexes the whole value. */
+const WHOLE_VALUE = '""';
+
+const pathOf = (prefix) => `admin/namespaces/${toPercent(prefix)}`;
+const nameOf = (prefix) => (prefix ? toDisplay(prefix) : 'All keys');
+const indexesOf = ({ indexes = [] }) => indexes.map((pointer) => pointer || WHOLE_VALUE);
+
+async function load() {
+  const { namespaces } = await get('admin/namespaces');
+  return namespaces.map((namespace) => ({ ...namespace, prefix: fromPercent(namespace.prefix) }));
+}
+
+export function NamespacesPage() {
+  const resource = useResource(load, [], REFRESH_MS);
+  const edit = (namespace) =>
+    openDialog(html`<${NamespaceForm} namespace=${namespace} all=${resource.data ?? []} onSaved=${resource.reload} />`);
+  const remove = ({ prefix }) =>
+    confirm({
+      title: 'Remove this namespace?',
+      text: html`The settings of <code>${nameOf(prefix)}</code> will be removed. Its keys are not deleted.`,
+      action: 'Remove',
+      async run() {
+        await send('DELETE', pathOf(prefix));
+        toast('Removed the namespace');
+        resource.reload();
+      },
+    });
+  const columns = {
+    Prefix: ({ prefix }) => html`<a class="mono" href=${link('keys', { prefix })}>${nameOf(prefix)}</a>`,
+    Consistency: ({ consistency }) =>
+      consistency === 'strong' ? html`<${Badge} tone="info">Strong<//>` : html`<${Badge}>Eventual<//>`,
+    Conflicts: ({ conflicts }) => conflicts,
+    'Plain writes': ({ blind_writes }) => blind_writes,
+    Quorums: ({ r, w, sloppy }) =>
+      Object.entries({ r, w, sloppy })
+        .filter(([, value]) => value !== undefined)
+        .map((pair) => pair.join('='))
+        .join(', ') || null,
+    TTL: ({ ttl_ms }) => ttl_ms && duration(ttl_ms),
+    Compression: ({ compression }) => compression,
+    Indexes: (namespace) =>
+      namespace.indexes?.length ? indexesOf(namespace).map((pointer) => html`<code>${pointer}</code>${' '}`) : null,
+    Actions: (namespace) => html`
+      <${Button} onClick=${() => edit(namespace)}>Edit<//>
+      <${Button} kind="destructive" disabled=${namespace.consistency === 'strong'}
+        onClick=${() => remove(namespace)}>Remove<//>`,
+  };
+  return html`
+    <${PageHeader} title="Namespaces"
+      description="Settings for the keys with a prefix. The longest matching prefix applies.">
+      <${Button} kind="primary" icon="plus" onClick=${() => edit()}>New namespace<//>
+    <//>
+    <${Card}>
+      <${Loaded} resource=${resource}>
+        ${(namespaces) =>
+          namespaces.length
+            ? html`<${Table} rows=${namespaces} rowKey=${({ prefix }) => prefix} columns=${columns} />`
+            : html`<${Empty} icon="namespaces" title="No namespaces">All keys use the default settings.<//>`}
+      <//>
+    <//>`;
+}
+
+function NamespaceForm({ namespace, all, onSaved }) {
+  const old = namespace ?? {};
+  const wasStrong = old.consistency === 'strong';
+  const [consistency, setConsistency] = useState(old.consistency ?? '');
+
+  async function save({ prefix: typed, ttl, sloppy, indexes, ...settings }) {
+    const prefix = old.prefix ?? fromDisplay(typed);
+    if (!namespace && all.some((other) => other.prefix === prefix)) throw new Error('This namespace already exists.');
+    const pointers = indexes
+      .split('\n')
+      .map((line) => line.trim())
+      .filter(Boolean);
+    await send('PUT', pathOf(prefix), {
+      ...Object.fromEntries(Object.entries(settings).filter(([, value]) => value)),
+      ttl_ms: parseDuration(ttl),
+      sloppy: sloppy ? sloppy === 'true' : undefined,
+      indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : undefined,
+    });
+    toast('Saved the namespace');
+    onSaved();
+  }
+  const select = (label, name, options, hint) => html`
+    <${Field} label=${label} hint=${hint}>
+      <${Select} name=${name} options=${[DEFAULT, ...options]} selected=${String(old[name] ?? '')} />
+    <//>`;
+  const quorum = (label, name) => html`
+    <${Field} label=${label} name=${name} defaultValue=${old[name]} placeholder="Default"
+      pattern="[0-9]+|one|quorum|all"
+      title="A number, one, quorum or all" />`;
+
+  return html`
+    <${Dialog} title=${namespace ? `Edit ${nameOf(old.prefix)}` : 'New namespace'} action="Save" onSubmit=${save}>
+      ${!namespace && html`<${Field} label="Key prefix" name="prefix" class="mono" placeholder="Empty for all keys" />`}
+      <${Field} label="Consistency">
+        <${Select} name="consistency" disabled=${wasStrong} value=${consistency}
+          onInput=${(event) => setConsistency(event.target.value)}
+          options=${[
+            ['', 'Eventual, unless inside a strong namespace'],
+            ['strong', 'Strong'],
+          ]} />
+      <//>
+      ${consistency === 'strong' && !wasStrong && html`
+        <${Notice} tone="warning">
+          Strong consistency needs a prefix without keys, and also applies to all longer prefixes.
+          <label class="check"><input type="checkbox" required />I understand that this cannot be undone</label>
+        <//>`}
+      ${consistency !== 'strong' && html`
+        <div class="field-row">${quorum('Read quorum', 'r')}${quorum('Write quorum', 'w')}</div>
+        <div class="field-row">
+          ${select('Conflicts', 'conflicts', ['auto', 'siblings', 'newest'])}
+          ${select('Sloppy quorums', 'sloppy', ['true', 'false'])}
+        </div>`}
+      <div class="field-row">
+        ${select('Plain writes', 'blind_writes', ['overwrite', 'sibling', 'reject'])}
+        ${select('Compression', 'compression', ['none', 'lz4', 'zstd'])}
+      </div>
+      <${Field} label="Default TTL" name="ttl" pattern=${DURATION_PATTERN} placeholder="None"
+        hint="For example 30s, 10m or 7d."
+        defaultValue=${old.ttl_ms && duration(old.ttl_ms)} />
+      <${Field} label="Indexes"
+        hint=${`One JSON Pointer per line, such as /city, or ${WHOLE_VALUE} for the whole value.`}>
+        <textarea name="indexes" rows="2" spellcheck=${false} defaultValue=${indexesOf(old).join('\n')} />
+      <//>
+    <//>`;
+}

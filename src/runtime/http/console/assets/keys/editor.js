@@ -1,0 +1,124 @@
+// The dialog that creates, edits or uploads a value. Every write is conditional, so it cannot overwrite a change that
+// the user has not seen.
+
+import { fromDisplay, fromText, toDisplay } from '../lib/bytes.js';
+import { Dialog, toast } from '../lib/dialogs.js';
+import { DURATION_PATTERN, relative } from '../lib/format.js';
+import { indented, isJson, isObjectOrArray } from '../lib/json.js';
+import { html, useEffect, useMemo, useState } from '../lib/view.js';
+import { Button, Choice, Field, Notice } from '../lib/widgets.js';
+import { readKey, remainingTtl, writeKey } from './store.js';
+import { asText, Value } from './value.js';
+
+/**
+ * `entry` is the result of `readKey`, and `sibling` the value to start from. Without them, the dialog creates a key
+ * below `prefix`. `source` is `Text` or `File`.
+ */
+export function Editor({ entry, sibling, prefix, source: initialSource = 'Text', onSaved }) {
+  const original = sibling ? asText(sibling.bytes) : '';
+  const [source, setSource] = useState(original === null ? 'File' : initialSource);
+  // The state of the key that the last attempt found instead of the expected one.
+  const [conflict, setConflict] = useState(null);
+  const [progress, setProgress] = useState(null);
+  const cancellation = useMemo(() => new AbortController(), []);
+  useEffect(() => () => cancellation.abort(), []);
+
+  async function save(fields) {
+    const key = entry?.key ?? fromDisplay(fields.key);
+    const { blob, contentType } = source === 'File' ? fileOf(fields) : textOf(fields, original);
+    const ttl = fields.ttl || (sibling && remainingTtl(sibling));
+    const options = {
+      contentType,
+      ttl,
+      metadata: sibling?.metadata,
+      signal: cancellation.signal,
+      onProgress: setProgress,
+    };
+    try {
+      await writeKey(key, conflict?.key === key ? conflict : entry, blob, options);
+    } catch (error) {
+      if (error.status !== 412) throw error;
+      setConflict(await readKey(key));
+      throw new Error(`Nothing was saved, because the key ${entry || conflict ? 'has changed' : 'already exists'}.`);
+    } finally {
+      setProgress(null);
+    }
+    toast(`Saved ${toDisplay(key)}`);
+    onSaved(key);
+  }
+
+  function suggestKey({
+    target: {
+      form,
+      files: [file],
+    },
+  }) {
+    const { key } = form.elements;
+    if (file && key?.value === toDisplay(prefix ?? '')) key.value += toDisplay(fromText(file.name));
+  }
+
+  const keptExpiry = sibling && (sibling.expires_at ? `Keep: ${relative(sibling.expires_at)}` : 'Keep: never');
+  return html`
+    <${Dialog} title=${entry ? `Edit ${toDisplay(entry.key)}` : 'New key'} size="wide" onSubmit=${save}
+      action=${conflict ? 'Overwrite' : 'Save'} kind=${conflict ? 'danger' : 'primary'}>
+      ${!entry && html`
+        <${Field} label="Key" name="key" class="mono" required defaultValue=${toDisplay(prefix)}
+          onInput=${() => setConflict(null)}
+          hint=${'A slash separates folders. Write other bytes as \\xNN.'} />`}
+      ${original !== null && html`
+        <div class="actions spread">
+          <${Choice} label="Source" options=${['Text', 'File']} value=${source} onChange=${setSource} />
+          ${source === 'Text' && html`<${Button} onClick=${indent}>Indent JSON<//>`}
+        </div>`}
+      <div hidden=${source !== 'Text'}>
+        <${Field} label="Value">
+          <textarea name="text" rows=${conflict ? 6 : 12} spellcheck=${false} autofocus=${Boolean(entry)}
+            defaultValue=${original ?? ''} />
+        <//>
+      </div>
+      ${source === 'File' && html`<${Field} label="File" name="file" type="file" required onChange=${suggestKey} />`}
+      <div class="field-row">
+        <${Field} key=${source} label="Content type" name="contentType" placeholder="Automatic" maxlength="255"
+          defaultValue=${source === 'Text' ? sibling?.content_type : undefined} />
+        <${Field} label="Expires in" name="ttl" pattern="${DURATION_PATTERN}|none"
+          placeholder=${keptExpiry ?? 'Namespace default'}
+          hint="For example 30s, 10m, 7d or none." />
+      </div>
+      ${progress !== null && html`<progress aria-label="Upload" value=${progress} />`}
+      ${conflict && html`<${Conflict} current=${conflict} />`}
+    <//>`;
+}
+
+const Conflict = ({ current: { key, siblings } }) => html`
+  <${Notice} tone="warning">
+    ${siblings.length
+      ? 'The key now contains the following. Overwrite replaces it with your value.'
+      : 'The key was deleted. Overwrite creates it again.'}
+  <//>
+  ${siblings.map((sibling) => html`<${Value} key=${sibling.id} entryKey=${key} sibling=${sibling} />`)}`;
+
+function indent(event) {
+  const area = event.currentTarget.form.elements.text;
+  if (isJson(area.value))
+    area.value = indented(area.value)
+      .map(({ text }) => text)
+      .join('');
+  else toast('The value is not valid JSON.', 'warning');
+}
+
+function fileOf({ file, contentType }) {
+  return { blob: file, contentType: contentType || file.type || 'application/octet-stream' };
+}
+
+function textOf({ text, contentType }, original) {
+  // A text area converts all line endings, so restore those of the original.
+  const withNewlines = (some) => some.replace(/\r\n?/g, '\n');
+  const edited = withNewlines(text);
+  const content =
+    edited === withNewlines(original) ? original : original.includes('\r\n') ? edited.replaceAll('\n', '\r\n') : edited;
+  if (/^application\/json\b/i.test(contentType) && content !== original && !isJson(content)) {
+    throw new Error('The value is not valid JSON. Correct it, or change the content type.');
+  }
+  const detected = isObjectOrArray(content) ? 'application/json' : 'text/plain; charset=utf-8';
+  return { blob: new Blob([content]), contentType: contentType || detected };
+}

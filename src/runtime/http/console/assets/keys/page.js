@@ -1,0 +1,220 @@
+// The key browser: a live listing of one prefix or of a search by value, beside the selected key.
+
+import { can, prefixesWith } from '../lib/api.js';
+import { fromDisplay, toDisplay } from '../lib/bytes.js';
+import { openDialog } from '../lib/dialogs.js';
+import { counted, size } from '../lib/format.js';
+import { link, navigate } from '../lib/route.js';
+import { html, sleep, useEffect, useMemo, useRef, useResource, useState, useStore, visible } from '../lib/view.js';
+import { Badge, Button, Card, Empty, Icon, Loaded, PageHeader } from '../lib/widgets.js';
+import { KeyDetail } from './detail.js';
+import { Editor } from './editor.js';
+import { conditionsOf, FindForm } from './find.js';
+import { findKeys, folderOf, listFolder, readKey, watch } from './store.js';
+
+const RECONNECT_MS = 2000;
+
+/** Returns the folder that contains `key`. */
+const parentOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
+
+export function KeysPage({ parameters: { prefix = '', key, where }, monitor }) {
+  const [isFinding, setFinding] = useState(Boolean(where));
+  const [isPaused, setPaused] = useState(false);
+  const extent = useMemo(() => ({ pages: 1 }), [prefix, where]);
+  const mayList = can('read', prefix);
+  const listing = useResource(() => list(prefix, where, extent.pages), [extent, mayList]);
+  const selected = useResource(async () => (key ? readKey(key) : null), [key]);
+
+  // A search may scan all keys, so it is not repeated for every change.
+  const isLive = useWatch(mayList && !isPaused ? prefix : null, (event) => {
+    if (!event.key || event.key === key) selected.reload();
+    if (!where && affects(event, listing.data, prefix)) listing.reload();
+  });
+  function refresh() {
+    listing.reload();
+    selected.reload();
+  }
+  function create(source) {
+    const onSaved = (saved) => {
+      navigate('keys', { prefix: can('read', parentOf(saved)) ? parentOf(saved) : prefix, key: saved });
+      refresh();
+    };
+    const start = can('write', prefix) ? prefix : prefixesWith('write')[0];
+    openDialog(html`<${Editor} prefix=${start} source=${source} onSaved=${onSaved} />`);
+  }
+  function toggleFind() {
+    setFinding(!isFinding && !where);
+    navigate('keys', { prefix, key });
+  }
+  function find(conditions) {
+    if (conditions === where) listing.reload();
+    else navigate('keys', { prefix, where: conditions });
+  }
+  function loadMore() {
+    extent.pages++;
+    listing.reload();
+  }
+
+  const showsForm = mayList && (isFinding || Boolean(where));
+  return html`
+    <${PageHeader} title="Keys">
+      <${Button} icon="search" disabled=${!mayList} aria-pressed=${showsForm} onClick=${toggleFind}>Find by value<//>
+      ${prefixesWith('write').length > 0 && html`
+        <${Button} onClick=${() => create('File')}>Upload<//>
+        <${Button} kind="primary" icon="plus" onClick=${() => create('Text')}>New key<//>`}
+    <//>
+    ${showsForm && html`<${FindForm} key=${where} where=${where ?? ''} onFind=${find} />`}
+    <div class="browser ${key ? 'has-selection' : ''}">
+      <section class="card key-list" aria-label="Key list">
+        <${PrefixBar} prefix=${prefix} where=${where}>
+          ${mayList && !where && html`
+            <button type="button" class="live ${isLive ? 'on' : ''}" aria-pressed=${!isPaused} title="Live updates"
+              onClick=${() => setPaused(!isPaused)}>${isPaused ? 'Paused' : isLive ? 'Live' : 'Connecting'}</button>`}
+        <//>
+        <${Loaded} resource=${listing}>
+          ${(data) => html`
+            <${Entries} ...${data} prefix=${prefix} where=${where} selected=${key} onMore=${loadMore} />`}
+        <//>
+      </section>
+      <div class="stack selection">
+        ${key
+          ? html`<${KeyDetail} key=${key} entryKey=${key} resource=${selected} nodes=${monitor.data?.nodes}
+              backLink=${link('keys', { prefix, where })} onChange=${refresh} />`
+          : html`
+            <${Card}>
+              <${Empty} icon="keys" title="No key selected">Select a key to see its value and its replicas.<//>
+            <//>`}
+      </div>
+    </div>`;
+}
+
+async function list(prefix, where, pages) {
+  if (can('read', prefix)) return where ? findKeys(prefix, conditionsOf(where), pages) : listFolder(prefix, pages);
+  const granted = [...new Set(prefixesWith('read'))].sort();
+  return { entries: granted.map((key) => ({ key, isFolder: true })), isRestricted: true };
+}
+
+/** Returns false for a write inside a listed folder, and for a key beyond the listed ones. */
+function affects({ type, key }, listing, prefix) {
+  if (!key || !listing) return true;
+  const folder = folderOf(key, prefix);
+  if (listing.hasMore && (folder ?? key) > listing.entries.at(-1)?.key) return false;
+  return type === 'delete' || !folder || !listing.entries.some((entry) => entry.key === folder);
+}
+
+/**
+ * Calls `onEvent` for each change below `prefix`, unless that is null. Every connection starts with an event without
+ * a key, after which anything may have changed. Returns whether the watch is established.
+ */
+function useWatch(prefix, onEvent) {
+  const [isLive, setLive] = useState(false);
+  const handler = useRef();
+  handler.current = onEvent;
+  // Browsers allow six connections per host, so hidden tabs must release theirs.
+  const isVisible = useStore(visible);
+  useEffect(() => {
+    if (prefix === null || !isVisible) return undefined;
+    const controller = new AbortController();
+    (async () => {
+      while (!controller.signal.aborted) {
+        const attempt = new AbortController();
+        try {
+          for await (const event of watch(prefix, AbortSignal.any([controller.signal, attempt.signal]))) {
+            if (event.type === 'synced') setLive(true);
+            if (event.key || event.type === 'synced') handler.current(event);
+            // The server is about to send every key. A new connection sends none.
+            if (event.type === 'reset') break;
+          }
+        } catch {
+          // The indicator shows that the watch is down, and the listing reports the node's errors.
+        }
+        attempt.abort();
+        if (!controller.signal.aborted) setLive(false);
+        await sleep(RECONNECT_MS);
+      }
+    })();
+    return () => {
+      controller.abort();
+      setLive(false);
+    };
+  }, [prefix, isVisible]);
+  return isLive;
+}
+
+function PrefixBar({ prefix, where, children }) {
+  const input = useRef();
+  useEffect(() => {
+    input.current.value = toDisplay(prefix);
+  }, [prefix]);
+  useEffect(() => {
+    function focusOnSlash(event) {
+      if (event.key !== '/' || event.target.closest('input, textarea, select, dialog')) return;
+      event.preventDefault();
+      input.current.focus();
+    }
+    addEventListener('keydown', focusOnSlash);
+    return () => removeEventListener('keydown', focusOnSlash);
+  }, []);
+  function submit(event) {
+    event.preventDefault();
+    navigate('keys', { prefix: fromDisplay(input.current.value), where });
+  }
+  const parts = prefix.match(/[^/]*\/|[^/]+/g) ?? [];
+  return html`
+    <form class="prefix-bar" onSubmit=${submit}>
+      <input ref=${input} class="mono" aria-label="Key prefix" aria-keyshortcuts="/" placeholder="Go to prefix"
+        spellcheck=${false} />
+      <div>
+        <nav aria-label="Folders">
+          <a href=${link('keys', { where })}>All keys</a>
+          ${parts.map((part, index) => html`
+            <a href=${link('keys', { prefix: parts.slice(0, index + 1).join(''), where })}>${toDisplay(part)}</a>`)}
+        </nav>
+        ${children}
+      </div>
+    </form>`;
+}
+
+function moveFocus(event) {
+  const sibling = { ArrowDown: 'nextElementSibling', ArrowUp: 'previousElementSibling' }[event.key];
+  if (!sibling) return;
+  event.preventDefault();
+  event.target.closest('li')?.[sibling]?.firstElementChild.focus();
+}
+
+function Entries({ entries, hasMore, plan, isRestricted, prefix, where, selected, onMore }) {
+  if (entries.length === 0 && !hasMore) {
+    if (where)
+      return html`<${Empty} icon="search" title="No matches">No value below this prefix meets all conditions.<//>`;
+    return html`
+      <${Empty} icon="folder" title="No keys">
+        ${prefix ? 'No key starts with this prefix.' : 'The cluster is empty.'}
+      <//>`;
+  }
+  const folders = entries.filter((entry) => entry.isFolder).length;
+  const counts = [
+    [folders, 'folder'],
+    [entries.length - folders, 'key'],
+  ].filter(([count]) => count);
+  const hidden = isRestricted ? 0 : parentOf(prefix).length;
+  return html`
+    <ul class="entries" onKeyDown=${moveFocus}>
+      ${entries.map(({ key, isFolder, size: bytes, siblings }) => html`
+        <li key=${key}>
+          <a href=${link('keys', isFolder ? { prefix: key } : { prefix, where, key })} title=${toDisplay(key)}
+            aria-current=${!isFolder && key === selected ? 'true' : undefined}>
+            <${Icon} name=${isFolder ? 'folder' : 'file'} />
+            <span class="mono">${toDisplay(key.slice(hidden) || key)}</span>
+            ${siblings > 1 && html`<${Badge} tone="warning">${siblings} siblings<//>`}
+            ${!isFolder && html`<small>${size(bytes)}</small>`}
+          </a>
+        </li>`)}
+    </ul>
+    <footer>
+      <small>
+        ${isRestricted ? 'You can read only these prefixes.' : counts.map((count) => counted(...count)).join(', ')}
+        ${plan && (plan === 'index' ? ' · found with an index' : ' · found by a scan')}
+      </small>
+      ${hasMore && html`<${Button} onClick=${onMore}>Load more<//>`}
+    </footer>`;
+}

@@ -1,0 +1,214 @@
+// Reads, writes, lists and watches keys through the HTTP API. Keys and values are byte strings.
+
+import { ApiError, get, request, send, sendsCredentials, serverNow, upload, urlOf } from '../lib/api.js';
+import { fromArray, fromField, fromText, toArray, toPercent } from '../lib/bytes.js';
+import { queryOf } from '../lib/route.js';
+
+const SIBLINGS_JSON = 'application/vnd.dunlin.siblings+json';
+
+/** Larger files are streamed with PUT. Smaller values use `/batch`, whose JSON can carry any key and any metadata. */
+const MAX_BATCH_VALUE_BYTES = 1 << 20;
+
+const PAGE_KEYS = 200;
+
+/** The most requests for one page of a listing. Skipping a large folder takes one request. */
+const MAX_PAGE_REQUESTS = 20;
+
+/** Browsers remove these two keys from a path, however they are escaped. */
+export const fitsInPath = (key) => key !== '.' && key !== '..';
+
+const pathOf = (key, parameters = {}) => `kv/${toPercent(key)}${queryOf(parameters)}`;
+
+/**
+ * Returns `{key, context, revision, isStrong, siblings}`. A key without a value has no siblings. A sibling has the
+ * fields of the API, and its value as `bytes` unless it is too large for the response. A sibling that `context` does
+ * not cover has its own `context`.
+ */
+export async function readKey(key) {
+  const withBytes = (sibling) => ({ ...sibling, bytes: fromField(sibling, 'value') });
+  if (!fitsInPath(key)) {
+    const { items } = await get(`kv${queryOf({ prefix: key, limit: 1, values: true })}`);
+    const item = items.find((candidate) => fromField(candidate, 'key') === key);
+    const siblings = item ? (item.versions ?? [item]) : [];
+    return { key, context: item?.context, revision: item?.revision, siblings: siblings.map(withBytes) };
+  }
+  const response = await request('GET', pathOf(key), { headers: { Accept: SIBLINGS_JSON } });
+  const { context, siblings, truncated } = await response.json();
+  const isStrong = response.headers.get('Dunlin-Consistency') === 'strong';
+  const revision = response.headers.get('Dunlin-Revision');
+  const entry = { key, context, revision, isStrong, siblings: siblings.map(withBytes) };
+  return truncated ? withAllContexts(entry) : entry;
+}
+
+/** The context of a truncated response covers only the included values, so a write with it would keep the others. */
+async function withAllContexts(entry) {
+  const headers = { 'If-Match': `"${entry.context}"` };
+  const head = (parameters) => request('HEAD', pathOf(entry.key, parameters), { headers, accept: [409] });
+  const whole = await head();
+  if (whole.ok) return { ...entry, context: whole.headers.get('Dunlin-Context') };
+  for (const sibling of entry.siblings.filter(({ truncated }) => truncated)) {
+    sibling.context = (await head({ sibling: sibling.id })).headers.get('Dunlin-Context');
+  }
+  return entry;
+}
+
+/** Returns the first `length` bytes of a sibling. */
+export async function readStart(key, sibling, length) {
+  const headers = { Range: `bytes=0-${length - 1}` };
+  const response = await request('GET', pathOf(key, { sibling: sibling.id }), { headers });
+  return fromArray(new Uint8Array(await response.arrayBuffer()).subarray(0, length));
+}
+
+async function readBlob(key, sibling) {
+  if (sibling.bytes !== undefined) return new Blob([toArray(sibling.bytes)]);
+  // The transfer of a large value may take longer than the default timeout.
+  const { signal } = new AbortController();
+  return (await request('GET', pathOf(key, { sibling: sibling.id }), { signal })).blob();
+}
+
+export async function download(key, sibling, name) {
+  const anchor = Object.assign(document.createElement('a'), { download: name });
+  if (sibling.bytes === undefined && !sendsCredentials()) {
+    // The browser streams a link to disk, but cannot add an `Authorization` header to it.
+    anchor.href = urlOf(pathOf(key, { sibling: sibling.id }));
+  } else {
+    // A blob URL has the origin of the console, so it must not have a type that the browser would render.
+    anchor.href = URL.createObjectURL(new Blob([await readBlob(key, sibling)], { type: 'application/octet-stream' }));
+    setTimeout(() => URL.revokeObjectURL(anchor.href), 60_000);
+  }
+  anchor.click();
+}
+
+/** Returns the `ttl` with which a rewritten value keeps the expiry of `sibling`. */
+export function remainingTtl({ expires_at }) {
+  return expires_at ? `${Math.max(Math.ceil((Date.parse(expires_at) - serverNow()) / 1000), 1)}s` : 'none';
+}
+
+async function runInBatch(op, key, fields) {
+  const {
+    results: [result],
+  } = await send('POST', 'batch', { ops: [{ op, key_b64: btoa(key), ...fields }] });
+  if (result.status >= 300) throw new ApiError({ ...result.problem, status: result.status });
+}
+
+/**
+ * Writes a `Blob`. `base` is the result of `readKey` that the write replaces, or undefined for a new key. Fails with
+ * status 412 if the key is no longer in that state.
+ */
+export async function writeKey(key, base, blob, options) {
+  await put(key, base, blob, options);
+  await deleteUncovered(key, base?.siblings ?? []);
+}
+
+async function put(key, base, blob, { contentType, ttl, metadata = {}, signal, onProgress }) {
+  const etag = base?.siblings.length ? `"${base.context}"` : undefined;
+  if (blob.size <= MAX_BATCH_VALUE_BYTES) {
+    const value = fromArray(new Uint8Array(await blob.arrayBuffer()));
+    const condition = etag ? { if_match: etag } : { if_none_match: '*' };
+    return runInBatch('put', key, { value_b64: btoa(value), content_type: contentType, ttl, metadata, ...condition });
+  }
+  if (!fitsInPath(key))
+    throw new ApiError({ detail: 'A browser cannot send a large value to this key. Use dunlin put.' });
+  const headers = { 'Content-Type': contentType, ...(etag ? { 'If-Match': etag } : { 'If-None-Match': '*' }) };
+  for (const [name, value] of Object.entries(metadata)) headers[`Dunlin-Meta-${name}`] = fromText(value);
+  return upload(pathOf(key, { ttl }), blob, { headers, signal, onProgress });
+}
+
+/** Deletes the values in a result of `readKey`. Fails with status 412 if the key has changed. */
+export async function deleteKey({ key, context, siblings }) {
+  await runInBatch('delete', key, { if_match: `"${context}"` });
+  await deleteUncovered(key, siblings);
+}
+
+async function deleteUncovered(key, siblings) {
+  for (const { context } of siblings) if (context) await runInBatch('delete', key, { context });
+}
+
+/** Discards all values of `base` except `kept`. Fails with status 412 if the key has changed. */
+export async function keepSibling(base, kept) {
+  // A value outside the key's context survives a delete, and need not pass through the browser.
+  if (kept.context) return deleteKey({ ...base, siblings: base.siblings.filter((sibling) => sibling !== kept) });
+  const options = { contentType: kept.content_type, ttl: remainingTtl(kept), metadata: kept.metadata };
+  return writeKey(base.key, base, await readBlob(base.key, kept), options);
+}
+
+/**
+ * Returns the `primaries` of a key. For an eventual key, each one that responds to a traced read has the ids of
+ * its `versions`.
+ */
+export async function readReplicas({ key, isStrong }) {
+  const placement = await get(`cluster/ring/${toPercent(key)}`);
+  const up = placement.primaries.filter((node) => node.up).length;
+  if (isStrong || up === 0) return placement;
+  const path = pathOf(key, { r: up, sloppy: 'false', explain: 1 });
+  const response = await request('HEAD', path, { accept: [404, 409, 503, 504] });
+  const { coordinator, replicas = [] } = JSON.parse(response.headers.get('Dunlin-Explain')) ?? {};
+  const callTo = (name) => replicas.find((call) => call.node === name && call.asked === 'state');
+  const versionsOf = (name) => callTo(callTo(name)?.answer === 'same' ? coordinator : name)?.versions;
+  return { ...placement, primaries: placement.primaries.map((node) => ({ ...node, versions: versionsOf(node.name) })) };
+}
+
+/** Returns the folder below `prefix` that contains `key`, or undefined. A folder ends with a slash. */
+export function folderOf(key, prefix) {
+  const slash = key.indexOf('/', prefix.length);
+  return slash < 0 ? undefined : key.slice(0, slash + 1);
+}
+
+/** Returns `{entries, hasMore}` with the keys and folders directly below `prefix`, in byte order. */
+export async function listFolder(prefix, pages) {
+  const entries = [];
+  let position = {};
+  for (let sent = 0; position && sent < pages * MAX_PAGE_REQUESTS && entries.length < pages * PAGE_KEYS; sent++) {
+    const { items, next } = await get(`kv${queryOf({ prefix, limit: PAGE_KEYS, ...position })}`);
+    for (const item of items) {
+      const key = fromField(item, 'key');
+      const folder = folderOf(key, prefix);
+      if (!folder) entries.push({ ...item, key });
+      else if (folder !== entries.at(-1)?.key) entries.push({ key: folder, isFolder: true });
+    }
+    const last = entries.at(-1);
+    // `0` is the byte after `/`, so this start skips the rest of the folder.
+    const afterFolder = items.length && last.isFolder && `${last.key.slice(0, -1)}0`;
+    position = next && (afterFolder ? { start: afterFolder } : { cursor: next });
+  }
+  return { entries, hasMore: Boolean(position) };
+}
+
+/** Returns `{entries, hasMore, plan}` with the keys below `prefix` that match `where`, which is JSON text. */
+export async function findKeys(prefix, where, pages) {
+  const entries = [];
+  let page = {};
+  for (let sent = 0; sent < pages * MAX_PAGE_REQUESTS && entries.length < pages * PAGE_KEYS; sent++) {
+    const fields = JSON.stringify({ prefix_b64: btoa(prefix), limit: PAGE_KEYS, cursor: page.next });
+    const body = `${fields.slice(0, -1)},"where":${where}}`;
+    page = await (await request('POST', 'query', { headers: { 'Content-Type': 'application/json' }, body })).json();
+    entries.push(...page.items.map((item) => ({ ...item, key: fromField(item, 'key') })));
+    if (!page.next) break;
+  }
+  return { entries, hasMore: Boolean(page.next), plan: page.plan };
+}
+
+/**
+ * Yields the Server-Sent Events for `prefix` as `{type, key}`, until the stream ends or `signal` closes it.
+ * `EventSource` is unsuitable, because it cannot send an `Authorization` header.
+ */
+export async function* watch(prefix, signal) {
+  const response = await request('GET', `watch${queryOf({ prefix })}`, { signal });
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = '';
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const events = (rest + chunk.value).split('\n\n');
+    rest = events.pop();
+    for (const event of events) {
+      const field = (name) =>
+        event
+          .split('\n')
+          .find((line) => line.startsWith(`${name}:`))
+          ?.slice(name.length + 1)
+          .trim();
+      const type = field('event');
+      if (type === 'put' || type === 'delete') yield { type, key: fromField(JSON.parse(field('data')), 'key') };
+      else if (type) yield { type };
+    }
+  }
+}

@@ -1,0 +1,140 @@
+// Requests to the node that served the page, and the user's session.
+
+import { fromPercent, fromText } from './bytes.js';
+import { Store } from './view.js';
+
+const BASE = new URL('..', location.href).href;
+const DEFAULT_TIMEOUT_MS = 60_000;
+const STORAGE_KEY = `dunlin-authorization ${BASE}`;
+const ROLES = ['metrics', 'read', 'write', 'admin'];
+
+/** `{caller}` with the response of `/whoami`, or `{needsLogin, error}`, or `{}` until the node has responded. */
+export const session = new Store({});
+
+let authorization = sessionStorage.getItem(STORAGE_KEY);
+let clockOffsetMs = 0;
+
+/** An error response. `status` is 0 if the node did not respond. */
+export class ApiError extends Error {
+  constructor({ status = 0, code, detail, title }) {
+    const message = detail ?? title ?? `the server responded with status ${status}`;
+    super(message[0].toUpperCase() + message.slice(1));
+    Object.assign(this, { status, code });
+  }
+}
+
+export const urlOf = (path) => BASE + path;
+export const sendsCredentials = () => authorization !== null;
+
+/** Returns the node's time in milliseconds, to within about a second. The browser's clock may be wrong. */
+export const serverNow = () => Date.now() + clockOffsetMs;
+
+/** `X-Requested-With` makes the node omit the `Basic` challenge, which would open the browser's login dialog. */
+const commonHeaders = () => ({ 'X-Requested-With': 'console', ...(authorization && { Authorization: authorization }) });
+
+function noResponse(method) {
+  const outcome = method === 'GET' || method === 'HEAD' ? '' : ' The change may or may not have been made.';
+  return new ApiError({ detail: `The node did not respond.${outcome}` });
+}
+
+function errorOf(status, body, sentAuthorization) {
+  let problem = {};
+  try {
+    problem = JSON.parse(body);
+  } catch {
+    // A HEAD response has no body, and a proxy may respond with HTML.
+  }
+  const error = new ApiError({ ...problem, status });
+  if (status === 401 && (sentAuthorization ?? null) === authorization) {
+    const hadCredentials = sendsCredentials();
+    setAuthorization(null);
+    session.set({ needsLogin: true, error: hadCredentials ? error : undefined });
+  }
+  return error;
+}
+
+/** Returns the `Response`. Throws an `ApiError` unless its status is a success or is listed in `accept`. */
+export async function request(method, path, { headers, body, signal, accept = [] } = {}) {
+  // A browser would drop the segment, and so turn the namespace `.` into the namespace of all keys.
+  if (/\/\.\.?$/.test(path)) throw new ApiError({ detail: 'A browser cannot send this name. Use the command line.' });
+  headers = { ...commonHeaders(), ...headers };
+  signal ??= AbortSignal.timeout(DEFAULT_TIMEOUT_MS);
+  const response = await fetch(urlOf(path), { method, headers, body, signal, cache: 'no-store' }).catch(() => {
+    throw noResponse(method);
+  });
+  const date = Date.parse(response.headers.get('Date'));
+  // The header has whole seconds, so a small difference is only rounding.
+  if (date) clockOffsetMs = Math.abs(date - Date.now()) > 2000 ? date - Date.now() : 0;
+  if (response.ok || accept.includes(response.status)) return response;
+  throw errorOf(response.status, await response.text(), headers.Authorization);
+}
+
+export const get = async (path, options) => (await request('GET', path, options)).json();
+
+/** Sends `body` as JSON, and returns the JSON response, if any. */
+export async function send(method, path, body) {
+  const headers = { 'Content-Type': 'application/json' };
+  const response = await request(method, path, { headers, body: body && JSON.stringify(body) });
+  return response.status === 204 ? undefined : response.json();
+}
+
+/** Sends a `Blob` with PUT, and reports the sent fraction. `fetch` cannot report the progress of an upload. */
+export function upload(path, blob, { headers, signal, onProgress }) {
+  return new Promise((resolve, reject) => {
+    const xhr = new XMLHttpRequest();
+    headers = { ...commonHeaders(), ...headers };
+    xhr.open('PUT', urlOf(path));
+    for (const [name, value] of Object.entries(headers)) xhr.setRequestHeader(name, value);
+    xhr.upload.onprogress = (event) => onProgress?.(event.loaded / event.total);
+    xhr.onerror = xhr.onabort = () => reject(noResponse('PUT'));
+    xhr.onload = () =>
+      xhr.status < 300 ? resolve() : reject(errorOf(xhr.status, xhr.responseText, headers.Authorization));
+    signal?.addEventListener('abort', () => xhr.abort());
+    xhr.send(blob);
+  });
+}
+
+function setAuthorization(value) {
+  authorization = value;
+  if (value === null) sessionStorage.removeItem(STORAGE_KEY);
+  else sessionStorage.setItem(STORAGE_KEY, value);
+}
+
+/** Reads the caller's current permissions. */
+export async function refreshSession() {
+  const sent = authorization;
+  try {
+    const caller = await get('whoami');
+    if (sent === authorization) session.set({ caller });
+  } catch (error) {
+    // A 401 has already ended the session. After other errors, the known permissions remain the best guess.
+    if (error.status !== 401 && !session.value.caller) session.set({ error });
+  }
+}
+
+/** Signs in with `{token}` or `{name, password}`. Throws if the node rejects them. */
+export async function signIn({ token, name, password }) {
+  const value = token ? `Bearer ${fromText(token.trim())}` : `Basic ${btoa(fromText(`${name}:${password}`))}`;
+  const caller = await get('whoami', { headers: { Authorization: value } });
+  setAuthorization(value);
+  session.set({ caller });
+}
+
+export function signOut() {
+  setAuthorization(null);
+  // Reloading removes the keys and values from the page's memory.
+  location.replace(location.pathname);
+}
+
+export const isAnonymous = () => session.value.caller?.name === 'anonymous';
+
+/** Returns the key prefixes for which the user has `role`. */
+export function prefixesWith(role) {
+  const grants = (session.value.caller?.grants ?? []).filter(
+    (grant) => ROLES.indexOf(grant.role) >= ROLES.indexOf(role),
+  );
+  return grants.map((grant) => fromPercent(grant.prefix ?? ''));
+}
+
+/** Decides only which controls are shown. The node checks every request. */
+export const can = (role, key = '') => prefixesWith(role).some((prefix) => key.startsWith(prefix));

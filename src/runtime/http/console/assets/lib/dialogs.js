@@ -1,0 +1,87 @@
+// Modal dialogs, and the brief messages that confirm an action.
+
+import { Button, Field, Notice } from './widgets.js';
+import { html, Store, useLayoutEffect, useRef, useState, useStore } from './view.js';
+
+const TOAST_MS = 5000;
+
+const current = new Store(null);
+const message = new Store(null);
+let dialogsOpened = 0;
+
+/** Shows an element that renders a `Dialog`, in place of any open one. */
+export const openDialog = (element) => current.set({ element, id: ++dialogsOpened });
+
+export function toast(text, tone = 'ok') {
+  const shown = { text, tone };
+  message.set(shown);
+  setTimeout(() => message.value === shown && message.set(null), TOAST_MS);
+}
+
+/** Returns an event handler that runs `action` and shows its error, if any. */
+export const reportingErrors = (action) => () => action().catch((error) => toast(error.message, 'danger'));
+
+export function Overlays() {
+  const [dialog, shown] = [useStore(current), useStore(message)];
+  return html`
+    ${dialog && html`<div key=${dialog.id}>${dialog.element}</div>`}
+    <div class="toast" aria-live="polite">${shown && html`<${Notice} tone=${shown.tone}>${shown.text}<//>`}</div>`;
+}
+
+/**
+ * A modal form. `onSubmit` receives the fields by name. The dialog closes when it succeeds, and shows the error when it
+ * throws. Without `onSubmit`, the dialog can only be closed.
+ */
+export function Dialog({ title, action, kind = 'primary', size = '', onSubmit, children }) {
+  const element = useRef();
+  const isModified = useRef(false);
+  const [{ id }] = useState(current.value);
+  const [{ isBusy, error }, setState] = useState({});
+  useLayoutEffect(() => element.current.showModal(), []);
+
+  async function submit(event) {
+    event.preventDefault();
+    if (isBusy || !onSubmit) return;
+    setState({ isBusy: true });
+    try {
+      await onSubmit(Object.fromEntries(new FormData(event.target)));
+      element.current?.close();
+    } catch (failure) {
+      if (element.current) setState({ error: failure });
+      else toast(failure.message, 'danger');
+    }
+  }
+  // Escape is easy to press by accident, so it does not discard input.
+  const onCancel = (event) => isModified.current && event.preventDefault();
+  const onClose = () => current.value?.id === id && current.set(null);
+  const onKeyDown = (event) =>
+    event.key === 'Enter' && (event.ctrlKey || event.metaKey) && event.currentTarget.requestSubmit();
+
+  return html`
+    <dialog ref=${element} class=${size} aria-label=${title} onCancel=${onCancel} onClose=${onClose}>
+      <form onSubmit=${submit} onInput=${() => (isModified.current = true)} onKeyDown=${onKeyDown}>
+        <h2>${title}</h2>
+        <div class="dialog-body">${children}</div>
+        ${error && html`<${Notice} tone="danger">${error.message}<//>`}
+        <footer class="actions">
+          <${Button} onClick=${() => element.current.close()}>${onSubmit ? 'Cancel' : 'Close'}<//>
+          ${onSubmit && html`<${Button} type="submit" kind=${kind} aria-busy=${isBusy}>${action}<//>`}
+        </footer>
+      </form>
+    </dialog>`;
+}
+
+/** Asks before a destructive action. The focus starts on Cancel. */
+export function confirm({ title, text, action, kind = 'danger', run }) {
+  openDialog(html`<${Dialog} title=${title} action=${action} kind=${kind} onSubmit=${run}><div>${text}</div><//>`);
+}
+
+/** Shows a secret that the node returns only once. */
+export function showSecret({ title, label, secret, text }) {
+  openDialog(html`
+    <${Dialog} title=${title}>
+      <${Field} label=${label} hint=${text}>
+        <textarea readonly rows="4" value=${secret} onFocus=${(event) => event.target.select()} />
+      <//>
+    <//>`);
+}

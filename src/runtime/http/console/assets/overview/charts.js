@@ -1,0 +1,110 @@
+// The live charts, drawn by uPlot from the monitor's history.
+
+import { compact, milliseconds } from '../lib/format.js';
+import { html, useLayoutEffect, useRef, useState } from '../lib/view.js';
+import { Card } from '../lib/widgets.js';
+
+const HEIGHT = 122;
+
+/** The time axis covers at least this many seconds, and grows with the history. */
+const MIN_SECONDS = 60;
+
+// A canvas cannot follow the theme, so these colors suit both the light and the dark one.
+const [TEAL, VIOLET, AMBER, RED] = ['#14a396', '#8b7cf0', '#d9930d', '#e5565b'];
+const AXIS = {
+  stroke: '#7d8898',
+  font: '11px Arial, sans-serif',
+  ticks: { show: false },
+  grid: { stroke: '#7d889826', width: 1 },
+};
+
+/** Each series is the name of a field of the samples, its label and its color. */
+const CHARTS = [
+  {
+    title: 'Requests per second',
+    format: compact,
+    series: [
+      ['reads', 'Reads', TEAL],
+      ['writes', 'Writes', VIOLET],
+      ['other', 'Other', AMBER],
+    ],
+  },
+  {
+    title: 'Latency',
+    format: milliseconds,
+    series: [
+      ['p50', 'Median', TEAL],
+      ['p99', '99th percentile', VIOLET],
+    ],
+  },
+  { title: 'Errors per second', format: compact, series: [['errors', 'Status 5xx', RED]] },
+  { title: 'Pending hints', format: compact, series: [['hints', 'All nodes', AMBER]] },
+];
+
+export const Charts = ({ history }) => html`
+  <div class="charts">${CHARTS.map((chart) => html`<${Chart} ...${chart} history=${history} />`)}</div>`;
+
+function Chart({ title, format, series, history }) {
+  const container = useRef();
+  const plot = useRef();
+  const [hovered, setHovered] = useState(null);
+
+  useLayoutEffect(() => {
+    plot.current = new uPlot(optionsOf(series, format, setHovered), [], container.current);
+    const observer = new ResizeObserver(([{ contentRect }]) =>
+      plot.current.setSize({ width: contentRect.width, height: HEIGHT }),
+    );
+    observer.observe(container.current);
+    return () => {
+      observer.disconnect();
+      plot.current.destroy();
+    };
+  }, []);
+  useLayoutEffect(() => {
+    const fields = ['time', ...series.map(([field]) => field)];
+    plot.current.setData(fields.map((field) => history.map((sample) => sample[field])));
+  }, [history]);
+
+  const sample = history[hovered] ?? history.at(-1);
+  return html`
+    <${Card} title=${title}>
+      <ul class="legend">
+        ${series.map(([field, label, color]) => html`
+          <li>
+            <i class="swatch" style=${{ color }} />${label}
+            <b>${sample[field] === null ? '–' : format(sample[field])}</b>
+          </li>`)}
+      </ul>
+      <div ref=${container} class="plot" aria-hidden="true" />
+    <//>`;
+}
+
+function optionsOf(series, format, onHover) {
+  const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString('en-GB');
+  const lines = series.map(([, , color]) => ({
+    stroke: color,
+    fill: `${color}1a`,
+    width: 1.5,
+    points: { show: false },
+  }));
+  return {
+    width: 300,
+    height: HEIGHT,
+    padding: [8, 16, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false }, sync: { key: 'overview' } },
+    hooks: { setCursor: [(plot) => onHover(plot.cursor.idx)] },
+    scales: {
+      x: {
+        range: ({ data: [times] }) =>
+          times?.length ? [Math.min(times[0], times.at(-1) - MIN_SECONDS), times.at(-1)] : [0, 1],
+      },
+      y: { range: (_, __, max) => [0, max > 0 ? max * 1.15 : 1] },
+    },
+    axes: [
+      { ...AXIS, size: 24, space: 80, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
+      { ...AXIS, size: 58, space: 24, values: (_, ticks) => ticks.map(format) },
+    ],
+    series: [{}, ...lines],
+  };
+}

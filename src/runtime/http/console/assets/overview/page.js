@@ -1,0 +1,90 @@
+// The overview: health, totals, the ring, live charts and the nodes.
+
+import { compact, milliseconds, number, roughly, size } from '../lib/format.js';
+import { html, useMemo } from '../lib/view.js';
+import { Badge, Card, Facts, Icon, Loaded, PageHeader, Table } from '../lib/widgets.js';
+import { Charts } from './charts.js';
+import { assess, isUp } from './health.js';
+import { sum } from './monitor.js';
+import { Ring, Swatch } from './ring.js';
+
+const MAX_NOTES = 5;
+
+export function OverviewPage({ monitor }) {
+  // Once there is data, the console itself reports a failed poll.
+  const resource = monitor.data ? { data: monitor.data } : monitor;
+  return html`
+    <${PageHeader} title="Overview" />
+    <${Loaded} resource=${resource}>
+      ${(data) => html`
+        <div class="stack ${monitor.error ? 'outdated' : ''}">
+          ${!monitor.error && html`<${Health} data=${data} />`}
+          <${Totals} ...${data} />
+          <div class="overview"><${Ring} ...${data} /><${Charts} history=${data.history} /></div>
+          <${Nodes} ...${data} />
+        </div>`}
+    <//>`;
+}
+
+function Health({ data }) {
+  const { tone, sentence, notes } = useMemo(() => assess(data), [data]);
+  return html`
+    <section class="notice health ${tone}" aria-label="Health">
+      <${Icon} name=${tone} />
+      <div>
+        <strong role="status">${sentence}</strong>
+        ${notes.slice(0, MAX_NOTES).map((note) => html`<p>${note}</p>`)}
+        ${notes.length > MAX_NOTES && html`<p>And ${notes.length - MAX_NOTES} more.</p>`}
+      </div>
+    </section>`;
+}
+
+function Totals({ nodes, ring, history }) {
+  const owners = nodes.filter((node) => node.partitions > 0);
+  const reporting = owners.filter((node) => node.report);
+  const total = (field) => sum(reporting.map(({ report }) => report[field]));
+  // Each key is counted once per replica, and the nodes that did not report are extrapolated.
+  const copies =
+    sum(reporting.map((node) => node.partitions - node.report.partitions_filling.length)) / ring.partitions.length;
+  const rate = history.at(-1).total;
+  const items = {
+    'Nodes up': `${owners.filter(isUp).length} of ${owners.length}`,
+    'Replicas per key': ring.replicas,
+    'Keys, estimated': copies ? compact(Math.round(total('keys') / copies)) : '–',
+    'Data per replica': copies ? size(total('record_bytes') / copies) : '–',
+    'Requests per second': rate === null ? '–' : compact(rate),
+  };
+  return html`<div class="card"><${Facts} kind="totals" items=${items} /></div>`;
+}
+
+export function NodeState({ node: { state, report } }) {
+  if (state === 'down') return html`<${Badge} tone="danger">Down<//>`;
+  if (state === 'left') return html`<${Badge}>Stopped<//>`;
+  if (state === 'suspect') return html`<${Badge} tone="warning">Suspect<//>`;
+  if (report?.bootstrap_percent != null) return html`<${Badge} tone="info">Copying ${report.bootstrap_percent}%<//>`;
+  if (report && !report.ready) return html`<${Badge} tone="warning">Not ready<//>`;
+  return html`<${Badge} tone="ok">Up<//>`;
+}
+
+function Nodes({ cluster, nodes }) {
+  const columns = {
+    Node: (node) => html`
+      <div class="node-name"><${Swatch} node=${node} /><b>${node.name}</b></div>
+      <small>${node.addresses.http}${node.partitions === 0 && ' · no partitions'}</small>`,
+    State: (node) => html`<${NodeState} node=${node} />`,
+    Zone: (node) => node.zone || null,
+    'Requests/s': ({ traffic }) => traffic && compact(traffic.total),
+    Keys: ({ report }) => report && number(report.keys),
+    Data: ({ report }) => report && size(report.record_bytes),
+    [cluster.memory ? 'Memory free' : 'Disk free']: ({ report }) => report && size(report.free_bytes),
+    'Clock skew': (node) => (isUp(node) && node.clock_skew_ms !== null ? milliseconds(node.clock_skew_ms) : null),
+    'Hints waiting': ({ hints }) => (hints ? html`<${Badge} tone="warning">${number(hints)}<//>` : 0),
+    Uptime: ({ report }) => report && roughly(report.uptime_ms),
+    Version: (node) => node.version || null,
+  };
+  const numeric = Object.keys(columns).slice(3);
+  return html`
+    <${Card} title="Nodes">
+      <${Table} rows=${nodes} rowKey=${({ id }) => id} columns=${columns} numeric=${numeric} />
+    <//>`;
+}
