@@ -108,7 +108,7 @@ containers:
 fuzz target seconds="600":
     mkdir -p target/corpus/{{target}} && cargo +nightly fuzz run --fuzz-dir tests/fuzz/libfuzzer --target-dir target/fuzz --sanitizer none {{target}} target/corpus/{{target}} tests/fuzz/hostile/seeds/{{target}} -- -max_total_time={{seconds}}
 
-# Test the release binary from outside: conformance, OpenAPI, Python client and guides (needs Python)
+# Test the release binary from outside: conformance, OpenAPI, Python client, console and guides (needs Python and Chromium)
 black-box:
     cargo build --release && tests/black_box.sh
 

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [walkthrough]     (default: all four)
+# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [walkthrough]     (default: all)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
+# The console suite needs Chromium on the PATH or in CHROMIUM. As root on Debian, it installs the package.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -23,6 +24,16 @@ start_cluster() {
     trap 'kill "$cluster" 2> /dev/null || true; wait "$cluster" 2> /dev/null || true; rm -rf "$scratch"' EXIT
     read -r _ url _ < "$scratch/ready" || { cat "$scratch/log" >&2; exit 1; }
     token=$("$DUNLIN_BINARY" token create --role admin --url "$url")
+}
+
+# Prints the path of Chromium or Chrome, after installing it if that is possible.
+find_chromium() {
+    command -v chromium || command -v chromium-browser || command -v google-chrome && return
+    if [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; then
+        apt-get update -qq >&2
+        DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends chromium > /dev/null
+    fi
+    command -v chromium || { echo "install Chromium, or set CHROMIUM to its path" >&2; return 1; }
 }
 
 run() (
@@ -48,6 +59,13 @@ run() (
         "$tools/mypy"
         "$tools/python" -m pytest --quiet
         ;;
+    console)
+        install 'playwright>=1.48,<2'
+        CHROMIUM=${CHROMIUM:-$(find_chromium)}
+        export CHROMIUM
+        "$tools/ruff" check --quiet tests/console
+        "$tools/python" -m pytest --quiet tests/console
+        ;;
     walkthrough)
         PATH="$(dirname "$DUNLIN_BINARY"):$PATH" tests/walkthrough.sh
         ;;
@@ -58,7 +76,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi python-client walkthrough
+[ $# -gt 0 ] || set -- conformance openapi python-client console walkthrough
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"

@@ -1,0 +1,131 @@
+"""A real cluster, and a browser tab with its console."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlencode, urlsplit
+
+from playwright.sync_api import Locator, Page, expect
+
+# Only a failing test waits this long.
+TIMEOUT_SECONDS = 60
+
+# Without the default strong namespace, a cluster starts and changes its layout sooner.
+SINGLE_NODE = ("--nodes", "1", "--consistency", "eventual")
+
+
+@dataclass
+class Response:
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+
+class Cluster:
+    """The nodes of `dunlin dev`. Requests go to the first one, with its admin token."""
+
+    def __init__(self, directory: Path, url: str) -> None:
+        self.directory, self.url = directory, url
+        self.token = (directory / "node1/data/admin-token").read_text().strip()
+
+    def request(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Response:
+        headers = {"Authorization": f"Bearer {self.token}", **(headers or {})}
+        if isinstance(body, dict):
+            body, headers["Content-Type"] = json.dumps(body), "application/json"
+        with closing(http.client.HTTPConnection(urlsplit(self.url).netloc, timeout=TIMEOUT_SECONDS)) as connection:
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            return Response(response.status, response.headers, response.read())
+
+    def get(self, key: str | bytes) -> Response:
+        return self.request("GET", f"/kv/{quote(key)}?timeout=30s")
+
+    def put(self, key: str | bytes, value: Any, headers: dict[str, str] | None = None) -> None:
+        response = self.request("PUT", f"/kv/{quote(key)}?timeout=30s", value, headers)
+        assert response.status in (201, 204), response.body
+
+    def put_siblings(self, key: str, *values: Any) -> None:
+        context = self.get(key).headers["Dunlin-Context"]
+        for value in values:
+            self.put(key, value, {"Dunlin-Context": context})
+
+    def add_user(self, name: str, *grants: dict[str, str]) -> None:
+        response = self.request("PUT", f"/admin/users/{name}", {"password": password_of(name), "grants": grants})
+        assert response.status == 204, response.body
+
+    def kill(self, node: str) -> None:
+        os.kill(int((self.directory / node / "pid").read_text()), signal.SIGKILL)
+
+    def restart(self, node: str) -> None:
+        """`dunlin dev` also stops the restarted node when it exits."""
+        command = [os.environ["DUNLIN_BINARY"], "serve", "--config", self.directory / node / "node.toml"]
+        subprocess.run(["sh", "-c", '"$@" &', "sh", *command], stderr=subprocess.DEVNULL, check=True)
+
+    @contextmanager
+    def joined(self, ticket: str, name: str) -> Iterator[None]:
+        """Runs a new node."""
+        command = [os.environ["DUNLIN_BINARY"], "serve", "--join", ticket, "--node-name", name]
+        command += ["--node-data-dir", self.directory / name, "--node-http-address", "127.0.0.1:0"]
+        with subprocess.Popen(command) as node:
+            try:
+                yield
+            finally:
+                node.kill()
+
+
+def password_of(name: str) -> str:
+    return f"pässword of {name}"
+
+
+@contextmanager
+def running_cluster(directory: Path, *options: str) -> Iterator[Cluster]:
+    command = [os.environ["DUNLIN_BINARY"], "dev", "--http-port", "0", "--data", directory, *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as dev:
+        try:
+            ready, url, *_ = dev.stdout.readline().split()
+            assert ready == "ready"
+            yield Cluster(directory, url)
+        finally:
+            dev.terminate()
+
+
+class Console:
+    """Finds controls by their role and label, as a screen reader would."""
+
+    def __init__(self, page: Page, url: str) -> None:
+        self.page, self.url = page, url
+        self.dialog = page.get_by_role("dialog")
+
+    def open(self, name: str, **parameters: str | bytes) -> None:
+        self.page.goto(f"{self.url}/ui/#/{name}?{urlencode(parameters, quote_via=quote)}")
+
+    def sign_in(self, name: str, password: str | None = None) -> None:
+        self.page.get_by_label("User name").fill(name)
+        self.page.get_by_label("Password").fill(password or password_of(name))
+        self.page.keyboard.press("Enter")
+
+    def region(self, name: str) -> Locator:
+        return self.page.get_by_role("region", name=name, exact=True)
+
+    def row(self, region: str, text: str) -> Locator:
+        return self.region(region).get_by_role("row").filter(has_text=text)
+
+    def button(self, name: str, within: Locator | None = None) -> Locator:
+        return (within or self.page).get_by_role("button", name=name, exact=True)
+
+    def submit(self, action: str) -> None:
+        """Submits the open dialog, and waits until that has succeeded."""
+        self.button(action, self.dialog).click()
+        expect(self.dialog).to_have_count(0)

@@ -1,0 +1,92 @@
+"""The key browser."""
+
+from __future__ import annotations
+
+from playwright.sync_api import expect
+
+from harness import Cluster, Console
+
+
+def test_siblings_are_shown_side_by_side_and_resolved(admin: Console, cluster: Cluster) -> None:
+    cluster.put_siblings("conflict/tea", "green", "black")
+    admin.open("keys", prefix="conflict/")
+    admin.page.get_by_role("link", name="tea 2 siblings").click()
+    green, black = (admin.page.get_by_role("article").filter(has_text=value) for value in ("green", "black"))
+    assert green.bounding_box()["y"] == black.bounding_box()["y"]
+
+    admin.button("Keep this", green).click()
+    expect(admin.dialog).to_contain_text("1 other value will be discarded")
+    assert cluster.get("conflict/tea").status == 409
+    admin.submit("Keep")
+    expect(admin.page.get_by_role("article")).to_have_count(0)
+    resolved = cluster.get("conflict/tea")
+    assert (resolved.body, resolved.headers["Dunlin-Siblings"]) == (b"green", None)
+
+
+def test_edit_detects_a_concurrent_write_and_keeps_the_attributes(admin: Console, cluster: Cluster) -> None:
+    for key in ("edited", "strong/edited"):
+        cluster.put(key, "one\r\n", {"Content-Type": "text/csv", "Dunlin-Meta-Owner": "ada", "Dunlin-TTL": "3600"})
+        admin.open("keys", key=key)
+        expect(admin.page.get_by_role("heading", name=key, exact=True)).to_be_visible()
+        admin.button("Edit").click()
+        admin.dialog.get_by_label("Value").fill("mine\n")
+        cluster.put(key, "theirs")
+        admin.button("Save").click()
+        expect(admin.dialog.get_by_role("alert")).to_contain_text("the key has changed")
+        expect(admin.dialog).to_contain_text("theirs")
+        assert cluster.get(key).body == b"theirs"
+
+        admin.submit("Overwrite")
+        saved = cluster.get(key)
+        assert (saved.body, saved.headers["Content-Type"]) == (b"mine\r\n", "text/csv")
+        assert saved.headers["Dunlin-Meta-Owner"] == "ada"
+        assert saved.headers["Dunlin-Expires-At"]
+
+
+def test_scripts_in_keys_and_values_do_not_run(admin: Console, cluster: Cluster) -> None:
+    """The `page` fixture fails on an alert, and on an attempt that only the security policy stops."""
+    markup = "<img src=x onerror=alert(1)><script>alert(2)</script>"
+    svg = '<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9" onload="alert(3)"/>'
+    name = '"><img src=x onerror=alert(4)>'
+    cluster.put(f"script/{name}", markup, {"Content-Type": "text/html", "Dunlin-Meta-Note": markup})
+    cluster.put("script/json", {markup: markup})
+    cluster.put("script/svg", svg, {"Content-Type": "image/svg+xml"})
+    admin.open("keys", prefix="script/")
+    key = admin.region("Key")
+
+    admin.page.get_by_role("link", name=name).click()
+    expect(key.get_by_role("heading")).to_have_text(f"script/{name}")
+    expect(key.locator("pre")).to_have_text(markup)
+    admin.button("Delete").click()
+    expect(admin.dialog).to_contain_text(name)
+    admin.page.keyboard.press("Escape")
+    admin.page.get_by_role("link", name="json").click()
+    expect(key.locator("pre")).to_have_text(f'{{ "{markup}": "{markup}" }}')
+    expect(admin.page.locator("main img, main script")).to_have_count(0)
+    admin.page.get_by_role("link", name="svg").click()
+    expect(key.get_by_role("img", name="The stored image")).to_have_js_property("naturalWidth", 9)
+
+
+def test_keys_that_a_browser_would_alter_are_read_and_deleted(admin: Console, cluster: Cluster) -> None:
+    cluster.put("odd/b", "bystander")
+    keys = {b"..": "..", b"odd/a/../b": "odd/a/../b", b"odd/\xff%41 #?": r"odd/\xff%41 #?"}
+    keys["odd/\u202eü".encode()] = r"odd/\xe2\x80\xaeü"
+    for key, shown in keys.items():
+        cluster.put(key, key.hex())
+        admin.open("keys", prefix="odd/", key=key)
+        expect(admin.region("Key").get_by_role("heading")).to_have_text(shown)
+        expect(admin.region("Key").locator("pre")).to_have_text(key.hex())
+        admin.button("Delete").click()
+        admin.submit("Delete")
+        assert cluster.get(key).status == 404
+    assert cluster.get("odd/b").body == b"bystander"
+
+
+def test_listing_skips_large_folders_and_loads_more(admin: Console, cluster: Cluster) -> None:
+    keys = [f"tree/a/{number}" for number in range(210)] + [f"tree/a{number:03}" for number in range(210)]
+    cluster.request("POST", "/batch?timeout=30s", {"ops": [{"op": "put", "key": key, "value": ""} for key in keys]})
+    admin.open("keys", prefix="tree/")
+    expect(admin.region("Key list")).to_contain_text("1 folder, 200 keys")
+    admin.button("Load more").click()
+    expect(admin.region("Key list")).to_contain_text("1 folder, 210 keys")
+    expect(admin.button("Load more")).to_have_count(0)

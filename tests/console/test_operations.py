@@ -1,0 +1,68 @@
+"""Namespaces, transactions and layout changes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from playwright.sync_api import Page, expect
+
+from harness import SINGLE_NODE, Cluster, Console, running_cluster
+
+
+def test_namespace_is_created_edited_and_removed(admin: Console, cluster: Cluster) -> None:
+    def stored() -> list[dict[str, object]]:
+        namespaces = cluster.request("GET", "/admin/namespaces").json()["namespaces"]
+        return [namespace for namespace in namespaces if namespace["prefix"] == "carts/"]
+
+    admin.open("namespaces")
+    admin.button("New namespace").click()
+    admin.dialog.get_by_label("Key prefix").fill("carts/")
+    admin.dialog.get_by_label("Default TTL").fill("90m")
+    admin.dialog.get_by_label("Sloppy quorums").select_option("false")
+    admin.submit("Save")
+    row = admin.page.get_by_role("row").filter(has_text="carts/")
+    admin.button("Edit", row).click()
+    admin.dialog.get_by_label("Conflicts").select_option("newest")
+    admin.submit("Save")
+    assert stored() == [{"prefix": "carts/", "ttl_ms": 5_400_000, "sloppy": False, "conflicts": "newest"}]
+    admin.button("Remove", row).click()
+    admin.submit("Remove")
+    assert stored() == []
+
+
+def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster) -> None:
+    begun = cluster.request("POST", "/transactions", {"ttl": "10m", "exclusive": "strong/bank/"}).json()
+    admin.open("transactions")
+    admin.button("Abort", admin.page.get_by_role("row").filter(has_text="strong/bank/")).click()
+    admin.submit("Abort")
+    expect(admin.page.get_by_text("No open transactions")).to_be_visible()
+    assert cluster.request("POST", f"/transactions/{begun['id']}/begin").status == 404
+
+
+def test_layout_change_is_staged_planned_applied_and_followed(page: Page, tmp_path: Path) -> None:
+    with running_cluster(tmp_path, *SINGLE_NODE) as cluster:
+        cluster.put("moved", "value")
+        assert cluster.request("POST", "/admin/layout/pause").status == 200
+        console = Console(page, cluster.url)
+        console.open("layout")
+        console.button("Invite a node").click()
+        ticket = console.dialog.get_by_role("textbox").input_value().removeprefix("dunlin serve --join ")
+        console.submit("Close")
+        with cluster.joined(ticket, "added"):
+            pending = console.region("Pending changes")
+            expect(pending).to_contain_text("Add added, which is waiting to join")
+            console.button("Change", console.row("Current layout", "node1")).click()
+            console.dialog.get_by_label("Change").select_option("zone")
+            console.dialog.get_by_role("textbox", name="Zone").fill("east")
+            console.submit("Stage")
+            expect(pending).to_contain_text("Move node1 to zone east")
+            expect(console.row("Pending changes", "added")).to_contain_text("0 → 512")
+
+            console.button("Apply").click()
+            console.submit("Apply")
+            expect(page.get_by_role("row", name="added Copying data")).to_be_visible()
+            console.button("Resume transfers").click()
+            expect(page.get_by_role("progressbar")).to_have_count(0)
+            expect(console.row("Current layout", "node1")).to_contain_text("east")
+            expect(console.row("Current layout", "added").locator("[data-label=Partitions]")).to_have_text("512")
+            assert len(cluster.request("GET", "/admin/layout").json()["live"]) == 1

@@ -1,0 +1,73 @@
+"""The overview page."""
+
+from __future__ import annotations
+
+import re
+
+from playwright.sync_api import expect
+
+from harness import Cluster, Console
+
+HEALTHY = "All 3 nodes are up, and every key stays available after the failure of any one node."
+
+
+def test_killed_node_goes_down_and_its_hints_build_up_and_drain(admin: Console, cluster: Cluster) -> None:
+    health, node = admin.region("Health"), admin.row("Nodes", "node3")
+    hints, uptime = (node.locator(f"[data-label='{label}']") for label in ("Hints waiting", "Uptime"))
+    expect(health).to_contain_text(HEALTHY)
+    expect(uptime).to_have_text(re.compile(r"\d+ "))
+
+    cluster.kill("node3")
+    try:
+        expect(health).to_contain_text("node3 is down; every key is available, but one more failure could leave all")
+        expect(node).to_contain_text("Down")
+        for number in range(20):
+            cluster.put(f"hinted/{number}", "value")
+        expect(hints).to_have_text("20")
+        admin.open("keys", key="hinted/0")
+        replicas = admin.region("Replicas").get_by_role("listitem")
+        expect(replicas.filter(has_text="Holds the key")).to_have_count(2)
+        expect(replicas.filter(has_text="node3")).to_contain_text("Down")
+        admin.open("overview")
+    finally:
+        cluster.restart("node3")
+        expect(health).to_have_text(HEALTHY)
+    expect(hints).to_have_text("0")
+
+
+def test_health_sentence_names_the_failure_that_the_cluster_survives(console: Console) -> None:
+    def sentence(rows: list[str], zones: str = "", down: str = "", filling: str = "") -> str:
+        """Nodes and zones are single letters, and each row has the primaries of one partition."""
+        nodes = [
+            {
+                "name": name,
+                "zone": zones[index : index + 1],
+                "state": "down" if name in down else "alive",
+                "partitions": 1,
+                "report": {"ready": True, "live_layouts": 1, "partitions_filling": [0] if name in filling else []},
+            }
+            for index, name in enumerate(sorted(set("".join(rows))))
+        ]
+        partitions = [{"partition": index, "primaries": list(row)} for index, row in enumerate(rows)]
+        state = {"nodes": nodes, "ring": {"replicas": len(rows[0]), "partitions": partitions}}
+        script = "async (state) => (await import('./overview/health.js')).assess(state).sentence"
+        return console.page.evaluate(script, state)
+
+    four = ["abc", "abd", "acd", "bcd"]
+    assert sentence(["a"]) == "The only node is up, but one failure could leave all keys without a quorum."
+    assert sentence(["abc"], zones="xyz").endswith("the failure of any one node or any one zone.")
+    assert sentence(["abc"], zones="xxy").endswith("the failure of any one node.")
+    assert sentence(["abcde"]).endswith("the failure of any 2 nodes.")
+    assert sentence(["abcde"], down="e").endswith("the failure of any one more node.")
+    assert sentence(four, down="a").endswith("one more failure could leave 50% of the keys without a quorum.")
+    assert sentence(four, filling="a").endswith("one failure could leave 25% of the keys without a quorum.")
+    assert sentence(four, down="ab") == "a and b are down, and 50% of the keys lack a quorum of replicas."
+
+
+def test_no_page_is_wider_than_a_phone(admin: Console) -> None:
+    admin.page.set_viewport_size({"width": 360, "height": 740})
+    for title in ("Overview", "Keys", "Transactions", "Namespaces", "Access", "Layout"):
+        admin.page.get_by_role("link", name=title, exact=True).click()
+        expect(admin.page.get_by_role("heading", level=1)).to_have_text(title)
+        expect(admin.page.get_by_role("status", name="Loading")).to_have_count(0)
+        assert admin.page.evaluate("document.documentElement.scrollWidth") <= 360, title
