@@ -6,7 +6,9 @@
 //!
 //! An application that only needs the client should disable the default features and enable `client`.
 
-pub use dunlin_core::{base, causal, control, membership, node, paxos, policy, register, replication, ring, store};
+pub use dunlin_core::{
+    base, causal, control, large, membership, node, paxos, policy, register, replication, ring, store,
+};
 
 #[cfg(feature = "runtime")]
 pub mod bench;

@@ -13,12 +13,13 @@
 //! | 2 | [`register`], [`membership`] |
 //! | 3 | [`store`] |
 //! | 4 | [`replication`] |
-//! | 5 | [`control`] |
+//! | 5 | [`control`], [`large`] |
 //! | 6 | [`node`] |
 
 pub mod base;
 pub mod causal;
 pub mod control;
+pub mod large;
 pub mod membership;
 pub mod node;
 pub mod paxos;

@@ -16,6 +16,7 @@ mod control;
 mod data_dir;
 pub mod http;
 pub mod join;
+pub mod large;
 pub mod maintenance;
 pub mod memory;
 pub mod platform;

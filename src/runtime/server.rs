@@ -32,6 +32,7 @@ use super::tls::watcher::CertificateWatcher;
 use super::transport::detector::DetectorCertificates;
 use super::transport::limits::max_frame_bytes;
 use super::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
+use crate::base::limits::MAX_INLINE_VALUE_BYTES;
 use crate::base::{ClusterId, NodeId};
 use crate::causal::{Actor, TokenSecret};
 use crate::control::{LayoutReplicator, LayoutTimings, View};
@@ -347,7 +348,6 @@ fn bind_transport(
     epoch: u64,
     sharding: Sharding,
 ) -> Result<(Transport, Vec<mpsc::Receiver<Received>>), ServeError> {
-    let max_value_bytes = usize::try_from(settings.limits.max_value_bytes.0).unwrap_or(usize::MAX);
     let config = TransportConfig {
         node: identity.node,
         cluster: identity.layout.cluster,
@@ -356,7 +356,7 @@ fn bind_transport(
         reset_key: identity.reset_key,
         connection_key: identity.connection_key,
         epoch,
-        max_frame_bytes: max_frame_bytes(max_value_bytes),
+        max_frame_bytes: max_frame_bytes(MAX_INLINE_VALUE_BYTES),
     };
     let bound = Transport::bind_sharded(config, sharding);
     let bound = bound.map_err(|error| ServeError::cannot_listen("peer_address", settings.node.peer_address, &error))?;
@@ -419,6 +419,7 @@ fn http_state(
     });
     let mut state = HttpState::new(settings.node.name.clone(), service, limits);
     state.set_durability(settings.storage.durability);
+    tokio::spawn(state.large.collect(settings.storage.chunk_grace));
     let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());
     state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
     Ok(state)

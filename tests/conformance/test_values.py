@@ -71,8 +71,10 @@ def test_malformed_chunked_body_writes_nothing(node: Node, key: str, body: bytes
 
 
 @pytest.mark.parametrize("framing", ["length", "chunks"])
-def test_value_size_is_limited(node: Node, key: str, max_value_bytes: int, framing: str) -> None:
-    for length in (max_value_bytes - 1, max_value_bytes, max_value_bytes + 1):
+def test_values_are_accepted_up_to_the_limit(node: Node, key: str, max_value_bytes: int, framing: str) -> None:
+    # With a limit of gigabytes, this tests the size from which values are stored in chunks instead.
+    boundary = min(max_value_bytes, 1 << 20)
+    for length in (boundary - 1, boundary, boundary + 1):
         value = b"x" * length
         if framing == "length":
             outcome = send(node, key, {"Content-Length": str(length)}, value)

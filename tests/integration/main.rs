@@ -11,6 +11,7 @@ mod configs;
 mod deployment;
 mod environment;
 mod http;
+mod large;
 mod memory;
 mod placement;
 mod procedures;

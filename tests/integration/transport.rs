@@ -171,6 +171,7 @@ fn with_value(number: u64, bytes: usize) -> Message {
         written_at: HybridTime::default(),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     };
     let dot = Dot { actor: Actor(1), counter: 1 };
     Message::Replicate(ReplicateRequest {

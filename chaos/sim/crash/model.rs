@@ -49,6 +49,7 @@ fn content(dot: Dot, bytes: usize) -> Content {
         written_at: HybridTime(1),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     }
 }
 

@@ -71,6 +71,7 @@ mod tests {
             written_at: HybridTime::default(),
             expires_at: None,
             mode: WriteMode::Plain,
+            chunks: None,
         };
         let versions = live.iter().map(|counter| Version { dot: dot(counter), content: content.clone().into() });
         let state = Filled { versions: versions.collect(), context: seen.iter().map(dot).collect() };

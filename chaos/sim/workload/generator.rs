@@ -334,6 +334,7 @@ impl Workload {
             content_type: "application/octet-stream".into(),
             metadata: Vec::new(),
             ttl_ms,
+            chunks: None,
         }
     }
 

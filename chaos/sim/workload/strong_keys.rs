@@ -67,7 +67,10 @@ impl StrongKeys {
         let ttl_ms = random.chance(self.expiring).then(|| random.between(1, MAX_TTL_MS));
         self.history.expiring.extend(ttl_ms.map(|_| self.last_value));
         let value = self.bytes_of(self.last_value);
-        (Some(self.last_value), Some(NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms }))
+        (
+            Some(self.last_value),
+            Some(NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms, chunks: None }),
+        )
     }
 
     pub(super) fn bytes_of(&self, value: u64) -> bytes::Bytes {

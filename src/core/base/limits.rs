@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Maximum key length in bytes. Bounds the memory of the keys retained for recent dots and hints.
 pub const MAX_KEY_BYTES: usize = 1024;
 
+/// Maximum length in bytes of any key, including internal ones.
+pub const MAX_STORED_KEY_BYTES: usize = MAX_KEY_BYTES + 35;
+
 /// Maximum total size of one key's versions, in bytes. An object is stored as one record of at most 256 MiB, which must
 /// also hold the key and the causal context.
 pub const MAX_OBJECT_BYTES: usize = 252 << 20;
@@ -13,16 +16,20 @@ pub const MAX_OBJECT_BYTES: usize = 252 << 20;
 /// years, and actor GC then stops.
 pub const MAX_EPOCH: u64 = (1 << 20) - 1;
 
-/// Highest configurable value size in bytes. [`MAX_SIBLINGS`] such values with their metadata must fit in one object.
-pub const MAX_VALUE_BYTES: usize = 3 << 20;
+/// Maximum size in bytes of a value that is stored in its key's record, which is always written, sent and cached as a
+/// whole. A larger value is stored in chunks of this size.
+pub const MAX_INLINE_VALUE_BYTES: usize = 1 << 20;
 
 /// Maximum size in bytes of a version's encoded content type and metadata.
 pub const MAX_VERSION_OVERHEAD_BYTES: usize = 64 << 10;
 
-const _: () = assert!(MAX_SIBLINGS * (MAX_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES) <= MAX_OBJECT_BYTES);
+const _: () = assert!(MAX_SIBLINGS * (MAX_INLINE_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES) <= MAX_OBJECT_BYTES);
 
-/// Default limit on the value size in bytes. A record is always written, sent and cached as a whole.
-pub const DEFAULT_MAX_VALUE_BYTES: usize = 1 << 20;
+/// Default limit on the value size in bytes.
+pub const DEFAULT_MAX_VALUE_BYTES: u64 = 5 << 30;
+
+/// The highest number of a part of an upload.
+pub const MAX_UPLOAD_PARTS: u16 = 10_000;
 
 /// Maximum number of siblings that a client write may leave. Every read transfers all of them.
 pub const MAX_SIBLINGS: usize = 64;

@@ -13,7 +13,7 @@ mod time;
 pub(crate) mod varint;
 
 pub use id::{ClusterId, IdError, NodeId};
-pub use key::{Key, KeyError};
+pub use key::{Key, KeyError, Keyspace};
 pub use mutation::{Mutation, broken};
 pub use node_map::{NodeMap, Nodes};
 pub use prefix::{KeyPrefix, PrefixError, PrefixMap};

@@ -6,6 +6,7 @@
 //! Sources: Gonçalves, Almeida, Baquero and Fonte, "DottedDB" (SRDS 2017) and "Concise server-wide causality
 //! management" (2014); Preguiça et al., "Dotted version vectors" (2012); `dvvset.erl` in riak_core.
 
+mod chunk_list;
 mod dot;
 mod dot_set;
 mod entries;
@@ -13,6 +14,7 @@ mod intervals;
 mod object;
 mod token;
 
+pub use chunk_list::{ChunkList, Part, UploadId};
 pub use dot::{Actor, Dot};
 pub use dot_set::DotSet;
 pub use intervals::Intervals;

@@ -1,6 +1,6 @@
 //! The state of one key: its live versions and its causal context.
 
-use super::{Actor, Dot, DotSet};
+use super::{Actor, ChunkList, Dot, DotSet};
 use crate::base::{HybridTime, Key, WallTime};
 use bytes::Bytes;
 use serde::de::{SeqAccess, Visitor};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// The value and metadata of one version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Content {
-    /// The value.
+    /// The value. Empty if it is stored in `chunks`.
     pub value: Bytes,
     /// The content type, as given by the client.
     pub content_type: String,
@@ -25,6 +25,9 @@ pub struct Content {
     pub expires_at: Option<WallTime>,
     /// How the version was written.
     pub mode: WriteMode,
+    /// Where a large value is stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunks: Option<Box<ChunkList>>,
 }
 
 /// How a version was written, which decides how readers treat its siblings. Ordered from least to most strict.
@@ -144,9 +147,19 @@ impl<C: Clone> Clone for Filled<C> {
 pub type Outline = Filled<()>;
 
 impl Content {
-    /// Returns the combined size of the value, content type and metadata, in bytes.
+    /// Returns the combined size of the inline value or chunk list, content type and metadata, in bytes.
     pub fn bytes(&self) -> usize {
-        bytes_of(&self.value, &self.content_type, &self.metadata)
+        bytes_of(&self.value, &self.content_type, &self.metadata) + self.chunks.as_deref().map_or(0, ChunkList::bytes)
+    }
+
+    /// Returns whether the value is stored in chunks instead of in `value`.
+    pub fn is_chunked(&self) -> bool {
+        self.chunks.is_some()
+    }
+
+    /// Returns the size of the value in bytes, wherever it is stored.
+    pub fn size(&self) -> u64 {
+        self.chunks.as_deref().map_or(self.value.len() as u64, ChunkList::size)
     }
 }
 

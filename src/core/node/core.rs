@@ -87,8 +87,10 @@ pub struct PartitionReport {
     pub data_hash: u64,
     /// Number of keys whose context has dots that the partition clock lacks.
     pub residual_contexts: usize,
-    /// Number of keys, including deleted keys that still have a residual context.
+    /// Number of clients' keys, including deleted keys that still have a residual context.
     pub keys: usize,
+    /// Number of internal keys, counted in the same way.
+    pub internal_keys: usize,
     /// Number of pending writes, locks and transaction records in the accepted register.
     pub register_entries: usize,
     /// Total size of the keys' current records, using the index's rounded lengths.
@@ -340,7 +342,7 @@ impl Node {
             status.transfer_idle = status.transfer_idle.max(shard.transfers().idle());
             for (_, replica) in shard.store().replicas() {
                 status.residual_contexts += replica.table().residuals.len();
-                status.keys += replica.table().index.len();
+                status.keys += replica.table().index.len().saturating_sub(replica.table().internal_keys());
             }
         }
         status.bootstrapping.sort_unstable();
@@ -365,7 +367,8 @@ impl Node {
             complete: replica.is_healthy(),
             data_hash: table.hash,
             residual_contexts: table.residuals.len(),
-            keys: table.index.len(),
+            keys: table.index.len().saturating_sub(table.internal_keys()),
+            internal_keys: table.internal_keys(),
             register_entries: table.vote.accepted.as_ref().map_or(0, |register| register.entries()),
             bytes: table.index.record_bytes(),
         })

@@ -2,7 +2,7 @@
 
 use super::{Changes, Explain, Explanation, StrongOutcome, TransactionError};
 use crate::base::{HybridTime, Key, NodeId, WallTime};
-use crate::causal::{Content, DotSet, Filled, WriteMode, bytes_of};
+use crate::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of};
 use crate::policy::{Namespace, Quorum};
 use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
@@ -46,9 +46,9 @@ pub enum Operation {
 }
 
 /// The content of a write, before the coordinator assigns its dot and timestamps.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NewContent {
-    /// The value.
+    /// The value. Empty if it is stored in `chunks`.
     pub value: Bytes,
     /// The content type, as given by the client.
     pub content_type: String,
@@ -56,6 +56,9 @@ pub struct NewContent {
     pub metadata: Vec<(String, String)>,
     /// Time to live in milliseconds, counted from the write.
     pub ttl_ms: Option<u64>,
+    /// Where a large value is stored. The write fails unless its upload is open (open-upload rule).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunks: Option<Box<ChunkList>>,
 }
 
 impl Operation {
@@ -68,14 +71,14 @@ impl Operation {
 impl NewContent {
     /// Adds the write timestamp, and turns the TTL into an absolute expiry time (expiry rule).
     pub(crate) fn stamp(self, written_at: HybridTime, wall: WallTime) -> Content {
-        let NewContent { value, content_type, metadata, ttl_ms } = self;
+        let NewContent { value, content_type, metadata, ttl_ms, chunks } = self;
         let expires_at = ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)));
-        Content { value, content_type, metadata, written_at, expires_at, mode: WriteMode::WithContext }
+        Content { value, content_type, metadata, written_at, expires_at, mode: WriteMode::WithContext, chunks }
     }
 
-    /// Returns the combined size of the value, content type and metadata, in bytes.
+    /// Returns the combined size of the inline value or chunk list, content type and metadata, in bytes.
     pub fn bytes(&self) -> usize {
-        bytes_of(&self.value, &self.content_type, &self.metadata)
+        bytes_of(&self.value, &self.content_type, &self.metadata) + self.chunks.as_deref().map_or(0, ChunkList::bytes)
     }
 }
 

@@ -106,6 +106,7 @@ fn without_values(outline: Outline) -> Filled {
         written_at: HybridTime::default(),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     });
     let versions = outline.versions.iter().map(|v| Version { dot: v.dot, content: Arc::clone(&nothing) }).collect();
     Filled { versions, context: outline.context }

@@ -363,6 +363,7 @@ mod tests {
             written_at: HybridTime(1),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let versions =
             if counter.is_multiple_of(7) { Versions::new() } else { [Version { dot, content: content.into() }].into() };

@@ -1,6 +1,6 @@
 //! Limits on the resources that clients can use.
 
-use crate::base::limits::DEFAULT_MAX_VALUE_BYTES;
+use crate::base::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_INLINE_VALUE_BYTES};
 use crate::replication::MAX_PAGE_KEYS;
 use crate::runtime::settings::{DEFAULT_MAX_BATCH_OPERATIONS, Limits, Size};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub struct HttpLimits {
     pub max_requests_in_flight: usize,
     /// Maximum size of the request line and headers in bytes. A percent-encoded key takes up to 3 KiB and a token 1 KiB.
     pub max_header_bytes: usize,
-    /// Maximum total size of the buffered request bodies in bytes. Raised if necessary to fit one value or batch.
+    /// Maximum total size of the buffered request bodies in bytes. Raised if necessary to fit one chunk or batch.
     pub max_held_body_bytes: usize,
     /// Limit on the total size of the responses that wait for their clients to read, in bytes. The values of the batches
     /// in progress have a separate budget of the same size.
@@ -36,15 +36,25 @@ pub struct HttpLimits {
     pub max_listings: usize,
     /// Timeout for receiving the headers of a request. Also the idle timeout of a connection.
     pub header_timeout: Duration,
-    /// Timeout for receiving a request body.
+    /// Timeout for receiving a request body, or each MiB of a large value.
     pub body_timeout: Duration,
     /// A connection is closed if the client reads no part of a response for this long.
     pub write_timeout: Duration,
 }
 
+fn bytes(size: Size) -> usize {
+    usize::try_from(size.0).unwrap_or(usize::MAX)
+}
+
+impl HttpLimits {
+    /// Returns the maximum size in bytes of a value that is received and stored whole.
+    pub fn max_inline_value_bytes(&self) -> usize {
+        self.max_value_bytes.min(MAX_INLINE_VALUE_BYTES)
+    }
+}
+
 impl From<&Limits> for HttpLimits {
     fn from(limits: &Limits) -> Self {
-        let bytes = |size: Size| usize::try_from(size.0).unwrap_or(usize::MAX);
         HttpLimits {
             max_value_bytes: bytes(limits.max_value_bytes),
             max_connections: limits.max_connections as usize,
@@ -66,7 +76,7 @@ impl From<&Limits> for HttpLimits {
 impl Default for HttpLimits {
     fn default() -> Self {
         HttpLimits {
-            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+            max_value_bytes: bytes(Size(DEFAULT_MAX_VALUE_BYTES)),
             max_connections: 10_240,
             max_requests_in_flight: 256,
             max_header_bytes: 32 << 10,

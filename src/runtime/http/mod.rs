@@ -9,7 +9,8 @@
 //! - `connections`: tracks the open connections and chooses the ones to shed.
 //! - `routing`: builds the axum router and the OpenAPI document from one list of routes.
 //! - `middleware`: authentication, authorization and cross-site checks.
-//! - `kv`, `watch`, `compat`, `admin`, `console`, `docs`: the handlers.
+//! - `kv`, `uploads`, `watch`, `compat`, `admin`, `console`, `docs`: the handlers.
+//! - `streaming`: large values and byte ranges in request and response bodies.
 //! - `protocol`: parsing of paths, queries and bodies, and construction of responses.
 //! - `json`: the JSON request and response types.
 //!
@@ -30,7 +31,9 @@ mod protocol;
 mod routing;
 mod server;
 mod state;
+mod streaming;
 mod tls;
+mod uploads;
 mod watch;
 
 pub use kv::{MAX_BATCH_VALUE_BYTES, MAX_CONFLICT_BYTES};

@@ -10,6 +10,7 @@ use super::tls::HttpTls;
 use crate::runtime::cluster::layout_service::LayoutService;
 use crate::runtime::cluster::reports::ReportExchange;
 use crate::runtime::join::JoinServer;
+use crate::runtime::large::LargeValues;
 use crate::runtime::service::{AccessAdmin, KeyValueService};
 use crate::runtime::settings::{Durability, HostPattern};
 use crate::runtime::strong::StrongAdmin;
@@ -27,6 +28,8 @@ pub struct HttpState {
     pub name: String,
     /// Executes key-value requests.
     pub service: KeyValueService,
+    /// Streams large values and manages uploads.
+    pub large: LargeValues,
     /// Size, count and time limits.
     pub limits: HttpLimits,
     /// Bounds the memory for request bodies.
@@ -58,10 +61,11 @@ pub struct HttpState {
 impl HttpState {
     /// Creates the state for plain HTTP without the admin services.
     pub fn new(name: String, service: KeyValueService, limits: HttpLimits) -> HttpState {
-        let body_bytes = limits.max_held_body_bytes.max(limits.max_value_bytes).max(limits.max_batch_bytes);
+        let body_bytes = limits.max_held_body_bytes.max(limits.max_inline_value_bytes()).max(limits.max_batch_bytes);
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
             watches: NodeIo::new(service.core().clone()),
+            large: LargeValues::new(&service, limits.body_timeout),
             name,
             service,
             limits,

@@ -54,6 +54,16 @@ pub enum AttributeError {
     MetadataTooLarge,
 }
 
+impl Ttl {
+    /// Returns the time to live in milliseconds, or `None` if it is unlimited.
+    pub fn millis(self) -> Option<u64> {
+        match self {
+            Ttl::Millis(ttl_ms) => Some(ttl_ms),
+            Ttl::Unlimited => None,
+        }
+    }
+}
+
 impl ValueAttributes {
     /// Validates the attributes. Metadata names are converted to lower case, and entries with an empty name are dropped.
     /// Without `ttl` the default of the namespace applies.
@@ -74,12 +84,8 @@ impl ValueAttributes {
 
     pub(super) fn into_content(self, value: Bytes, default_ttl_ms: Option<u64>) -> NewContent {
         let ValueAttributes { content_type, metadata, ttl } = self;
-        let ttl_ms = match ttl {
-            Some(Ttl::Millis(ttl_ms)) => Some(ttl_ms),
-            Some(Ttl::Unlimited) => None,
-            None => default_ttl_ms,
-        };
-        NewContent { value, content_type, metadata, ttl_ms }
+        let ttl_ms = ttl.map_or(default_ttl_ms, Ttl::millis);
+        NewContent { value, content_type, metadata, ttl_ms, chunks: None }
     }
 }
 

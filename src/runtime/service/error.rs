@@ -2,6 +2,7 @@
 
 use super::core_handle::CoreHandle;
 use crate::causal::TokenError;
+use crate::large::UploadError;
 use crate::replication::Failure;
 use crate::runtime::auth::AccessDenied;
 
@@ -35,6 +36,9 @@ pub enum ServiceError {
         /// The limit in bytes.
         limit: usize,
     },
+    /// A request for an upload or for the chunks of a value failed.
+    #[error(transparent)]
+    Upload(#[from] UploadError),
     /// The condition of a write is false. Nothing was written.
     #[error("the If-Match or If-None-Match condition is false for the current ETag; nothing was written")]
     PreconditionFailed {

@@ -10,6 +10,7 @@ use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::token_secrets::TokenSecrets;
+use crate::base::limits::MAX_INLINE_VALUE_BYTES;
 use crate::base::{Key, WallTime};
 use crate::causal::{DotSet, Token};
 use crate::policy::{BlindWrites, Namespace};
@@ -91,8 +92,12 @@ impl KeyValueService {
         }
     }
 
-    pub(super) fn config(&self) -> &ServiceConfig {
+    pub(crate) fn config(&self) -> &ServiceConfig {
         &self.config
+    }
+
+    pub(super) fn max_inline_value_bytes(&self) -> usize {
+        self.config.max_value_bytes.min(MAX_INLINE_VALUE_BYTES)
     }
 
     /// Returns the handle to the core.
@@ -166,7 +171,7 @@ impl KeyValueService {
         matches && !matches!(read.status, ReadStatus::PreconditionFailed { .. })
     }
 
-    /// Stores a value. Requires the `write` role.
+    /// Stores a value of up to [`MAX_INLINE_VALUE_BYTES`]. Requires the `write` role.
     pub async fn put(
         &self,
         caller: &Caller,
@@ -184,6 +189,18 @@ impl KeyValueService {
     /// receives the value.
     pub fn prepare_put(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
         Ok(PreparedPut { service: self, write: self.prepare_write(caller, request, WriteKind::Put)? })
+    }
+
+    /// Returns an empty value with `attributes` and the defaults of the key's namespace.
+    pub(crate) fn empty_content(&self, key: &Key, attributes: ValueAttributes) -> NewContent {
+        attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms)
+    }
+
+    /// Returns whether the entity tag `tag` stands for the state that `read` has found.
+    pub fn is_current(&self, read: &ReadResponse<'_>, tag: &str) -> bool {
+        let token = Token::verify(self.config.secrets.accepted(), &read.key, tag);
+        // Expiry changes the visible value without changing the hash.
+        token.is_ok_and(|token| token.live_hash == read.view.live_hash) && !read.view.hides_expired
     }
 
     /// Deletes a key. Deleting a key without a value succeeds. Requires the `write` role.
@@ -279,16 +296,26 @@ impl KeyValueService {
     }
 
     /// Executes a put, or a delete if `content` is `None`.
-    async fn write(&self, write: PreparedWrite, content: Option<NewContent>) -> Reply<WriteResponse> {
-        let PreparedWrite { key, mode, options, conditions: WriteConditions { seen, condition }, .. } = write;
-        let (is_put, secret) = (content.is_some(), self.config.secrets.signing());
+    async fn write(&self, mut write: PreparedWrite, content: Option<NewContent>) -> Reply<WriteResponse> {
+        let kind = if content.is_some() { WriteKind::Put } else { WriteKind::Delete };
+        let operation = write.take_operation(content);
+        let executed = self.execute(&write.mode, &write.key, operation, write.options).await;
+        self.write_reply(write, kind, executed).await
+    }
+
+    async fn write_reply(
+        &self,
+        write: PreparedWrite,
+        kind: WriteKind,
+        (outcome, explanation): (Outcome, Option<Explanation>),
+    ) -> Reply<WriteResponse> {
+        let PreparedWrite { key, mode, options, conditions, .. } = write;
+        let (is_put, secret) = (kind == WriteKind::Put, self.config.secrets.signing());
         let consistency = mode.consistency();
-        let checked = (condition != Condition::Always).then_some(match consistency {
+        let checked = (conditions.condition != Condition::Always).then_some(match consistency {
             Consistency::Eventual => ConditionMode::BestEffort,
             Consistency::Strong => ConditionMode::Linearizable,
         });
-        let operation = replication::Operation::Write { content, seen, condition };
-        let (outcome, explanation) = self.execute(&mode, &key, operation, options).await;
         self.config.metrics.count_quorum("write", &outcome);
         let result = match outcome {
             Outcome::Written(mut result) => {
@@ -339,10 +366,48 @@ impl KeyValueService {
     }
 }
 
+impl PreparedWrite {
+    fn take_operation(&mut self, content: Option<NewContent>) -> replication::Operation {
+        let WriteConditions { seen, condition } = &mut self.conditions;
+        replication::Operation::Write { content, seen: seen.take(), condition: condition.clone() }
+    }
+}
+
 impl PreparedPut<'_> {
-    /// Stores the value.
+    /// Returns the key.
+    pub fn key(&self) -> &Key {
+        &self.write.key
+    }
+
+    /// Returns the quorums and the timeout.
+    pub fn options(&self) -> Options {
+        self.write.options
+    }
+
+    /// Returns whether the put is part of an interactive transaction, which cannot write a large value.
+    pub fn is_in_transaction(&self) -> bool {
+        matches!(self.write.mode, Mode::Transaction(_))
+    }
+
+    /// Returns an empty value with `attributes` and the defaults of the namespace.
+    pub(crate) fn empty_content(&self, attributes: ValueAttributes) -> NewContent {
+        attributes.into_content(Bytes::new(), self.write.default_ttl_ms)
+    }
+
+    /// Returns the command that stores `content` outside any transaction. The caller executes it and passes the outcome
+    /// to [`Self::reply`].
+    pub(crate) fn command(&mut self, content: NewContent) -> Command {
+        let operation = self.write.take_operation(Some(content));
+        Command { key: self.write.key.clone(), operation, options: self.write.options }
+    }
+
+    pub(crate) async fn reply(self, outcome: Outcome) -> Reply<WriteResponse> {
+        self.service.write_reply(self.write, WriteKind::Put, outcome.split_explanation()).await
+    }
+
+    /// Stores a value of up to [`MAX_INLINE_VALUE_BYTES`].
     pub async fn execute(self, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
-        let limit = self.service.config.max_value_bytes;
+        let limit = self.service.max_inline_value_bytes();
         if value.len() > limit {
             return ServiceError::ValueTooLarge { limit }.into();
         }

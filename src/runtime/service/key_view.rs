@@ -99,8 +99,9 @@ impl Sibling {
     }
 
     /// Returns the fields that decide whether two versions are merged.
-    fn identity(&self) -> (bool, &[u8], &str, &[(String, String)]) {
-        (self.is_conditional(), &self.content.value, &self.content.content_type, &self.content.metadata)
+    fn identity(&self) -> impl Ord {
+        let Content { value, chunks, content_type, metadata, .. } = &*self.content;
+        (self.is_conditional(), value, chunks, content_type, metadata)
     }
 
     fn recency(&self) -> (HybridTime, Dot) {
@@ -135,6 +136,7 @@ mod tests {
             written_at: HybridTime::from_wall(WallTime(counter)),
             expires_at: expires_ms.map(WallTime),
             mode: WriteMode::Plain,
+            chunks: None,
         };
         Version { dot: dot(counter), content: content.into() }
     }

@@ -63,7 +63,7 @@ pub struct ListItem {
     /// The key.
     pub key: Key,
     /// The size of the newest value in bytes.
-    pub size: usize,
+    pub size: u64,
     /// The content type of the newest value.
     pub content_type: String,
     /// The write time of the newest value.
@@ -219,15 +219,21 @@ impl Listing {
 
     fn item(&self, key: Key, view: KeyView) -> Option<ListItem> {
         let newest = &view.values.first()?.content;
+        // Conflicting values are covered only if the item includes them (write-context rule).
+        let is_resolved = view.newest_wins || view.values.len() == 1;
         Some(ListItem {
-            size: newest.value.len(),
+            size: newest.size(),
             content_type: newest.content_type.clone(),
             modified: newest.written_at.wall(),
             expires_at: newest.expires_at,
             sibling_count: view.values.len(),
             revision: view.values.first().and_then(|newest| revision_of(newest.dot)),
             values: (self.detail == ListDetail::Values).then(|| ListedValues {
-                context: view.token(&self.secret, &key, view.values.iter()),
+                context: view.token(
+                    &self.secret,
+                    &key,
+                    view.values.iter().filter(|one| is_resolved || !one.content.is_chunked()),
+                ),
                 newest_wins: view.newest_wins,
                 siblings: view.values,
             }),

@@ -169,7 +169,7 @@ impl<'a> Transactions<'a> {
             Operation::Get(get) => (Role::Read, get.key, get.preconditions, KeyOperation::Get),
             Operation::Delete(delete) => (Role::Write, delete.key, delete.preconditions, KeyOperation::Delete),
             Operation::Put(put, attributes, value) => {
-                let limit = self.service.config().max_value_bytes;
+                let limit = self.service.max_inline_value_bytes();
                 if value.len() > limit {
                     return Err(ServiceError::ValueTooLarge { limit });
                 }

@@ -3,7 +3,7 @@
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{Consistency, HostPattern, HostPort, LogFormat, LogLevel, Size};
-use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS, MAX_VALUE_BYTES};
+use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
 use crate::base::{ClusterId, NodeId};
 use crate::control::ActorGcMode;
 use crate::membership::{DetectorConfig, Lifeguard, MAX_NAME_BYTES, MAX_ZONE_BYTES};
@@ -152,6 +152,10 @@ settings! {
         /// necessary. 0 disables compaction, so space is never reclaimed.
         compaction: Size = "32MiB", Bounds::between(0, 1 << 40);
         "Raise it if space is reclaimed more slowly than it is used. Lower it on slow disks."
+        /// How long the chunks of a large value are kept after it was overwritten, deleted or abandoned. A download that
+        /// is still running then is cut off.
+        chunk_grace: Duration = "10m", Bounds::between(0, 7 * 86_400_000);
+        "Raise it if slow clients download values that change often. Lower it to reclaim space sooner."
         /// The maximum scrub rate in bytes per second. With 0, corruption is detected only when a record is read.
         scrub: Size = "8MiB", Bounds::between(0, 1 << 40);
         "Raise it to shorten a full pass. 8MiB verifies 0.7 TB per day."
@@ -218,9 +222,10 @@ settings! {
 
     /// Limits on client requests.
     limits: Limits {
-        /// The maximum size of a value. Values are written, sent and cached whole. Must be the same on all nodes.
-        max_value_bytes: Size = "1MiB", Bounds::between(1 << 10, MAX_VALUE_BYTES as u64);
-        "Raise it only if large values are rare, because they delay small ones."
+        /// The maximum size of a value. Values above 1 MiB are streamed and stored in chunks. Must be the same on all
+        /// nodes.
+        max_value_bytes: Size = "5GiB", Bounds::between(1 << 10, 1 << 40);
+        "Keep it well below the free space of a node, because each replica stores a value whole."
         /// The maximum number of client connections. At the limit, a new connection displaces an idle or slow one. The
         /// node lowers this limit if the open file limit is too low for it.
         max_connections: u32 = "10240", Bounds::between(1, 1_000_000);
@@ -260,7 +265,7 @@ settings! {
         /// The time limit for a client to send the request headers. It is also the idle timeout between requests.
         header_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
         "Raise it if a proxy keeps idle connections open for longer."
-        /// The time limit for a client to send a request body.
+        /// The time limit for a client to send a request body, or each MiB of a large value.
         body_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
         "Raise it for large values on slow networks."
         /// The time limit for a client to read a response.

@@ -211,6 +211,7 @@ pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport)
         leftovers: report.residual_contexts,
         gaps: report.clock.iter().map(|(_, counters)| counters.above().len()).sum(),
         keys: report.keys,
+        internal_keys: report.internal_keys,
         bytes: report.bytes,
     }
 }

@@ -67,6 +67,7 @@ mod tests {
             written_at: HybridTime(1),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), allocated: Some(id) };

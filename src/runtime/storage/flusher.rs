@@ -355,6 +355,7 @@ mod tests {
             written_at: HybridTime(1),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let key = Key::new(format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))).unwrap();
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };

@@ -181,6 +181,7 @@ mod tests {
             written_at: HybridTime::from_wall(WallTime(1)),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body =

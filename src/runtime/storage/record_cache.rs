@@ -240,6 +240,7 @@ mod tests {
                 written_at: HybridTime(1),
                 expires_at: None,
                 mode: WriteMode::WithContext,
+                chunks: None,
             };
             let dot = Dot { actor: Actor(1), counter: 1 };
             let object = Object { versions: [Version { dot, content: content.into() }].into(), ..Object::default() };

@@ -226,6 +226,9 @@ pub struct PartitionStatus {
     pub gaps: usize,
     /// The number of keys.
     pub keys: usize,
+    /// Number of chunks and other internal objects.
+    #[serde(skip)]
+    pub internal_keys: usize,
     /// The size of the live records in the log, in bytes.
     pub bytes: u64,
 }

@@ -28,7 +28,7 @@ impl Operation<'_> {
     /// Builds the example request, with only the required parameters.
     fn example(&self, token: &str) -> Request {
         let key = self.parameters().find(|parameter| parameter["in"] == "path");
-        let path = self.path.replace("{id}", token);
+        let path = self.path.replace("{id}", token).replace("{number}", "1");
         let path = key
             .map_or(path.clone(), |key| path.replace(&format!("{{{}}}", text(&key["name"])), &text(&key["example"])));
         let request = Request::raw(Method::from_bytes(self.method.to_uppercase().as_bytes()).unwrap(), path);
@@ -189,7 +189,8 @@ impl Explorer {
         let operations = operations(&self.document);
         let target = operations.iter().find(|target| target.spec["operationId"] == link["operationId"]).unwrap();
         let given = link["parameters"].as_object().unwrap().iter().filter(|(name, _)| *name != "path.key");
-        let request = given.fold(target.example(""), |request, (name, at)| {
+        let id = if target.path.starts_with("/uploads/") { self.begin_upload() } else { String::new() };
+        let request = given.fold(target.example(&id), |request, (name, at)| {
             let at = at.as_str().unwrap();
             let value = match at.strip_prefix("$response.body#") {
                 Some(pointer) => text(response.json().unwrap().pointer(pointer).unwrap()),
@@ -204,6 +205,14 @@ impl Explorer {
     fn begin(&self, settings: &str) -> String {
         let begun = self.send(Request::raw(Method::POST, "/transactions").body(settings.to_owned()));
         text(&begun.json().unwrap()["id"])
+    }
+
+    /// Returns the id of a new upload that has one part.
+    fn begin_upload(&self) -> String {
+        let begun = self.send(Request::raw(Method::POST, "/uploads").body(r#"{"key": "greeting"}"#));
+        let id = text(&begun.json().unwrap()["id"]);
+        assert_eq!(self.send(Request::raw(Method::PUT, format!("/uploads/{id}/1")).body("hello")).status, 204);
+        id
     }
 
     /// Follows the links from a new transaction. Their examples use an eventual key, so they move to a strong one.
@@ -272,6 +281,7 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
     for operation in operations {
         let request_for = |token: &str| match operation.path.starts_with("/transactions/") {
             true => operation.example(&explorer.begin("")),
+            false if operation.path.starts_with("/uploads/") => operation.example(&explorer.begin_upload()),
             false => operation.example(token),
         };
         let response = explorer.send_checked(&operation, request_for(&token));

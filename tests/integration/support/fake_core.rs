@@ -100,7 +100,7 @@ impl FakeCore {
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
         let mode = condition.write_mode(seen.as_ref());
         let content = content.map(|NewContent { value, content_type, metadata, .. }| {
-            Arc::new(Content { value, content_type, metadata, written_at, expires_at, mode })
+            Arc::new(Content { value, content_type, metadata, written_at, expires_at, mode, chunks: None })
         });
         let mut context = seen.unwrap_or_else(|| state.context.clone());
         *state = std::mem::take(state).update(&context, dot, content);

@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/core/register", "src/core/membership"],
     &["src/core/store"],
     &["src/core/replication"],
-    &["src/core/control"],
+    &["src/core/control", "src/core/large"],
     &["src/core/node"],
     &["src/runtime", "src/client"],
     &["src/bench"],

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dunlin::base::Random;
-use dunlin::base::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_KEY_BYTES};
+use dunlin::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_KEY_BYTES};
 use std::collections::BTreeSet;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
@@ -62,7 +62,7 @@ impl Records {
         let found = if is_control { stanzas.iter().map(stanza_record).collect() } else { tabbed_records(text) };
         for record in found {
             let usable = |record: &Record| {
-                (1..=MAX_KEY_BYTES).contains(&record.key.len()) && record.value.len() <= DEFAULT_MAX_VALUE_BYTES
+                (1..=MAX_KEY_BYTES).contains(&record.key.len()) && record.value.len() <= MAX_INLINE_VALUE_BYTES
             };
             match record.filter(usable) {
                 None => skipped.unusable += 1,

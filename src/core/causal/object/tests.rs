@@ -38,6 +38,7 @@ fn content(value: u8) -> Arc<Content> {
         written_at: HybridTime(0),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     })
 }
 

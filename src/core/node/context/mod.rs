@@ -177,9 +177,9 @@ impl Context {
         self.view.layout().partitioning.of(key)
     }
 
-    /// Returns whether the newest layout makes the key strong.
+    /// Returns whether the newest layout makes the key strong. Internal keys never are.
     pub(crate) fn is_strong(&self, key: &Key) -> bool {
-        self.view.layouts.newest().is_strong(key.as_bytes())
+        !key.is_internal() && self.view.layouts.newest().is_strong(key.as_bytes())
     }
 
     /// Returns the partition's owners in the layout version that reads use.

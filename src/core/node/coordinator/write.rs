@@ -268,7 +268,8 @@ impl Write {
             cx.emit(NodeEvent::HintRefused);
             return Err(Failure::Overloaded);
         }
-        if store.may_allocate(cx, self.partition) { Ok(()) } else { Err(Failure::NotReady) }
+        let may_create = self.content.as_ref().is_none_or(|content| store.may_create(cx, self.partition, content));
+        if may_create && store.may_allocate(cx, self.partition) { Ok(()) } else { Err(Failure::NotReady) }
     }
 
     /// Appends the key's new state. A fallback appends one hint for all primaries instead (fallback-record rule).
@@ -332,7 +333,8 @@ impl Write {
             let (acks, hinted, replicas) = (tally.acks(), tally.hinted(), tally.replicas());
             cx.respond(origin, Outcome::Written(WriteResult { acks, hinted, replicas, ..result }));
         }
-        if self.origin.is_none() && self.copies.covers_all_primaries() {
+        // Internal keys get no hints. Waiting for a primary that is down would keep every chunk of a stream in memory.
+        if self.origin.is_none() && (self.copies.covers_all_primaries() || self.key.is_internal()) {
             self.phase = Phase::Finished;
         }
     }

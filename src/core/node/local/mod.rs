@@ -33,8 +33,9 @@ use crate::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use crate::base::{Key, Mutation, NodeId, broken};
 use crate::causal::{Actor, Dot, DotSet, bytes_of_all};
 use crate::control::{LayoutFreshness, StoreCheck};
+use crate::large::Entry;
 use crate::node::context::{Context, DiskSpace, Effect, NodeEvent};
-use crate::replication::{ClockReport, WriteId};
+use crate::replication::{ClockReport, NewContent, WriteId};
 use crate::ring::{Layout, PartitionId};
 use crate::store::{
     Body, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation, Sequence,
@@ -351,6 +352,14 @@ impl LocalStore {
         let is_checked = cx.view.store_check == StoreCheck::Confirmed
             || (cx.view.store_check == StoreCheck::Unconfirmed && cx.me.actor.is_provisional());
         !self.awaits_rotation && epoch_is_live && ownership_is_known && is_checked && self.accepts_writes(cx, partition)
+    }
+
+    /// Returns whether this node may create a version with `content`. A chunk list needs a complete primary on which
+    /// its upload is still open (open-upload rule).
+    pub(crate) fn may_create(&self, cx: &Context, partition: PartitionId, content: &NewContent) -> bool {
+        let Some(chunks) = &content.chunks else { return true };
+        let replica = self.get(partition).filter(|replica| cx.is_primary(partition) && replica.is_readable());
+        replica.is_some_and(|replica| replica.has_internal(&Entry::Open.key(chunks.upload)))
     }
 
     /// Allocates the next dot. Dots of failed appends are first recorded as aborted (failed-append rule).

@@ -217,6 +217,7 @@ mod tests {
                 written_at: HybridTime(0),
                 expires_at: None,
                 mode: WriteMode::WithContext,
+                chunks: None,
             };
             let mut context = DotSet::from_gc_watermark(2);
             context.insert(new);

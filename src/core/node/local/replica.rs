@@ -142,6 +142,14 @@ impl Replica {
         self.pending_keys.get(key).map(|pending| &pending.object)
     }
 
+    /// Returns whether an internal key has a live version in the pending state.
+    pub(super) fn has_internal(&self, key: &Key) -> bool {
+        match self.pending_object(key) {
+            Some(object) => !object.versions.is_empty(),
+            None => !self.dropping && self.table.has_internal(key),
+        }
+    }
+
     /// Iterates over the keys with appends in flight, in ascending order.
     pub(crate) fn pending_keys(&self) -> impl Iterator<Item = &Key> {
         self.pending_keys.keys().into_iter()

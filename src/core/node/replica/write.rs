@@ -11,6 +11,10 @@ use crate::store::{Body, HintBody};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Maximum number of internal objects from peers that a shard keeps in memory until they are durable. A stream runs at
+/// the speed of a majority, so a replica with a slower disk must refuse chunks, and get them later by anti-entropy.
+const MAX_UNSYNCED_INTERNAL: usize = 48;
+
 /// Handles `Replicate` requests, whether they come from a write, read repair, hinted handoff or actor GC.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaService {
@@ -97,9 +101,13 @@ fn admit(
     from: NodeId,
     request: &ReplicateRequest,
 ) -> Result<(), Refusal> {
-    let ReplicateRequest { request, state, dots, hint_for, layout, .. } = request;
+    let ReplicateRequest { request, key, state, dots, hint_for, layout } = request;
     if is_obsolete(cx, from, *layout) {
         return Err(Refusal::NotOwner);
+    }
+    let unsynced_internal = || store.appended_keys().flatten().filter(|key| key.is_internal()).count();
+    if key.is_internal() && unsynced_internal() >= MAX_UNSYNCED_INTERNAL {
+        return Err(Refusal::Overloaded);
     }
     if request.is_some() {
         // The sender of a new value can turn to another node. Deletes and read repair may use the disk reserve.

@@ -192,7 +192,9 @@ pub(super) async fn resolve(
 
 fn holds(comparison: &Comparison, version: Option<&Version>) -> bool {
     match comparison {
-        Comparison::Value(value) => version.is_some_and(|version| version.content.value == *value),
+        Comparison::Value(value) => {
+            version.is_some_and(|version| !version.content.is_chunked() && version.content.value == *value)
+        }
         Comparison::Revision(revision) => version.map_or(0, |version| version.dot.counter) == *revision,
         Comparison::Exists => version.is_some(),
     }

@@ -112,6 +112,9 @@ pub(super) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, st
     if store.space() != DiskSpace::Available && step.new_bytes().is_some() {
         return Err(Failure::DiskFull);
     }
+    if matches!(step, Step::Write { content: Some(content), .. } if !store.may_create(cx, partition, content)) {
+        return Err(Failure::NotReady);
+    }
     Ok(())
 }
 

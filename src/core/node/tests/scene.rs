@@ -766,13 +766,19 @@ pub(super) fn get(key: &'static str) -> Command {
 
 /// Returns a put without a context or condition.
 pub(super) fn put(key: &'static str, value: &'static str) -> Command {
-    let content = NewContent { value: value.into(), content_type: String::new(), metadata: Vec::new(), ttl_ms: None };
+    let content = NewContent {
+        value: value.into(),
+        content_type: String::new(),
+        metadata: Vec::new(),
+        ttl_ms: None,
+        chunks: None,
+    };
     write(key, Some(content))
 }
 
 /// Returns a put with an empty context, which adds a sibling to any existing versions.
 pub(super) fn put_sibling(key: &'static str, value: bytes::Bytes) -> Command {
-    let content = NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms: None };
+    let content = NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms: None, chunks: None };
     write(key, Some(content)).with_context(&DotSet::EMPTY)
 }
 

@@ -1,7 +1,6 @@
 //! Records the keys that change in this node's store, and serves them to followers.
 
 use super::entries::{Entries, MAX_LOG_BYTES, entry_bytes};
-use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{Key, NodeId, Nodes, Random, Time};
 use crate::node::context::{Context, Effect};
 use crate::node::local::Commit;
@@ -56,7 +55,7 @@ impl ChangeLog {
     /// Records the key whose live versions `commit` has changed, and sends it to the waiting followers.
     pub(crate) fn on_commit(&self, cx: &mut Context, commit: &Commit) {
         if self.0.is_recording.load(Ordering::SeqCst)
-            && let Some(key) = commit.changed_key().filter(|key| key.as_bytes().len() <= MAX_KEY_BYTES)
+            && let Some(key) = commit.changed_key().filter(|key| !key.is_internal())
             && let Some((followers, message)) = self.record(key, cx.now.time)
         {
             followers.into_iter().for_each(|to| cx.push(delivery(cx.me.node, to, message.clone())));

@@ -33,8 +33,8 @@ const MAX_OTHER_BYTES: usize = 2 + 8 + 8 + 5 * 10;
 pub struct PackedRecord(Box<[u8]>);
 
 impl PackedRecord {
-    /// Packs `record`. Returns `None` unless it has exactly one version, no metadata, no residual context and no other
-    /// dots.
+    /// Packs `record`. Returns `None` unless it has exactly one inline version, no metadata, no residual context and no
+    /// other dots.
     pub fn of(record: &Record) -> Option<PackedRecord> {
         pack(record).map(|bytes| PackedRecord(bytes.as_slice().into()))
     }
@@ -56,9 +56,9 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
         return None;
     };
     let [Version { dot, content }] = versions.as_slice() else { return None };
-    let Content { value, content_type, metadata, written_at, expires_at, mode } = &**content;
+    let Content { value, content_type, metadata, written_at, expires_at, mode, chunks } = &**content;
     let is_one_write = *dots == DotSet::from(*dot) && allocated.is_none_or(|allocated| allocated == dot.counter);
-    if !is_one_write || !residual.is_empty() || !metadata.is_empty() {
+    if !is_one_write || !residual.is_empty() || !metadata.is_empty() || chunks.is_some() {
         return None;
     }
     let content_type = Some(content_type).filter(|content_type| *content_type != DEFAULT_TYPE);
@@ -103,13 +103,14 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
         _ => return None,
     };
     let partition = PartitionId(take_varint(rest)?.try_into().ok()?);
-    let key = Key::new(take_counted(rest)?).ok()?;
+    let key = Key::from_stored(take_counted(rest)?).ok()?;
     let dot = Dot { actor: Actor(take_u64(rest)?), counter: take_varint(rest)? };
     let written_at = HybridTime(take_u64(rest)?);
     let content_type = if flags & TYPED == 0 { DEFAULT_TYPE } else { str::from_utf8(take_counted(rest)?).ok()? };
     let expires_at = if flags & EXPIRES == 0 { None } else { Some(WallTime(take_varint(rest)?)) };
     let (value, content_type) = (Bytes::copy_from_slice(rest), content_type.to_owned());
-    let content = Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at, mode });
+    let content =
+        Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at, mode, chunks: None });
     let object = Object { versions: [Version { dot, content }].into(), residual: DotSet::EMPTY };
     let allocated = (flags & ALLOCATED != 0).then_some(dot.counter);
     Some(Record { partition, body: Body::Object { key, object, dots: dot.into(), allocated } })
@@ -145,6 +146,7 @@ mod tests {
             written_at: HybridTime(9),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let mut object =
             Object { versions: [Version { dot: DOT, content: content.into() }].into(), ..Object::default() };

@@ -25,6 +25,7 @@ fn put(key: &str, value: Vec<u8>) -> Record {
         written_at: HybridTime(1),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     };
     let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
     let key = Key::new(key).unwrap();

@@ -36,6 +36,7 @@ fn version(counter: u64) -> Version {
         written_at: HybridTime(0),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     };
     Version { dot: dot(counter), content: content.into() }
 }

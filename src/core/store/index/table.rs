@@ -27,6 +27,8 @@ pub struct PartitionTable {
     pub hash: u64,
     /// The location of each key's newest record.
     pub index: Index,
+    /// The full hashes of the internal keys in the index.
+    internal: BTreeSet<u64>,
     /// The keys whose context holds dots that the clock lacks (log-ordering rule).
     pub residuals: BTreeMap<Key, ResidualContext>,
     /// Keys with a residual context, each filed under one dot that the clock lacks. A key is rechecked when that dot
@@ -97,9 +99,25 @@ impl PartitionTable {
         }
     }
 
+    /// Returns how many of the keys in the index are internal.
+    pub fn internal_keys(&self) -> usize {
+        self.internal.len()
+    }
+
+    /// Returns whether an internal key has a live version. Needs no disk read.
+    pub(crate) fn has_internal(&self, key: &Key) -> bool {
+        let is_deleted = self.residuals.get(key).is_some_and(|residual| residual.remains == Remains::Nothing);
+        self.internal.contains(&key.hash64()) && !is_deleted
+    }
+
+    /// Records that `key` enters the index, if it is internal.
+    pub(crate) fn add_if_internal(&mut self, key: &Key) {
+        self.internal.extend(key.is_internal().then(|| key.hash64()));
+    }
+
     /// Clears all per-key state.
     fn drop_keys(&mut self) {
-        (self.hash, self.index, self.recent) = Default::default();
+        (self.hash, self.index, self.internal, self.recent) = Default::default();
         (self.residuals, self.waiting, self.shared) = Default::default();
     }
 
@@ -164,6 +182,7 @@ impl PartitionTable {
             None => {
                 if residual.remains == Remains::Nothing {
                     self.index.remove(key.hash64(), residual.location);
+                    self.internal.remove(&key.hash64());
                 }
                 self.residuals.remove(&key);
             }
@@ -240,9 +259,11 @@ impl PartitionTable {
         self.hash ^= before.entry_hash ^ entry_hash;
         let missing = object.residual.last_missing_in(&self.clock);
         if object.versions.is_empty() && missing.is_none() {
+            self.internal.remove(&hash);
             return PreviousEntry::default();
         }
         self.index.insert(hash, location);
+        self.add_if_internal(key);
         if let Some(missing) = missing {
             let remains = if object.versions.is_empty() { Remains::Nothing } else { Remains::LiveVersions };
             let dots = self.share_residual(object.residual.compact_difference(&self.clock));
@@ -284,6 +305,7 @@ mod tests {
             written_at: HybridTime::default(),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         });
         let versions: Versions = live.into_iter().map(|dot| Version { dot, content: content.clone() }).collect();
         let dots = versions.iter().map(|version| version.dot).collect();

@@ -50,7 +50,7 @@ impl<D: Disk> KeyCursor<D> {
     /// Returns the next entry, or `None` at the end. An error does not advance the cursor, so no entry is skipped.
     pub(crate) fn next(&mut self) -> Result<Option<KeyEntry>, KeyFileError> {
         let Some(meta) = self.advance()? else { return Ok(None) };
-        let key = Key::new(self.key()).expect("blocks validate key lengths");
+        let key = Key::from_stored(self.key()).expect("blocks validate key lengths");
         Ok(Some(KeyEntry::new(key, meta)))
     }
 

@@ -79,5 +79,5 @@ impl<D: Disk> NewestCursor<D> {
 }
 
 fn key_of(bytes: &[u8]) -> Key {
-    Key::new(bytes).expect("blocks validate key lengths")
+    Key::from_stored(bytes).expect("blocks validate key lengths")
 }

@@ -190,7 +190,7 @@ impl<D: Disk> Parts<D> {
         let mut entries = Vec::new();
         let broken = |_| self.corrupt("a block has a valid checksum but malformed entries");
         while let Some(meta) = block.next(self.lowest()).map_err(broken)? {
-            let key = Key::new(block.key());
+            let key = Key::from_stored(block.key());
             entries.push(KeyEntry::new(key.map_err(|_| self.corrupt("an entry has an empty key"))?, meta));
         }
         Ok(entries)

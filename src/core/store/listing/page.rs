@@ -1,6 +1,7 @@
 //! Merges the keys of all segments into one page.
 
 use crate::base::Key;
+use crate::base::limits::MAX_KEY_BYTES;
 use crate::ring::PartitionId;
 use crate::store::key_file::{EntryKind, KeyFileError, NewestCursor, NewestEntry};
 use crate::store::{Disk, Sequence};
@@ -18,7 +19,8 @@ const MAX_EXAMINED_KEYS: usize = 16_384;
 /// The range of keys to list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyQuery {
-    /// The prefix that keys must have. Empty matches all keys.
+    /// The prefix that keys must have. Empty matches all keys of clients. Internal keys match only a prefix that
+    /// includes their keyspace.
     pub prefix: Bytes,
     /// The inclusive lower bound. It need not be a valid key.
     pub from: Bytes,
@@ -42,6 +44,11 @@ pub enum PageEnd {
     Through(Key),
     /// The page covers the rest of the query's range.
     End,
+}
+
+/// Returns whether `key` has `prefix`, and is internal only if the prefix is.
+fn is_in_range(key: &Key, prefix: &[u8]) -> bool {
+    key.as_bytes().starts_with(prefix) && key.is_internal() == (prefix.len() > MAX_KEY_BYTES)
 }
 
 impl PageEnd {
@@ -101,7 +108,7 @@ impl<D: Disk> Merge<D> {
             last = Some(key);
         }
         // Report the end right away if no key follows, to save the client a request for an empty page.
-        let has_more = self.heads.peek().is_some_and(|head| head.entry.key.as_bytes().starts_with(&query.prefix));
+        let has_more = self.heads.peek().is_some_and(|head| is_in_range(&head.entry.key, &query.prefix));
         let reach = last.filter(|_| has_more).map_or(PageEnd::End, PageEnd::Through);
         Ok(KeyPage { keys, reach })
     }
@@ -112,7 +119,7 @@ impl<D: Disk> Merge<D> {
         prefix: &[u8],
         wanted: &dyn Fn(PartitionId, Sequence) -> bool,
     ) -> Result<Option<(Key, Found)>, KeyFileError> {
-        let Some(first) = self.take_first()?.filter(|entry| entry.key.as_bytes().starts_with(prefix)) else {
+        let Some(first) = self.take_first()?.filter(|entry| is_in_range(&entry.key, prefix)) else {
             return Ok(None);
         };
         let (key, mut newest) = (first.key.clone(), first);

@@ -33,6 +33,7 @@ fn version(counter: u64, bytes: usize) -> Version {
         written_at: HybridTime(0),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     };
     Version { dot: Dot { actor: Actor(7), counter }, content: content.into() }
 }

@@ -92,6 +92,9 @@ impl IndexBuilder {
         let (location, &KeyEntry { partition, entry_hash, .. }) = (entry.location(segment), entry);
         let before = match entry.kind {
             EntryKind::Live | EntryKind::LiveWithResidual => {
+                if entry.key.is_internal() {
+                    self.tables.entry(partition).or_default().add_if_internal(&entry.key);
+                }
                 self.slots.push(Slot { partition, key_hash: entry.key.hash64(), location, entry_hash });
                 PreviousEntry { location: Some(location), entry_hash }
             }

@@ -182,6 +182,7 @@ mod tests {
             written_at: HybridTime(0),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let dots = (superseded..=counter).map(|counter| Dot { actor: Actor(7), counter }).collect();

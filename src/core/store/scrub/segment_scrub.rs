@@ -292,6 +292,7 @@ mod tests {
             written_at: HybridTime(0),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let versions = value.map(|value| Version { dot, content: content(value).into() }).into_iter().collect();
         let object = Object { versions, residual: DotSet::EMPTY };

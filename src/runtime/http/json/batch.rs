@@ -104,6 +104,12 @@ pub(crate) struct BatchResult {
     pub(crate) value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) value_b64: Option<String>,
+    /// True if the value is omitted because it is larger than 1 MiB. Read it with a GET.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) truncated: Option<bool>,
+    /// Size of the omitted value in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) size: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

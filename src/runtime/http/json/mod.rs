@@ -9,4 +9,5 @@ pub(super) mod problem;
 pub(super) mod status;
 pub(super) mod timestamp;
 pub(super) mod transaction;
+pub(super) mod upload;
 pub(super) mod value;

@@ -41,6 +41,9 @@ pub(crate) enum Code {
     TransactionConflict,
     TransactionNotFound,
     TransactionTooLarge,
+    PartMissing,
+    RangeNotSatisfiable,
+    ValueIncomplete,
 }
 
 /// An error (RFC 9457). The optional fields depend on `code`.
@@ -139,6 +142,11 @@ impl Code {
             Code::NotReady => ("not_ready", Status::SERVICE_UNAVAILABLE, "Node is not ready"),
             Code::OutcomeUnknown => ("outcome_unknown", Status::GATEWAY_TIMEOUT, "Timed out waiting for a quorum"),
             Code::DiskFull => ("disk_full", Status::INSUFFICIENT_STORAGE, "Disk is full"),
+            Code::PartMissing => ("part_missing", Status::BAD_REQUEST, "Upload lacks a part"),
+            Code::RangeNotSatisfiable => {
+                ("range_not_satisfiable", Status::RANGE_NOT_SATISFIABLE, "Range is outside the value")
+            }
+            Code::ValueIncomplete => ("value_incomplete", Status::INTERNAL_SERVER_ERROR, "Value lacks a chunk"),
             Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
             Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),

@@ -37,7 +37,7 @@ pub(crate) struct Sibling {
     #[serde(skip_serializing_if = "Option::is_none")]
     truncated: Option<bool>,
     /// Size of the value in bytes.
-    size: usize,
+    size: u64,
     content_type: String,
     modified: Timestamp,
     #[schema(required)]
@@ -80,7 +80,7 @@ pub(crate) struct Item {
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_b64: Option<String>,
-    size: usize,
+    size: u64,
     content_type: String,
     modified: Timestamp,
     /// Number of concurrent values.
@@ -88,7 +88,7 @@ pub(crate) struct Item {
     /// Revision of a strong key.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
-    /// With `values=true`: a context token that covers all values.
+    /// With `values=true`: a context token that covers all values, except for truncated ones in a conflict.
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     /// With `values=true`: the value that a GET returns. Absent if a GET reports a conflict.
@@ -96,6 +96,9 @@ pub(crate) struct Item {
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_b64: Option<String>,
+    /// With `values=true`: true if that value is omitted because it is larger than 1 MiB. Read it with a GET.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    truncated: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,6 +116,11 @@ pub(crate) fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     }
 }
 
+/// Returns the fields `value` and `value_b64`. Neither is set for a value that is stored in chunks.
+pub(crate) fn inline_value(content: &Content) -> (Option<String>, Option<String>) {
+    if content.is_chunked() { (None, None) } else { text_or_base64(&content.value) }
+}
+
 /// Returns the metadata of a version, or `None` if it has none.
 pub(crate) fn metadata_of(content: &Content) -> Option<BTreeMap<String, String>> {
     (!content.metadata.is_empty()).then(|| content.metadata.iter().cloned().collect())
@@ -121,6 +129,7 @@ pub(crate) fn metadata_of(content: &Content) -> Option<BTreeMap<String, String>>
 impl Sibling {
     fn new(sibling: &service::Sibling, encoding: ValueEncoding, nodes: &NodeNames) -> Sibling {
         let content = &sibling.content;
+        let encoding = if content.is_chunked() { ValueEncoding::Omitted } else { encoding };
         let (value, value_b64) = match encoding {
             ValueEncoding::TextOrBase64 => text_or_base64(&content.value),
             ValueEncoding::Base64 => (None, Some(STANDARD.encode(&content.value))),
@@ -131,7 +140,7 @@ impl Sibling {
             value,
             value_b64,
             truncated: (encoding == ValueEncoding::Omitted).then_some(true),
-            size: content.value.len(),
+            size: content.size(),
             content_type: content.content_type.clone(),
             modified: Timestamp(content.written_at.wall()),
             expires_at: content.expires_at.map(Timestamp),
@@ -176,7 +185,7 @@ impl Item {
         let versions = (siblings.len() > 1)
             .then(|| siblings.iter().map(|one| Sibling::new(one, ValueEncoding::TextOrBase64, nodes)).collect());
         let (key, key_b64) = text_or_base64(item.key.as_bytes());
-        let (value, value_b64) = only.map(|content| text_or_base64(&content.value)).unwrap_or_default();
+        let (value, value_b64) = only.map(inline_value).unwrap_or_default();
         Item {
             key,
             key_b64,
@@ -188,6 +197,7 @@ impl Item {
             context,
             value,
             value_b64,
+            truncated: only.is_some_and(Content::is_chunked).then_some(true),
             expires_at: only.and_then(|content| content.expires_at).map(Timestamp),
             metadata: only.and_then(metadata_of),
             versions,

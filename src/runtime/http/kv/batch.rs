@@ -152,7 +152,7 @@ pub(super) fn parse(
 }
 
 /// Returns the bytes of the field `name` or `name_b64`. Exactly one of them must be present.
-pub(super) fn decode(name: &str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, String> {
+pub(crate) fn decode(name: &str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, String> {
     match (text, encoded) {
         (Some(text), None) => Ok(text.into_bytes()),
         (None, Some(encoded)) => {
@@ -175,7 +175,7 @@ fn preconditions(
     })
 }
 
-fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
+pub(crate) fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
     let text = match ttl {
         TimeToLive::Seconds(seconds) => seconds.0.to_string(),
         TimeToLive::Text(text) => text.0,

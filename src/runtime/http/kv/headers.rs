@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Parses `Dunlin-Context`, `If-Match` and `If-None-Match`. The service verifies the tokens.
-pub(super) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Problem> {
+pub(crate) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Problem> {
     let mut contexts = headers.get_all(CONTEXT).iter();
     let context = contexts.next().map(|value| text(value).into_owned());
     if contexts.next().is_some() {
@@ -72,7 +72,7 @@ pub(super) fn in_transaction(options: RequestOptions, headers: &HeaderMap) -> Re
 }
 
 /// Converts an attribute error, given the names that the request uses for the content type and the metadata.
-pub(super) fn invalid_attribute(error: AttributeError, content_type: &str, metadata: &str) -> Problem {
+pub(crate) fn invalid_attribute(error: AttributeError, content_type: &str, metadata: &str) -> Problem {
     let invalid = |name, allowed| Problem::invalid_parameter(name, &error.to_string(), allowed);
     match error {
         AttributeError::ContentType => invalid(content_type, &["text/plain", "..."]).limit(MAX_CONTENT_TYPE_BYTES),

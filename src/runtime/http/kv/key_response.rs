@@ -3,7 +3,7 @@
 use crate::causal::Content;
 use crate::runtime::http::json::batch::BatchResult;
 use crate::runtime::http::json::timestamp::Timestamp;
-use crate::runtime::http::json::value::{metadata_of, text_or_base64};
+use crate::runtime::http::json::value::{inline_value, metadata_of};
 use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{
     self, ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, Response, SIBLINGS,
@@ -32,7 +32,7 @@ pub(super) struct KeyResponse {
 pub(super) enum Payload {
     #[default]
     Empty,
-    /// One stored value with its content type and metadata.
+    /// One stored value with its content type and metadata. The body of a chunked value is added later.
     Value(Arc<Content>),
     /// Several values, encoded in the format that the `Accept` header selected. Does not occur in a batch.
     Encoded {
@@ -94,7 +94,8 @@ impl KeyResponse {
         }
         match self.payload {
             Payload::Value(content) => {
-                (result.value, result.value_b64) = text_or_base64(&content.value);
+                (result.value, result.value_b64) = inline_value(&content);
+                (result.truncated, result.size) = content.is_chunked().then(|| (true, content.size())).unzip();
                 result.content_type = Some(content_type_of(&content).to_owned());
                 result.metadata = metadata_of(&content);
             }

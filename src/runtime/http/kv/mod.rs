@@ -17,5 +17,11 @@ mod value;
 
 pub use batch::MAX_BATCH_VALUE_BYTES;
 pub use read::MAX_CONFLICT_BYTES;
-pub(super) use routes::{routes, transaction_routes};
-pub(super) use value::{handle_key, key_endpoint};
+pub(super) use routes::{QUORUM_ERRORS, WRITE_ERRORS, WRITE_HEADERS, routes, transaction_routes};
+pub(super) use value::{handle_key, key_endpoint, write_response};
+
+// An upload is a write in several requests, which are parsed like a PUT.
+pub(super) use batch::{decode, parse_ttl};
+pub(super) use headers::{invalid_attribute, preconditions};
+pub(super) use parameters::{COMPLETE_UPLOAD, UPLOADS};
+pub(super) use query::{KeyQuery, digits};

@@ -64,6 +64,7 @@ pub(super) mod tests {
             written_at: HybridTime::from_wall(WallTime(0)),
             expires_at: Some(WallTime(1000)),
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         Sibling { dot, content: content.into(), dots: [dot].into() }
     }

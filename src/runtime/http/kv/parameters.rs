@@ -8,7 +8,22 @@ use crate::runtime::http::protocol::endpoint::{Endpoint, Example, KEY, Kind, Loc
 pub(super) const GET: Endpoint = per_key(
     "get",
     Role::Read,
-    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, SIBLING, RESOLVE, WAIT, IF_MATCH, IF_NONE_MATCH, TRANSACTION],
+    &[
+        KEY,
+        R,
+        W,
+        SLOPPY,
+        TIMEOUT,
+        EXPLAIN,
+        SIBLING,
+        RESOLVE,
+        WAIT,
+        IF_MATCH,
+        IF_NONE_MATCH,
+        RANGE,
+        IF_RANGE,
+        TRANSACTION,
+    ],
 );
 pub(super) const HEAD: Endpoint = Endpoint { operation: "head", ..GET };
 /// A GET with `wait`. It has its own label, so that waiting does not count as the latency of reads.
@@ -33,6 +48,9 @@ pub(super) const LIST: Endpoint =
 pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[TIMEOUT]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
+pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
+pub(crate) const COMPLETE_UPLOAD: Endpoint =
+    per_key("upload", Role::Write, &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, CONTEXT, IF_MATCH, IF_NONE_MATCH]);
 
 const R: Parameter = query(
     "r",
@@ -120,6 +138,18 @@ const IF_NONE_MATCH: Parameter = header(
     Kind::Text,
     Value("*"),
     "Proceed only if the current ETag does not match. `*` requires that the key has no value.",
+);
+const RANGE: Parameter = header(
+    "Range",
+    Kind::Text,
+    Value("bytes=0-2"),
+    "Return only these bytes of the value. A header with several ranges or another unit is ignored.",
+);
+const IF_RANGE: Parameter = header(
+    "If-Range",
+    Kind::Text,
+    FromResponse { operation_id: "get_value", status: 200, expression: "$response.header.ETag" },
+    "An ETag or `Last-Modified` date. If the key has changed since, `Range` is ignored.",
 );
 const TTL_HEADER: Parameter =
     header("Dunlin-TTL", Kind::Ttl, Value("600"), "Alternative to the `ttl` parameter. Cannot be combined with it.");

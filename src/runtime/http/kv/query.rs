@@ -12,16 +12,16 @@ use std::time::Duration;
 
 /// The parsed query of a key or batch request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct KeyQuery {
-    pub(super) options: RequestOptions,
-    pub(super) ttl: Option<Ttl>,
+pub(crate) struct KeyQuery {
+    pub(crate) options: RequestOptions,
+    pub(crate) ttl: Option<Ttl>,
     pub(super) selection: Selection,
     pub(super) wait: Option<Duration>,
 }
 
 impl KeyQuery {
     /// Parses a query string. Unknown, repeated and malformed parameters are errors.
-    pub(super) fn parse(endpoint: &Endpoint, query: Option<&str>) -> Result<KeyQuery, Problem> {
+    pub(crate) fn parse(endpoint: &Endpoint, query: Option<&str>) -> Result<KeyQuery, Problem> {
         let mut parsed = KeyQuery::default();
         endpoint.visit_query(query, |name, raw| parsed.set(name, raw))?;
         Ok(parsed)
@@ -70,7 +70,7 @@ pub(super) fn ttl(name: &str, value: &str) -> Result<Ttl, Problem> {
 }
 
 /// Parses a decimal number. Unlike `str::parse`, this rejects a leading `+`.
-pub(super) fn digits(text: &str) -> Option<u64> {
+pub(crate) fn digits(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 

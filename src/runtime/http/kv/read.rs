@@ -115,12 +115,12 @@ fn siblings_json(
     Siblings::new(&read.key, context, read.selected(), &included, encoding, &service.core().status().actors)
 }
 
-/// Takes siblings in order, skipping each one whose value would bring the total above `max_bytes`.
+/// Takes siblings in order, skipping each one whose value is chunked or would bring the total above `max_bytes`.
 fn within_limit(siblings: &[Sibling], max_bytes: usize) -> Vec<&Sibling> {
     let mut remaining = max_bytes;
     let fits =
         |sibling: &&Sibling| remaining.checked_sub(sibling.content.value.len()).map(|rest| remaining = rest).is_some();
-    siblings.iter().filter(fits).collect()
+    siblings.iter().filter(|sibling| !sibling.content.is_chunked()).filter(fits).collect()
 }
 
 #[cfg(test)]

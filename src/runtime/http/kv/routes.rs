@@ -7,8 +7,9 @@ use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Rou
 use utoipa_axum::routes;
 
 const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, Code::PreconditionFailed];
-const QUORUM_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
-const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked];
+pub(crate) const QUORUM_ERRORS: &[Code] =
+    &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
+pub(crate) const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked];
 const TRANSACTION_ERRORS: &[Code] =
     &[Code::NotStrong, Code::TransactionNotFound, Code::TransactionTooLarge, Code::TooManyRequests];
 const STEP_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TransactionNotFound, Code::OutcomeUnknown];
@@ -21,7 +22,13 @@ pub(crate) fn routes() -> Vec<Route> {
                 CONDITION_ERRORS,
                 QUORUM_ERRORS,
                 TRANSACTION_ERRORS,
-                &[Code::NotFound, Code::NotAcceptable, Code::Siblings],
+                &[
+                    Code::NotFound,
+                    Code::NotAcceptable,
+                    Code::Siblings,
+                    Code::RangeNotSatisfiable,
+                    Code::ValueIncomplete,
+                ],
             ])
             .headers(&[
                 CONTEXT,
@@ -34,6 +41,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 EXPIRES_AT,
                 SIBLINGS,
                 METADATA,
+                CONTENT_RANGE,
                 EXPLAIN,
             ]),
         Route::unrouted::<value::PutValue>(PUT)
@@ -46,18 +54,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 TRANSACTION_ERRORS,
                 &[Code::Siblings],
             ])
-            .headers(&[
-                CONTEXT,
-                ETAG,
-                CONSISTENCY,
-                REVISION,
-                COPIES,
-                HINTED_COPIES,
-                WRITTEN_AT,
-                EXPIRES_AT,
-                CONDITION,
-                EXPLAIN,
-            ]),
+            .headers(WRITE_HEADERS),
         Route::unrouted::<value::DeleteValue>(DELETE)
             .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
             .headers(&[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
@@ -112,45 +109,52 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
     ]
 }
 
+/// The headers of a response to a put.
+pub(crate) const WRITE_HEADERS: &[ResponseHeader] =
+    &[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, EXPIRES_AT, CONDITION, EXPLAIN];
+
 /// The statuses of a read that reached its quorum.
-const READ: &[u16] = &[200, 304, 404, 406, 409, 412];
+const READ: &[u16] = &[200, 206, 304, 404, 406, 409, 412];
 
 /// The statuses of a successful write.
 const WRITTEN: &[u16] = &[201, 204];
 
 const CONTEXT: ResponseHeader = header(
     "Dunlin-Context",
-    &[200, 201, 204, 304, 404, 409],
+    &[200, 201, 204, 206, 304, 404, 409],
     "Context token. Send it with the next write to replace exactly the values that it covers.",
 );
 const ETAG: ResponseHeader = header(
     "ETag",
-    &[200, 201, 204, 304, 404, 409, 412],
+    &[200, 201, 204, 206, 304, 404, 409, 412],
     "The context token in quotes, for `If-Match` and `If-None-Match`. With 412 it covers no values.",
 );
 const CONSISTENCY: ResponseHeader = header("Dunlin-Consistency", &[], "`strong` if the key is in a strong namespace");
 const REVISION: ResponseHeader = header(
     "Dunlin-Revision",
-    &[200, 201, 204, 304, 406, 412],
+    &[200, 201, 204, 206, 304, 406, 412],
     "Revision of a strong key. It grows with each write of the key, also across a delete. Absent for uncommitted writes.",
 );
 const TRANSACTION_LOCATION: ResponseHeader = header("Location", &[201], "Path of the transaction");
 const RESPONSES: ResponseHeader = header("Dunlin-Acks", READ, "Number of replicas that responded, as `count/N`");
 const HINTED_RESPONSES: ResponseHeader =
     header("Dunlin-Hinted", READ, "Number of fallback nodes that responded, if any");
-const MODIFIED: ResponseHeader = header("Last-Modified", &[200, 409], "Write time of the newest value");
+const MODIFIED: ResponseHeader = header("Last-Modified", &[200, 206, 409], "Write time of the newest value");
 const COPIES: ResponseHeader = header("Dunlin-Acks", WRITTEN, "Number of durable copies, as `count/N`");
 const HINTED_COPIES: ResponseHeader =
     header("Dunlin-Hinted", WRITTEN, "Number of copies that are stored as hints on fallback nodes, if any");
 const WRITTEN_AT: ResponseHeader = header("Last-Modified", WRITTEN, "Time of the write");
 const EXPIRES_AT: ResponseHeader =
-    header("Dunlin-Expires-At", &[200, 201, 204], "Expiry time of the value, if it has one");
+    header("Dunlin-Expires-At", &[200, 201, 204, 206], "Expiry time of the value, if it has one");
 const SIBLINGS: ResponseHeader = header(
     "Dunlin-Siblings",
-    &[200],
+    &[200, 206],
     "Number of concurrent values, if the newest was chosen or the response is multipart",
 );
-const METADATA: ResponseHeader = header("Dunlin-Meta-*", &[200], "Metadata stored with the value. `*` is any name.");
+const METADATA: ResponseHeader =
+    header("Dunlin-Meta-*", &[200, 206], "Metadata stored with the value. `*` is any name.");
+const CONTENT_RANGE: ResponseHeader =
+    header("Content-Range", &[206, 416], "The bytes in the response, and the size of the value");
 const CONDITION: ResponseHeader = header(
     "Dunlin-Condition",
     &[201, 204, 400, 404, 409, 412, 413, 423, 429, 503, 504, 507],
@@ -158,7 +162,7 @@ const CONDITION: ResponseHeader = header(
 );
 const EXPLAIN: ResponseHeader = header(
     "Dunlin-Explain",
-    &[200, 201, 204, 304, 400, 404, 406, 409, 412, 503, 504, 507],
+    &[200, 201, 204, 206, 304, 400, 404, 406, 409, 412, 416, 500, 503, 504, 507],
     "With `explain=1`: the calls to replicas with their timings and results, as JSON",
 );
 const LOCATION: ResponseHeader = header(

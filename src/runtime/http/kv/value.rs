@@ -1,6 +1,6 @@
 //! GET, HEAD, PUT and DELETE of `/kv/<key>`, and `POST /kv`.
 
-use super::key_response::KeyResponse;
+use super::key_response::{KeyResponse, Payload};
 use super::parameters::{DELETE, GET, HEAD, LONG_POLL, POST, PUT};
 use super::query::KeyQuery;
 use super::{explain, headers, read};
@@ -14,14 +14,15 @@ use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, CONSISTENCY, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::http::state::HttpState;
-use crate::runtime::service::{GetRequest, Reply, WriteRequest, WriteResponse};
+use crate::runtime::http::streaming;
+use crate::runtime::service::{GetRequest, ReadResponse, Reply, WriteRequest, WriteResponse};
 use crate::runtime::settings::Consistency;
 use crate::runtime::watch::get_when_changed;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hyper::body::Incoming;
-use hyper::header::{HeaderValue, LOCATION};
+use hyper::body::{Body, Incoming};
+use hyper::header::{HeaderValue, LOCATION, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -67,6 +68,7 @@ pub(crate) async fn handle_key(
 #[utoipa::path(get, path = "/kv/{key}", impl_for = GetValue, responses(
     (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names",
         content(("*/*"), (Siblings = "application/vnd.dunlin.siblings+json"), ("multipart/mixed"))),
+    (status = 206, description = "The bytes of the value that `Range` names", content(("*/*"))),
     (status = 304, description = "`If-None-Match` matches the current ETag, also after `wait`"),
 ))]
 async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
@@ -84,7 +86,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     };
     let mut response = match reply.result {
         Ok(read) => {
-            let mut response = read::render(&read, &Accept::parse(&head.headers), &state.service).into_response();
+            let mut response = read_response(state, head, &read).await;
             response::set_untrusted(&mut response);
             response::set_revalidate(&mut response);
             response
@@ -96,10 +98,20 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     Ok(response)
 }
 
+async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>) -> Response {
+    let rendered = read::render(read, &Accept::parse(&head.headers), &state.service);
+    let streamed = match &rendered.payload {
+        Payload::Value(content) if content.is_chunked() || head.headers.contains_key(RANGE) => content.clone(),
+        _ => return rendered.into_response(),
+    };
+    // Boxed so that it does not enlarge the future of other reads.
+    Box::pin(streaming::send(state, head, read, &streamed, rendered.into_response())).await.into_response()
+}
+
 /// Write a key
 ///
 /// The body is stored as the value, together with its `Content-Type`. Without a context or `If-Match`, the write replaces
-/// the current values.
+/// the current values. A body above 1 MiB is streamed, and needs a majority of the key's primaries.
 #[utoipa::path(
     put, path = "/kv/{key}", impl_for = PutValue,
     request_body(content = String, content_type = "*/*", example = "hello"),
@@ -121,8 +133,14 @@ async fn put_value(
     let options = headers::in_transaction(options, &head.headers)?;
     let put = state.service.prepare_put(caller, WriteRequest { key, options, preconditions })?;
     let attributes = headers::attributes(&head.headers, ttl)?;
+    let inline_bytes = state.limits.max_inline_value_bytes();
+    if body.size_hint().exact().is_none_or(|bytes| bytes > inline_bytes as u64) && !put.is_in_transaction() {
+        // Boxed so that it does not enlarge the future of other writes.
+        let reply = Box::pin(streaming::receive_value(state, &head.headers, body, put, attributes)).await?;
+        return Ok(write_response(reply, state));
+    }
     // `received` holds its share of the body budget until the write completes.
-    let received = state.read_body(&head.headers, body, state.limits.max_value_bytes).await?;
+    let received = state.read_body(&head.headers, body, inline_bytes).await?;
     Ok(write_response(put.execute(attributes, received.value.clone()).await, state))
 }
 
@@ -153,7 +171,7 @@ pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem>
     Ok(response)
 }
 
-fn write_response(reply: Reply<WriteResponse>, state: &HttpState) -> Response {
+pub(crate) fn write_response(reply: Reply<WriteResponse>, state: &HttpState) -> Response {
     let mut response = KeyResponse::of_write(reply.result, reply.condition).into_response();
     set_consistency(&mut response, reply.consistency);
     explain::set(&mut response, reply.explanation, &state.service);

@@ -26,7 +26,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BodyLimits {
     pub(crate) max_bytes: usize,
-    /// Applies to the whole body.
+    /// Applies to the whole body, or to each of its [`Pieces`].
     pub(crate) timeout: Duration,
 }
 
@@ -45,6 +45,70 @@ pub(crate) async fn read<'a>(
     limits: BodyLimits,
     budget: &'a BodyBudget,
 ) -> Result<Received<'a>, Problem> {
+    check_length(headers, body, limits)?;
+    within(limits.timeout, collect(body, limits.max_bytes, budget)).await
+}
+
+/// Reads a body of any size in pieces. Each piece has its own timeout and its own share of the budget.
+#[derive(Debug)]
+pub(crate) struct Pieces<'a> {
+    body: &'a mut Incoming,
+    limits: BodyLimits,
+    budget: &'a BodyBudget,
+    received: usize,
+    /// Bytes that have arrived but are not in a piece yet. `None` at the end of the body.
+    unused: Option<Bytes>,
+}
+
+impl<'a> Pieces<'a> {
+    /// Fails with 411 or 413 like [`read`].
+    pub(crate) fn new(
+        headers: &HeaderMap,
+        body: &'a mut Incoming,
+        limits: BodyLimits,
+        budget: &'a BodyBudget,
+    ) -> Result<Pieces<'a>, Problem> {
+        check_length(headers, body, limits)?;
+        Ok(Pieces { body, limits, budget, received: 0, unused: Some(Bytes::new()) })
+    }
+
+    /// Returns the next `bytes` bytes, or fewer at the end of the body. Waits until it is known whether more follow.
+    pub(crate) async fn next(&mut self, bytes: usize) -> Result<Received<'a>, Problem> {
+        let (partial, timeout) = (self.budget.track(0), self.limits.timeout);
+        let evicted = partial.evicted();
+        tokio::select! {
+            biased;
+            problem = evicted => Err(problem),
+            piece = within(timeout, self.collect(bytes, partial)) => piece,
+        }
+    }
+
+    /// Returns whether [`Self::next`] has returned the last piece.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.unused.is_none()
+    }
+
+    async fn collect(&mut self, bytes: usize, mut partial: PartialBodyGuard<'a>) -> Result<Received<'a>, Problem> {
+        // A client that has sent nothing yet gets no buffer.
+        let mut piece = BytesMut::with_capacity(self.received.min(bytes));
+        let mut held = self.budget.acquire(0).await?;
+        while let Some(unused) = &mut self.unused {
+            if unused.is_empty() {
+                self.unused = next_chunk(self.body, self.received, self.limits.max_bytes).await?;
+                self.received += self.unused.as_ref().map_or(0, Bytes::len);
+            } else if piece.len() < bytes {
+                let data = unused.split_to(unused.len().min(bytes - piece.len()));
+                held.merge(partial.grow(data.len()).await?);
+                piece.extend_from_slice(&data);
+            } else {
+                break;
+            }
+        }
+        Ok(Received { value: piece.freeze(), _held: held })
+    }
+}
+
+fn check_length(headers: &HeaderMap, body: &Incoming, limits: BodyLimits) -> Result<(), Problem> {
     if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
         let detail = "send Content-Length (0 for an empty value) or Transfer-Encoding: chunked";
         return Err(Problem::new(Code::LengthRequired, detail));
@@ -52,10 +116,13 @@ pub(crate) async fn read<'a>(
     if usize::try_from(body.size_hint().lower()).is_ok_and(|declared| declared > limits.max_bytes) {
         return Err(too_large(limits.max_bytes));
     }
+    Ok(())
+}
+
+async fn within<T>(timeout: Duration, receive: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
     let _stage = in_stage(Stage::ReceivingBody);
-    let collected = tokio::time::timeout(limits.timeout, collect(body, limits.max_bytes, budget)).await;
-    collected.unwrap_or_else(|_| {
-        let detail = format!("the request body was not received within {} s", limits.timeout.as_secs_f32());
+    tokio::time::timeout(timeout, receive).await.unwrap_or_else(|_| {
+        let detail = format!("the request body was not received within {} s", timeout.as_secs_f32());
         Err(Problem::transient(Code::RequestTimeout, detail))
     })
 }

@@ -3,8 +3,9 @@
 use super::response::{self, RETRY_AFTER_SECONDS, Response};
 use crate::base::KeyPrefix;
 use crate::base::limits::{
-    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES,
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, MAX_UPLOAD_PARTS,
 };
+use crate::large::UploadError;
 use crate::replication::{Failure, TransactionError};
 use crate::runtime::auth::{AccessDenied, AuthError};
 pub(crate) use crate::runtime::http::json::problem::Code;
@@ -152,6 +153,7 @@ impl From<ServiceError> for Problem {
             }
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
+            ServiceError::Upload(error) => error.into(),
             ServiceError::PreconditionFailed { .. } => Problem::new(Code::PreconditionFailed, detail).not_applied(),
             ServiceError::Failed { failure, coordinator: None, .. } => failure.into(),
             ServiceError::Failed { failure, coordinator: Some(name), .. } => Problem::from(failure).with(|details| {
@@ -165,6 +167,20 @@ impl From<ServiceError> for Problem {
             ServiceError::UnexpectedOutcome { in_doubt } => {
                 Problem::new(Code::OutcomeUnknown, detail).with(|details| details.in_doubt = Some(in_doubt))
             }
+        }
+    }
+}
+
+impl From<UploadError> for Problem {
+    fn from(error: UploadError) -> Problem {
+        let detail = error.to_string();
+        match error {
+            UploadError::NotFound => Problem::new(Code::NotFound, detail).not_retryable(),
+            UploadError::PartMissing(_) => Problem::new(Code::PartMissing, detail).not_applied(),
+            UploadError::TooManyParts => Problem::new(Code::ValueTooLarge, detail).limit(MAX_UPLOAD_PARTS.into()),
+            UploadError::InDoubt => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),
+            UploadError::Incomplete => Problem::new(Code::ValueIncomplete, detail).not_retryable(),
+            UploadError::Failed(failure) => failure.into(),
         }
     }
 }

@@ -41,6 +41,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
     components(schemas(ProblemDetails, Siblings)),
     tags(
         (name = "kv", description = "Read, write and list keys"),
+        (name = "uploads", description = "Send a value in parts"),
         (name = "transactions", description = "Atomic operations on several strong keys"),
         (name = "compat", description = "The routes of simple HTTP key-value stores"),
         (name = "status", description = "Health checks, metrics and cluster state"),

@@ -119,7 +119,11 @@ impl Api {
             }
             Some((prefix, _)) => path.starts_with(prefix),
         };
-        self.permissions.iter().filter(|(_, template, _)| matches(template)).map(|(method, ..)| *method).collect()
+        let matching = || self.permissions.iter().filter(|(_, template, _)| matches(template));
+        // As in the router, a fixed segment takes precedence over a parameter.
+        let parameters = |template: &str| template.matches('{').count();
+        let fewest = matching().map(|(_, template, _)| parameters(template)).min();
+        matching().filter(|(_, template, _)| Some(parameters(template)) == fewest).map(|(method, ..)| *method).collect()
     }
 }
 

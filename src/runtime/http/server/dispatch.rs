@@ -10,7 +10,7 @@ use crate::runtime::http::protocol::body;
 use crate::runtime::http::protocol::response::{self, NODE, Response};
 use crate::runtime::http::routing::{Api, Routed, SharedBody};
 use crate::runtime::http::state::HttpState;
-use crate::runtime::http::{admin, compat, console, docs, kv, watch};
+use crate::runtime::http::{admin, compat, console, docs, kv, uploads, watch};
 use axum::response::IntoResponse;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, TRANSFER_ENCODING, WWW_AUTHENTICATE};
@@ -24,6 +24,7 @@ static API: LazyLock<Api> = LazyLock::new(|| {
         [
             kv::routes(),
             kv::transaction_routes(),
+            uploads::routes(),
             watch::routes(),
             compat::routes(),
             admin::routes(),

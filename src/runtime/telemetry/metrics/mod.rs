@@ -1,6 +1,7 @@
 //! A node's metrics, exported in the OpenMetrics text format. Metric names are a stable interface.
 
 mod clocks;
+mod large_values;
 mod memory;
 mod partitions;
 mod peers;
@@ -18,6 +19,7 @@ use crate::node::NodeEvent;
 use crate::replication::Outcome;
 use crate::runtime::transport::TransportCounters;
 use clocks::ClockMetrics;
+pub(crate) use large_values::LargeValueMetrics;
 use memory::MemoryMetrics;
 use partitions::PartitionMetrics;
 use peers::PeerMetrics;
@@ -61,6 +63,7 @@ pub struct Metrics {
     transfers: TransferMetrics,
     holdings: PartitionMetrics,
     memory: MemoryMetrics,
+    large_values: LargeValueMetrics,
     peers: PeerMetrics,
     clocks: ClockMetrics,
     quorums: QuorumMetrics,
@@ -152,6 +155,7 @@ impl Metrics {
             transfers: TransferMetrics::default(),
             holdings: PartitionMetrics::default(),
             memory: MemoryMetrics::default(),
+            large_values: LargeValueMetrics::default(),
             peers: PeerMetrics::default(),
             clocks: ClockMetrics::default(),
             quorums: QuorumMetrics::default(),
@@ -207,6 +211,7 @@ impl Metrics {
         self.transfers.register(registry);
         self.holdings.register(registry);
         self.memory.register(registry);
+        self.large_values.register(registry);
         self.peers.register(registry);
         self.clocks.register(registry);
         self.quorums.register(registry);
@@ -270,6 +275,10 @@ impl Metrics {
     /// Updates the peer metrics from the transport's counters.
     pub fn observe_peers(&self, counters: &TransportCounters) {
         self.peers.observe(counters);
+    }
+
+    pub(crate) fn large_values(&self) -> &LargeValueMetrics {
+        &self.large_values
     }
 
     /// Counts a completed compaction.

@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 #[derive(Debug, Default)]
 pub(super) struct PartitionMetrics {
     keys: Gauge,
+    internal_objects: Gauge,
     record_bytes: Gauge,
     residual_contexts: Gauge,
     clock_gaps: Gauge,
@@ -19,6 +20,8 @@ impl PartitionMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register("keys", "Keys in the partitions for which this node is a primary", self.keys.clone());
         registry.register("record_bytes", "Size of the live records in those partitions", self.record_bytes.clone());
+        let internal = "Chunks of large values and records of uploads in those partitions";
+        registry.register("internal_objects", internal, self.internal_objects.clone());
         let leftovers = "Keys whose causal context includes writes that the partition clock does not";
         registry.register("residual_contexts", leftovers, self.residual_contexts.clone());
         let gaps = "Ranges of writes missing from the partition clocks, which anti-entropy will fetch";
@@ -30,6 +33,7 @@ impl PartitionMetrics {
     pub(super) fn observe(&self, status: &ClusterStatus) {
         let sum = |part: fn(&PartitionStatus) -> u64| gauge(status.holdings.iter().map(part).sum());
         self.keys.set(sum(|held| held.keys as u64));
+        self.internal_objects.set(sum(|held| held.internal_keys as u64));
         self.record_bytes.set(sum(|held| held.bytes));
         self.residual_contexts.set(sum(|held| held.leftovers as u64));
         self.clock_gaps.set(sum(|held| held.gaps as u64));

@@ -11,6 +11,7 @@ fn replicate(value: &[u8]) -> Message {
         written_at: HybridTime::default(),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     };
     Message::Replicate(ReplicateRequest {
         request: Some(RequestId::Write(WriteId(7))),

@@ -3,8 +3,8 @@
 use crate::base::limits::{MAX_SIBLINGS, MAX_VERSION_OVERHEAD_BYTES};
 use std::time::Duration;
 
-/// Returns the maximum frame size for a given value size limit, capped at `u32::MAX`. A frame must hold a whole object:
-/// the maximum number of siblings plus [`FRAME_OVERHEAD_BYTES`].
+/// Returns the maximum frame size for a given limit on inline values, capped at `u32::MAX`. A frame must hold a
+/// whole object: the maximum number of siblings plus [`FRAME_OVERHEAD_BYTES`].
 pub const fn max_frame_bytes(max_value_bytes: usize) -> usize {
     let whole = max_value_bytes.saturating_mul(MAX_SIBLINGS).saturating_add(FRAME_OVERHEAD_BYTES);
     if whole > u32::MAX as usize { u32::MAX as usize } else { whole }

@@ -28,6 +28,7 @@ pub(crate) fn new_content() -> NewContent {
         content_type: "text/plain".into(),
         metadata: Vec::new(),
         ttl_ms: None,
+        chunks: None,
     }
 }
 
@@ -64,6 +65,7 @@ pub(crate) fn version(dot: Dot) -> Version {
         written_at: HybridTime(1 << 40),
         expires_at: None,
         mode: WriteMode::WithContext,
+        chunks: None,
     };
     Version { dot, content: content.into() }
 }

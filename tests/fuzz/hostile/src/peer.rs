@@ -51,8 +51,13 @@ fn check(bytes: &[u8]) {
 }
 
 fn write(value: &str) -> Operation {
-    let content =
-        NewContent { value: value.to_owned().into(), content_type: String::new(), metadata: Vec::new(), ttl_ms: None };
+    let content = NewContent {
+        value: value.to_owned().into(),
+        content_type: String::new(),
+        metadata: Vec::new(),
+        ttl_ms: None,
+        chunks: None,
+    };
     Operation::Write { content: Some(content), seen: None, condition: Condition::Always }
 }
 

@@ -21,6 +21,7 @@ fn store(core: &mut FakeCore, key: &[u8], values: &[&[u8]]) {
             written_at: HybridTime::from_wall(WallTime(counter * 1000)),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         }),
     };
     let versions: Vec<Version> = (1..).zip(values).map(version).collect();

@@ -2,7 +2,7 @@
 
 use super::fixture::*;
 use dunlin::base::{HybridTime, Key, NodeId, WallTime};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode};
+use dunlin::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, WriteMode};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{
     CallKind, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall, Sloppiness,
@@ -158,6 +158,7 @@ fn expired_value_is_hidden_and_live_value_reports_its_expiry() {
             written_at: HybridTime::from_wall(WallTime(1)),
             expires_at: Some(WallTime(2)),
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let dot = Dot { actor: Actor(9), counter: 1 };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));
@@ -166,6 +167,25 @@ fn expired_value_is_hidden_and_live_value_reports_its_expiry() {
         api.send(Request::put(b"k", "v").header(header("dunlin-ttl"), "60")).await;
         let Operation::Write { content, .. } = api.last_command().operation else { panic!() };
         assert_eq!(content.unwrap().ttl_ms, Some(60_000));
+    });
+}
+
+#[test]
+fn value_without_its_chunks_is_reported_as_incomplete() {
+    with_api(async |api| {
+        let parts = vec![Part { id: 1, size: 9 }];
+        let content = Content {
+            value: "".into(),
+            content_type: "text/plain".into(),
+            metadata: Vec::new(),
+            written_at: HybridTime::from_wall(WallTime(1)),
+            expires_at: None,
+            mode: WriteMode::Plain,
+            chunks: Some(Box::new(ChunkList { upload: UploadId(1), chunk_bytes: 4.try_into().unwrap(), parts })),
+        };
+        let state = Filled::default().update(&DotSet::EMPTY, Dot { actor: Actor(9), counter: 1 }, Some(content.into()));
+        api.core.lock().unwrap().objects.insert(Key::new("k").unwrap(), state);
+        assert_eq!(status_and_code(&api.get("/kv/k").await), problem(500, "value_incomplete"));
     });
 }
 

@@ -1,5 +1,6 @@
 //! Tests for client reads, writes and listings.
 
+mod chunks;
 mod conditions;
 mod confirmation;
 mod explain;

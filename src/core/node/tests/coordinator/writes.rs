@@ -482,6 +482,7 @@ fn oversized_merge_is_refused_without_affecting_other_keys() {
             written_at: HybridTime::default(),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         };
         let state = Filled::default().update(&DotSet::EMPTY, dot, Some(content.into()));
         let message = Message::Replicate(ReplicateRequest {

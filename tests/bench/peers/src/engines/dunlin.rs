@@ -121,8 +121,7 @@ impl Engine for Dunlin {
             metadata: Vec::new(),
             written_at: HybridTime(number << 16),
             expires_at: None,
-            mode: WriteMode::WithContext,
-        };
+            mode: WriteMode::WithContext, chunks: None };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body = Body::Object { key, object, dots: DotSet::from(dot), allocated: Some(dot.counter) };
         let record = Record { partition, body };

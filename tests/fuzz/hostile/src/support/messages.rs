@@ -39,6 +39,7 @@ fn state() -> Filled {
         written_at: HybridTime(1 << 40),
         expires_at: Some(WallTime(1 << 41)),
         mode: WriteMode::WithContext,
+        chunks: None,
     };
     Filled { versions: [Version { dot: dot(1, 5), content: content.into() }].into(), context: dots() }
 }
@@ -136,8 +137,13 @@ pub(crate) fn messages() -> Vec<Message> {
 fn strong_messages() -> Vec<StrongMessage> {
     let (partition, attempt) = (PartitionId(1), Attempt { started: 5, id: 6 });
     let ballot = RegisterBallot { generation: 1, number: 2, proposer: 3 };
-    let content =
-        NewContent { value: b"new"[..].into(), content_type: "a/b".into(), metadata: Vec::new(), ttl_ms: Some(9) };
+    let content = NewContent {
+        value: b"new"[..].into(),
+        content_type: "a/b".into(),
+        metadata: Vec::new(),
+        ttl_ms: Some(9),
+        chunks: None,
+    };
     let steps = [
         Step::Write { key: key("k"), content: Some(content.clone()), condition: Condition::Exists },
         Step::Lock { key: key("k"), attempt, then: KeyUpdate::Put(content), otherwise: KeyUpdate::Keep },
@@ -159,8 +165,13 @@ fn strong_messages() -> Vec<StrongMessage> {
 }
 
 fn request_messages() -> Vec<Message> {
-    let content =
-        NewContent { value: b"new"[..].into(), content_type: "a/b".into(), metadata: Vec::new(), ttl_ms: Some(9) };
+    let content = NewContent {
+        value: b"new"[..].into(),
+        content_type: "a/b".into(),
+        metadata: Vec::new(),
+        ttl_ms: Some(9),
+        chunks: None,
+    };
     let write = |content, seen, condition| Operation::Write { content, seen, condition };
     let operations = [
         Operation::Get,

@@ -1,0 +1,242 @@
+//! Deletes the chunks and records that no version and no open upload needs (chunk-collection rule).
+//!
+//! The first primary of each partition collects its uploads. It keeps nothing on disk, so a restart only delays it.
+
+use super::completion::Completions;
+use super::entry::{Entry, UploadSettings, upload_prefix};
+use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, newest, read, write};
+use crate::base::limits::MAX_TIMEOUT_MS;
+use crate::base::{Key, Keyspace, Time, WallTime};
+use crate::causal::{Filled, UploadId};
+use crate::replication::{Command, Condition, Operation, Quorum};
+use futures_util::future::{join_all, try_join_all};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Keys per page. A scan skips the remaining chunks of a part after each page, so small pages suit large values.
+const PAGE_KEYS: usize = 64;
+
+/// Number of uploads that are examined at once, and of the deletes in flight for each. A delete may read its chunk.
+const CONCURRENCY: usize = 4;
+
+/// Maximum number of uploads that wait for their grace period, at about 50 bytes each. Others wait for a later pass.
+const MAX_WAITING: usize = 1 << 20;
+
+/// The least time between closing an upload whose completion is in doubt and collecting it. A proposer may have queued
+/// the write of a strong key while the upload was open, and drops it after at most half this time. A
+/// coordinator may have sent the version to its peers just before it lost its disk.
+const IN_DOUBT_DELAY: Duration = Duration::from_millis(2 * MAX_TIMEOUT_MS);
+
+/// Finds and deletes garbage, one pass at a time.
+#[derive(Debug)]
+pub struct Collector<S> {
+    store: S,
+    grace: Duration,
+    waiting: BTreeMap<UploadId, Waiting>,
+}
+
+/// The result of one pass over all uploads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Pass {
+    /// Number of uploads for which this node is responsible.
+    pub uploads: u32,
+    /// Number of chunks and records that were deleted.
+    pub deleted: u64,
+    /// Number of uploads with garbage that must wait for their grace period.
+    pub waiting: usize,
+    /// Number of uploads that could not be examined, typically because a primary is down.
+    pub failed: u64,
+}
+
+/// A closed upload with garbage.
+#[derive(Debug, Clone, Copy)]
+struct Waiting {
+    /// The hash of the [`Usage`] that was found. If it changes, the grace period starts again.
+    usage: u64,
+    until: Time,
+}
+
+enum Progress {
+    Nothing,
+    Waiting(Waiting),
+    Deleted(u64),
+}
+
+/// The entries of an upload that a scan has found, with only one chunk of each part.
+type Found = (UploadId, Vec<Entry>);
+
+/// What must be kept of a closed upload.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Usage {
+    /// The ids of the parts that a version refers to.
+    parts: BTreeSet<u64>,
+    completion: bool,
+}
+
+impl Usage {
+    fn new(id: UploadId, state: &Filled, is_retained: bool) -> Usage {
+        let lists = state.versions.iter().filter_map(|version| version.content.chunks.as_deref());
+        let parts: BTreeSet<u64> =
+            lists.filter(|list| list.upload == id).flat_map(|list| &list.parts).map(|part| part.id).collect();
+        Usage { completion: is_retained || !parts.is_empty(), parts }
+    }
+
+    fn keeps(&self, entry: Entry) -> bool {
+        match entry {
+            Entry::Open | Entry::Activity | Entry::Part(_) => false,
+            Entry::Completion => self.completion,
+            Entry::Chunk { part, .. } => self.parts.contains(&part),
+        }
+    }
+
+    /// Part ids are random, so their XOR is a good hash.
+    fn hash(&self) -> u64 {
+        self.parts.iter().fold(u64::from(self.completion), |hash, part| hash ^ part)
+    }
+}
+
+impl<S: ObjectStore> Collector<S> {
+    /// Creates a collector that leaves unused chunks in place for `grace`, so that readers in progress can finish.
+    pub fn new(store: S, grace: Duration) -> Collector<S> {
+        Collector { store, grace, waiting: BTreeMap::new() }
+    }
+
+    /// Examines each upload for which this node is responsible. Fails if the uploads cannot be listed.
+    pub async fn pass(&mut self) -> Result<Pass, UploadError> {
+        let (mut pass, mut after, mut found) = (Pass::default(), None, Vec::new());
+        let mut waiting = BTreeMap::new();
+        loop {
+            let page = objects::list(&self.store, Keyspace::Uploads.prefix(&[]), after, PAGE_KEYS).await?;
+            page.keys.iter().for_each(|key| self.add_found(&mut found, key));
+            after = page.reach.through().map(last_of_part);
+            // The last upload may continue on the next page.
+            let unfinished = found.pop_if(|_| after.is_some());
+            for uploads in found.chunks(CONCURRENCY) {
+                let visits: Vec<_> = uploads.iter().map(|(id, entries)| self.visit(*id, entries)).collect();
+                let results = join_all(visits).await;
+                for ((id, _), progress) in uploads.iter().zip(results) {
+                    pass.uploads = pass.uploads.saturating_add(1);
+                    match progress {
+                        Ok(Progress::Nothing) => _ = self.waiting.remove(id),
+                        Ok(Progress::Deleted(count)) => {
+                            self.waiting.remove(id);
+                            pass.deleted += count;
+                        }
+                        Ok(Progress::Waiting(_)) if self.waiting.len() >= MAX_WAITING => {}
+                        Ok(Progress::Waiting(until)) => _ = self.waiting.insert(*id, until),
+                        Err(_) => pass.failed += 1,
+                    }
+                    waiting.extend(self.waiting.get(id).map(|until| (*id, *until)));
+                }
+            }
+            found = unfinished.into_iter().collect();
+            if after.is_none() {
+                self.waiting = waiting;
+                return Ok(Pass { waiting: self.waiting.len(), ..pass });
+            }
+        }
+    }
+
+    fn add_found(&self, found: &mut Vec<Found>, key: &Key) {
+        let Some((id, entry)) = Entry::parse(key) else { return };
+        let entry = match entry {
+            Entry::Chunk { part, .. } => Entry::Chunk { part, index: 0 },
+            other => other,
+        };
+        match found.last_mut() {
+            Some((last, entries)) if *last == id => entries.extend((entries.last() != Some(&entry)).then_some(entry)),
+            _ if self.store.layout_if_first_primary(key).is_some() => found.push((id, vec![entry])),
+            _ => {}
+        }
+    }
+
+    async fn visit(&self, id: UploadId, entries: &[Entry]) -> Result<Progress, UploadError> {
+        let (store, waiting) = (&self.store, self.waiting.get(&id).copied());
+        if let Some(waiting) = waiting.filter(|waiting| store.now().time < waiting.until) {
+            return Ok(Progress::Waiting(waiting));
+        }
+        let Some(layout) = store.layout_if_first_primary(&Entry::Open.key(id)) else { return Ok(Progress::Nothing) };
+        let (usage, completions) = self.usage(id, Quorum::Majority).await?;
+        if entries.iter().all(|entry| usage.keeps(*entry)) || !self.close(id, &completions).await? {
+            return Ok(Progress::Nothing);
+        }
+        let is_in_doubt = completions.key().is_some() && completions.result().is_none();
+        // The hash differs if the completion has come into doubt, which needs the longer delay.
+        let hash = usage.hash() ^ u64::from(is_in_doubt) << 1;
+        if waiting.is_none_or(|waiting| waiting.usage != hash) {
+            let delay = if is_in_doubt { self.grace.max(IN_DOUBT_DELAY) } else { self.grace };
+            return Ok(Progress::Waiting(Waiting { usage: hash, until: store.now().time + delay }));
+        }
+        let is_confirmed = self.usage(id, Quorum::All).await?.0 == usage;
+        if !is_confirmed || store.layout_if_first_primary(&Entry::Open.key(id)) != Some(layout) {
+            return Ok(Progress::Nothing);
+        }
+        self.delete_unused(id, &usage).await.map(Progress::Deleted)
+    }
+
+    /// Returns what the versions on `quorum` replicas need. For a closed upload, the result from all replicas is final:
+    /// no other version can refer to the upload later.
+    async fn usage(&self, id: UploadId, quorum: Quorum) -> Result<(Usage, Completions), UploadError> {
+        let store = &self.store;
+        let completions = Completions::read(store, Attempts::Few, id, quorum).await?;
+        let Some(key) = completions.key() else { return Ok((Usage::default(), completions)) };
+        let (is_final, is_strong) = (quorum == Quorum::All, store.is_strong(&key));
+        if is_final && is_strong {
+            // A write whose condition is never true still takes a round, which decides all earlier proposals.
+            let operation =
+                Operation::Write { content: None, seen: None, condition: Condition::LiveHashIn(Vec::new()) };
+            apply(store, Attempts::Few, Command { key: key.clone(), operation, options: objects::options(quorum) })
+                .await?;
+        }
+        let state = read(store, Attempts::Few, key.clone(), quorum).await?;
+        if is_final && !is_strong {
+            // Each replica must know of every version that is superseded, or a hint could still deliver it.
+            let superseded = state.context.without(&state.live_dots());
+            apply(store, Attempts::Few, write(key, None, Some(superseded), quorum)).await?;
+        }
+        Ok((Usage::new(id, &state, completions.is_retained(store.now().wall)), completions))
+    }
+
+    /// Closes an upload on all replicas and returns `true`, unless a client may still be using it.
+    async fn close(&self, id: UploadId, completions: &Completions) -> Result<bool, UploadError> {
+        let store = &self.store;
+        let open = read(store, Attempts::Few, Entry::Open.key(id), Quorum::All).await?;
+        if let Some(opened) = newest(&open).filter(|_| completions.result().is_none()) {
+            let activity = read(store, Attempts::Few, Entry::Activity.key(id), Quorum::Majority).await?;
+            let (settings, started_at): (UploadSettings, WallTime) = decode(opened)?;
+            let last: WallTime = newest(&activity).map_or(Ok(started_at), decode)?;
+            // A time in the far future comes from a wrong clock, and must not keep the upload open until then.
+            if store.now().wall.0.abs_diff(last.0) < settings.idle_ms {
+                return Ok(false);
+            }
+        }
+        apply(store, Attempts::Few, write(Entry::Open.key(id), None, Some(open.context), Quorum::All)).await?;
+        Ok(true)
+    }
+
+    async fn delete_unused(&self, id: UploadId, usage: &Usage) -> Result<u64, UploadError> {
+        let (mut deleted, mut after) = (0, None);
+        loop {
+            let mut page = objects::list(&self.store, upload_prefix(id), after, PAGE_KEYS).await?;
+            page.keys.retain(|key| Entry::parse(key).is_some_and(|(_, entry)| !usage.keeps(entry)));
+            for keys in page.keys.chunks(CONCURRENCY) {
+                let delete =
+                    |key: &Key| apply(&self.store, Attempts::Few, write(key.clone(), None, None, Quorum::Majority));
+                let deletes: Vec<_> = keys.iter().map(delete).collect();
+                deleted += try_join_all(deletes).await?.len() as u64;
+            }
+            after = page.reach.through().cloned();
+            if after.is_none() {
+                return Ok(deleted);
+            }
+        }
+    }
+}
+
+/// Returns the last possible key of the part that `key` is a chunk of, or else `key`.
+fn last_of_part(key: &Key) -> Key {
+    match Entry::parse(key) {
+        Some((id, Entry::Chunk { part, .. })) => Entry::Chunk { part, index: u32::MAX }.key(id),
+        _ => key.clone(),
+    }
+}

@@ -1,0 +1,131 @@
+//! The internal keys of an upload, and the records stored under them.
+
+use crate::base::{Key, Keyspace, WallTime};
+use crate::causal::UploadId;
+use crate::replication::{NewContent, WriteResult};
+use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
+
+/// One object of an upload. All of them are in the partition of the upload's key, and they sort in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Entry {
+    /// Holds the [`UploadSettings`] and the start time. It is written once, before all others. Deleting it closes the upload for good.
+    Open,
+    /// Holds the time at which the upload last received data.
+    Activity,
+    /// Is written before the value, and tells the collector which key may refer to the chunks.
+    Completion,
+    /// Holds the [`crate::causal::Part`] with this number.
+    Part(u16),
+    /// A piece of the value.
+    Chunk {
+        /// The id of the part.
+        part: u64,
+        /// The position within the part, from 0.
+        index: u32,
+    },
+}
+
+/// What is fixed when an upload begins.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploadSettings {
+    /// The key that the upload writes.
+    pub key: Key,
+    /// The content type, metadata and time to live of the value.
+    pub attributes: NewContent,
+    /// The size of a chunk in bytes. A value that is no larger is stored inline.
+    pub chunk_bytes: NonZeroU32,
+    /// The collector closes the upload after this many milliseconds without new data.
+    pub idle_ms: u64,
+    /// For how many milliseconds a repeated completion returns the first outcome.
+    pub retention_ms: u64,
+}
+
+/// The record under [`Entry::Completion`]. Requests that compete to complete the upload write siblings.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Completion {
+    pub(super) key: Key,
+    /// A random number that identifies the request.
+    pub(super) request: u64,
+    pub(super) started_at: WallTime,
+    pub(super) retention_ms: u64,
+    /// `None` until the write of the value is known to have succeeded.
+    pub(super) result: Option<WriteResult>,
+}
+
+const OPEN: u8 = 0;
+const ACTIVITY: u8 = 1;
+const COMPLETION: u8 = 2;
+const PART: u8 = 3;
+const CHUNK: u8 = 4;
+
+impl Entry {
+    /// Returns the key of this entry of `upload`.
+    pub fn key(self, upload: UploadId) -> Key {
+        let rest = match self {
+            Entry::Open => vec![OPEN],
+            Entry::Activity => vec![ACTIVITY],
+            Entry::Completion => vec![COMPLETION],
+            Entry::Part(number) => [&[PART][..], &number.to_be_bytes()].concat(),
+            Entry::Chunk { part, index } => [&[CHUNK][..], &part.to_be_bytes(), &index.to_be_bytes()].concat(),
+        };
+        Keyspace::Uploads.key(&[&upload.0.to_be_bytes()[..], &rest].concat())
+    }
+
+    /// Returns the upload and the entry that `key` names, if any.
+    pub fn parse(key: &Key) -> Option<(UploadId, Entry)> {
+        let (upload, rest) = Keyspace::Uploads.name_of(key)?.split_first_chunk()?;
+        let entry = match rest {
+            [OPEN] => Entry::Open,
+            [ACTIVITY] => Entry::Activity,
+            [COMPLETION] => Entry::Completion,
+            [PART, high, low] => Entry::Part(u16::from_be_bytes([*high, *low])),
+            [CHUNK, rest @ ..] => {
+                let (part, index) = rest.split_first_chunk()?;
+                Entry::Chunk { part: u64::from_be_bytes(*part), index: u32::from_be_bytes(index.try_into().ok()?) }
+            }
+            _ => return None,
+        };
+        Some((UploadId(u128::from_be_bytes(*upload)), entry))
+    }
+}
+
+/// Returns the prefix of all keys of an upload.
+pub(super) fn upload_prefix(upload: UploadId) -> Vec<u8> {
+    Keyspace::Uploads.prefix(&upload.0.to_be_bytes())
+}
+
+/// Returns the prefix of the [`Entry::Part`] keys of an upload.
+pub(super) fn parts_prefix(upload: UploadId) -> Vec<u8> {
+    [upload_prefix(upload), vec![PART]].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ring::Partitioning;
+
+    #[test]
+    fn entries_round_trip_in_order_and_share_the_partition_of_their_key() {
+        let key = Key::new("video").unwrap();
+        let upload = UploadId::new(&key, [u64::MAX, 7]);
+        assert_eq!(UploadId::parse(&upload.to_string()), Some(upload));
+        let chunk = |part, index| Entry::Chunk { part, index };
+        let entries = [
+            Entry::Open,
+            Entry::Activity,
+            Entry::Completion,
+            Entry::Part(2),
+            Entry::Part(256),
+            chunk(1, 256),
+            chunk(2, 0),
+        ];
+        assert!(entries.map(|entry| entry.key(upload)).is_sorted());
+        let partitioning = Partitioning::new(Partitioning::MAX_COUNT).unwrap();
+        for entry in entries {
+            assert_eq!(Entry::parse(&entry.key(upload)), Some((upload, entry)));
+            assert_eq!(partitioning.of(&entry.key(upload)), partitioning.of(&key));
+        }
+        assert_eq!(Entry::parse(&key), None);
+    }
+}

@@ -1,0 +1,31 @@
+//! Large values: uploads, chunks and their collection. See docs/internals/large-values.md.
+//!
+//! Everything here is a client of the ordinary read and write path. The code consists of `async` functions over an
+//! [`ObjectStore`], which the runtime and the simulator both provide.
+//!
+//! | File | Responsibility |
+//! |---|---|
+//! | `entry` | The internal keys of an upload, and the records stored under them |
+//! | `objects` | Reads and writes of those keys, with retries |
+//! | `upload` | Begins and finds uploads, and lists their parts |
+//! | `writer`, `reader` | Write the chunks of a part, and read those of a byte range |
+//! | `completion` | Writes the value of an upload at most once |
+//! | `named` | Uploads that are addressed by a name |
+//! | `collector` | Deletes the chunks that no version refers to |
+
+mod collector;
+mod completion;
+mod entry;
+mod named;
+mod objects;
+mod reader;
+mod upload;
+mod writer;
+
+pub use collector::{Collector, Pass};
+pub use entry::{Entry, UploadSettings};
+pub use named::NamedUpload;
+pub use objects::{ObjectStore, UploadError};
+pub use reader::{ChunkRange, ChunkRanges};
+pub use upload::{Upload, UploadState};
+pub use writer::PartWriter;

@@ -1,0 +1,177 @@
+//! Reads and writes of internal objects. They use strict quorums, so no hint ever holds one.
+
+use crate::base::limits::MAX_UPLOAD_PARTS;
+use crate::base::{Key, Now};
+use crate::causal::{DotSet, Filled, Version};
+use crate::replication::{
+    Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
+};
+use crate::store::{KeyPage, KeyQuery};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// The timeout of one attempt, in milliseconds. It is long, because a chunk may queue behind others.
+const TIMEOUT_MS: u64 = 10_000;
+
+/// The pause before the first retry. It doubles up to the maximum.
+const MIN_RETRY_PAUSE: Duration = Duration::from_millis(50);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The cluster, as seen from one node.
+pub trait ObjectStore: Clone + Send + Sync + 'static {
+    /// Executes a command as a client of this node.
+    fn execute(&self, command: Command) -> impl Future<Output = Outcome> + Send;
+
+    /// Fetches a page of keys as a client of this node.
+    fn list(&self, command: ListCommand) -> impl Future<Output = Outcome> + Send;
+
+    /// Waits for `duration` of monotonic time.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
+
+    /// Returns the monotonic time and the cluster time.
+    fn now(&self) -> Now;
+
+    /// Returns a random number. Upload ids are made of these.
+    fn random(&self) -> u64;
+
+    /// Returns the replication factor N.
+    fn replicas(&self) -> usize;
+
+    /// Returns whether a client's key is strong.
+    fn is_strong(&self, key: &Key) -> bool;
+
+    /// Returns the layout version, if it is the only live one and this node is the first primary of `key`.
+    fn layout_if_first_primary(&self, key: &Key) -> Option<u64>;
+}
+
+/// Why a request for an upload or a chunk failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UploadError {
+    /// The upload is not open.
+    #[error("the upload does not exist, or it was completed, aborted or idle for too long")]
+    NotFound,
+    /// The part with this number is missing, although a later one exists or the upload has none.
+    #[error("part {0} is missing; parts must be numbered from 1 without gaps")]
+    PartMissing(u16),
+    /// The upload already has [`MAX_UPLOAD_PARTS`] parts.
+    #[error("an upload may have at most {MAX_UPLOAD_PARTS} parts")]
+    TooManyParts,
+    /// Another request has started to complete the upload, and its outcome is not known.
+    #[error("an earlier request to complete this upload may or may not have written the value")]
+    InDoubt,
+    /// No replica has a chunk of the value.
+    #[error("no replica has all chunks of this value; write the key again, or restore it from a backup")]
+    Incomplete,
+    /// The replicas could not be reached, or refused the request. The key was not written.
+    #[error("the request failed: {0:?}")]
+    Failed(Failure),
+}
+
+/// How many attempts an operation gets.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Attempts {
+    /// For the start of a request, which the client can repeat cheaply.
+    Few = 3,
+    /// For the middle of a transfer. The pauses add up to nine seconds, which outlasts the detection of a failed node.
+    Many = 10,
+}
+
+/// Converts the failure of an internal operation. Even if that took effect, the client's write did not.
+impl From<Failure> for UploadError {
+    fn from(failure: Failure) -> UploadError {
+        UploadError::Failed(match failure {
+            Failure::OutcomeUnknown { required, acks, .. } | Failure::ReadTimeout { required, responses: acks } => {
+                Failure::TooFewReplicas { required, reachable: acks }
+            }
+            failure => failure,
+        })
+    }
+}
+
+pub(super) fn options(quorum: Quorum) -> Options {
+    Options { r: quorum, w: quorum, sloppiness: Sloppiness::Strict, timeout_ms: TIMEOUT_MS, ..Options::default() }
+}
+
+/// Returns `quorum`, or a majority if that is more.
+pub(super) fn at_least_majority(store: &impl ObjectStore, quorum: Quorum) -> Quorum {
+    let replicas = store.replicas();
+    if quorum.of(replicas).is_some_and(|count| count <= replicas / 2) { Quorum::Majority } else { quorum }
+}
+
+/// Returns an unconditional write. Without `seen`, it supersedes every version that the quorum has.
+pub(super) fn write(key: Key, content: Option<NewContent>, seen: Option<DotSet>, quorum: Quorum) -> Command {
+    let operation = Operation::Write { content, seen, condition: Condition::Always };
+    Command { key, operation, options: options(quorum) }
+}
+
+pub(super) fn content(value: Bytes) -> NewContent {
+    NewContent { value, ..NewContent::default() }
+}
+
+pub(super) fn encode(record: &impl Serialize) -> NewContent {
+    content(rmp_serde::to_vec(record).expect("records have no field that fails to serialize").into())
+}
+
+pub(super) fn decode<T: DeserializeOwned>(version: &Version) -> Result<T, UploadError> {
+    rmp_serde::from_slice(&version.content.value).map_err(|_| UploadError::Incomplete)
+}
+
+pub(super) fn newest(state: &Filled) -> Option<&Version> {
+    state.versions.iter().max_by_key(|version| (version.content.written_at, version.dot))
+}
+
+/// Executes the commands that `command` builds from the number of the attempt, until one does not fail.
+pub(super) async fn retry(
+    store: &impl ObjectStore,
+    attempts: Attempts,
+    mut command: impl FnMut(u32) -> Command + Send,
+) -> Result<Outcome, UploadError> {
+    let mut attempt = 0;
+    loop {
+        let failure = match store.execute(command(attempt)).await {
+            Outcome::Failed(failure) => failure,
+            outcome => return Ok(outcome),
+        };
+        if attempt + 1 >= attempts as u32 || matches!(failure, Failure::DiskFull | Failure::QuorumTooLarge { .. }) {
+            return Err(failure.into());
+        }
+        store.sleep((MIN_RETRY_PAUSE * (1 << attempt)).min(MAX_RETRY_PAUSE)).await;
+        attempt += 1;
+    }
+}
+
+/// Executes a write that may take effect more than once.
+pub(super) async fn apply(store: &impl ObjectStore, attempts: Attempts, command: Command) -> Result<(), UploadError> {
+    retry(store, attempts, move |_| command.clone()).await.map(drop)
+}
+
+pub(super) async fn read(
+    store: &impl ObjectStore,
+    attempts: Attempts,
+    key: Key,
+    quorum: Quorum,
+) -> Result<Filled, UploadError> {
+    let command = Command { key, operation: Operation::Get, options: options(quorum) };
+    match retry(store, attempts, move |_| command.clone()).await? {
+        Outcome::Read(result) => Ok(result.state),
+        _ => Err(Failure::NotReady.into()),
+    }
+}
+
+/// Lists up to `limit` keys with `prefix` that come after `after`.
+pub(super) async fn list(
+    store: &impl ObjectStore,
+    prefix: Vec<u8>,
+    after: Option<Key>,
+    limit: usize,
+) -> Result<KeyPage, UploadError> {
+    let from = after.map(|key| [key.as_bytes(), &[0]].concat()).unwrap_or_default();
+    let query = KeyQuery { prefix: prefix.into(), from: from.into(), limit };
+    match store.list(ListCommand { query, options: options(Quorum::Majority) }).await {
+        Outcome::Listed(page) => Ok(page),
+        Outcome::Failed(failure) => Err(failure.into()),
+        _ => Err(Failure::NotReady.into()),
+    }
+}

@@ -1,0 +1,51 @@
+//! The replica's part in large values.
+
+use crate::base::{Key, NodeId};
+use crate::causal::{ChunkList, UploadId};
+use crate::large::Entry;
+use crate::node::tests::scene::{Scene, delete, failure, get, put, written};
+use crate::replication::{Command, Operation, Options, Outcome, Quorum, Sloppiness};
+
+fn upload() -> UploadId {
+    UploadId::new(&Key::new("k").unwrap(), [1, 2])
+}
+
+fn on_all(command: Command) -> Command {
+    Command { options: Options { w: Quorum::All, sloppiness: Sloppiness::Strict, ..command.options }, ..command }
+}
+
+fn of_open_record(command: Command) -> Command {
+    on_all(Command { key: Entry::Open.key(upload()), ..command })
+}
+
+fn put_chunk_list() -> Command {
+    let mut command = on_all(put("k", ""));
+    let Operation::Write { content: Some(content), .. } = &mut command.operation else { unreachable!() };
+    let list = ChunkList { upload: upload(), chunk_bytes: 1.try_into().unwrap(), parts: Vec::new() };
+    content.chunks = Some(Box::new(list));
+    command
+}
+
+#[test]
+fn chunk_list_is_written_only_while_its_upload_is_open() {
+    let (mut scene, node) = (Scene::of(3), NodeId(1));
+    assert!(failure(Some(scene.run(node, put_chunk_list()))).nothing_written());
+    written(scene.run(node, of_open_record(put("k", "open"))));
+    let live = written(scene.run(node, put_chunk_list())).live;
+    written(scene.run(node, of_open_record(delete("k"))));
+    for node in scene.primaries() {
+        assert!(failure(Some(scene.run(node, put_chunk_list()))).nothing_written());
+    }
+    assert!(matches!(scene.run(node, get("k")), Outcome::Read(read) if read.state.live_dots() == live));
+}
+
+#[test]
+fn internal_keys_are_counted_apart_from_those_of_clients() {
+    let (mut scene, node) = (Scene::of(3), NodeId(1));
+    written(scene.run(node, of_open_record(put("k", "open"))));
+    written(scene.run(node, put_chunk_list()));
+    let counts = |scene: &mut Scene| (scene.status(node).keys, scene.report(node).internal_keys);
+    assert_eq!(counts(&mut scene), (1, 1));
+    written(scene.run(node, of_open_record(delete("k"))));
+    assert_eq!(counts(&mut scene), (1, 0));
+}

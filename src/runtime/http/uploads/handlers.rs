@@ -1,0 +1,147 @@
+//! The handlers of `/uploads`. Each requires write access to the key of the upload.
+
+use crate::base::limits::MAX_UPLOAD_PARTS;
+use crate::causal::UploadId;
+use crate::large::{Upload, UploadError};
+use crate::replication::Quorum;
+use crate::runtime::http::json::upload::{PartInfo, UploadBegun, UploadInfo, UploadRequest};
+use crate::runtime::http::json::value::text_or_base64;
+use crate::runtime::http::kv::{self, COMPLETE_UPLOAD, KeyQuery, UPLOADS};
+use crate::runtime::http::protocol::path;
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::response::{self, Response, TRANSACTION, TTL};
+use crate::runtime::http::routing::ApiRequest;
+use crate::runtime::http::streaming;
+use crate::runtime::large::ClusterStore;
+use crate::runtime::service::{ValueAttributes, WriteRequest};
+use hyper::StatusCode;
+use hyper::header::LOCATION;
+use serde_json::json;
+
+/// Large enough for a key and metadata of the maximum length with JSON escapes.
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+/// Begin an upload
+///
+/// `ttl` applies to the value, and runs from the completion. The upload expires after 24 hours without new data.
+#[utoipa::path(
+    post, path = "/uploads", tag = "uploads",
+    request_body(content = UploadRequest, example = json!({"key": "greeting", "content_type": "text/plain"})),
+    responses((status = 201, description = "The upload is open", body = UploadBegun)),
+)]
+pub(super) async fn begin_upload(request: ApiRequest) -> Result<Response, Problem> {
+    refuse_headers(&request)?;
+    let body = request.read_body(MAX_BODY_BYTES).await?;
+    let UploadRequest { key, key_b64, content_type, ttl, metadata } =
+        serde_json::from_slice(&body.value).map_err(|error| malformed(&error.to_string()))?;
+    let key = kv::decode("key", key, key_b64).map_err(|reason| malformed(&format!("the body {reason}")))?;
+    let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(kv::parse_ttl).transpose()?)
+        .map_err(|error| kv::invalid_attribute(error, "content_type", "metadata"))?;
+    let (state, key) = (&request.state, path::parse_key(key)?);
+    let id = state.large.begin(&state.service, &request.caller, key, attributes, timeout_ms(&request)?).await?;
+    let mut response = response::json(StatusCode::CREATED, &UploadBegun { id: id.to_string() });
+    response::set(&mut response, LOCATION, format!("/uploads/{id}"));
+    Ok(response)
+}
+
+/// Store a part
+///
+/// Parts may have any size, and may be sent in any order, in parallel and to any node. Sending a number again replaces
+/// that part.
+#[utoipa::path(
+    put, path = "/uploads/{id}/{number}", tag = "uploads",
+    params(
+        ("id" = String, Path, description = "The id of the upload"),
+        ("number" = u16, Path, description = "The position of the part", minimum = 1, maximum = 10000),
+    ),
+    request_body(content = String, content_type = "*/*", example = "hello"),
+    responses((status = 204, description = "The part is stored")),
+)]
+pub(super) async fn put_part(request: ApiRequest) -> Result<Response, Problem> {
+    let number = request.raw_path_parameter().split('/').nth(1).and_then(kv::digits);
+    let number = number.and_then(|number| u16::try_from(number).ok()).filter(|n| (1..=MAX_UPLOAD_PARTS).contains(n));
+    let number = number.ok_or_else(|| {
+        Problem::invalid_parameter("number", "is not a part number", &[&format!("1..{MAX_UPLOAD_PARTS}")])
+    })?;
+    let state = &request.state;
+    let upload = open(&request).await?;
+    let (writer, mut body) = (state.large.writer(&upload, Quorum::Majority), request.body.lock().await);
+    upload.add_part(number, streaming::receive_part(state, &request.head.headers, &mut body, writer).await?).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+/// List the parts of an upload
+///
+/// To resume an upload, send the parts that are missing.
+#[utoipa::path(
+    get, path = "/uploads/{id}", tag = "uploads",
+    params(("id" = String, Path, description = "The id of the upload")),
+    responses((status = 200, description = "The key and the stored parts", body = UploadInfo)),
+)]
+pub(super) async fn get_upload(request: ApiRequest) -> Result<Response, Problem> {
+    let upload = open(&request).await?;
+    let parts = upload.parts().await?.into_iter().map(|(number, part)| PartInfo { number, size: part.size }).collect();
+    let (key, key_b64) = text_or_base64(upload.settings().key.as_bytes());
+    Ok(response::json(StatusCode::OK, &UploadInfo { key, key_b64, parts }))
+}
+
+/// Complete an upload
+///
+/// Joins the parts by number and writes the value as a PUT does. If nothing was written, the upload stays open. Otherwise
+/// a repeated request returns the first outcome or 504, and never writes again.
+#[utoipa::path(
+    post, path = "/uploads/{id}/complete", tag = "uploads",
+    params(("id" = String, Path, description = "The id of the upload")),
+    responses(
+        (status = 201, description = "The value was stored, and the key had no value before"),
+        (status = 204, description = "The value was stored, and the key had a value before"),
+    ),
+)]
+pub(super) async fn complete_upload(request: ApiRequest) -> Result<Response, Problem> {
+    refuse_headers(&request)?;
+    let KeyQuery { options, ttl, .. } = KeyQuery::parse(&COMPLETE_UPLOAD, request.head.uri.query())?;
+    let (state, preconditions) = (&request.state, kv::preconditions(&request.head.headers)?);
+    let prepare = |key| state.service.prepare_put(&request.caller, WriteRequest { key, options, preconditions });
+    Ok(kv::write_response(state.large.complete(id(&request)?, ttl, prepare).await?, state))
+}
+
+/// Abort an upload
+#[utoipa::path(
+    delete, path = "/uploads/{id}", tag = "uploads",
+    params(("id" = String, Path, description = "The id of the upload")),
+    responses((status = 204, description = "The upload has ended, and its parts will be deleted")),
+)]
+pub(super) async fn abort_upload(request: ApiRequest) -> Result<Response, Problem> {
+    open(&request).await?.close().await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+async fn open(request: &ApiRequest) -> Result<Upload<ClusterStore>, Problem> {
+    let timeout_ms = timeout_ms(request)?;
+    Ok(request.state.large.open(&request.caller, id(request)?, timeout_ms).await?)
+}
+
+fn timeout_ms(request: &ApiRequest) -> Result<Option<u64>, Problem> {
+    Ok(KeyQuery::parse(&UPLOADS, request.head.uri.query())?.options.timeout_ms)
+}
+
+fn id(request: &ApiRequest) -> Result<UploadId, UploadError> {
+    request.raw_path_parameter().split('/').next().and_then(UploadId::parse).ok_or(UploadError::NotFound)
+}
+
+/// Refuses the headers of a PUT that would otherwise be ignored.
+fn refuse_headers(request: &ApiRequest) -> Result<(), Problem> {
+    let refused = [
+        (TRANSACTION, "Dunlin-Transaction", "a PUT of up to 1 MiB"),
+        (TTL, "Dunlin-TTL", "ttl in the body of POST /uploads, or in the query of the completion"),
+    ];
+    match refused.into_iter().find(|(header, ..)| request.head.headers.contains_key(header)) {
+        Some((_, name, instead)) => Err(Problem::invalid_parameter(name, "does not apply to an upload", &[instead])),
+        None => Ok(()),
+    }
+}
+
+fn malformed(reason: &str) -> Problem {
+    Problem::new(Code::RequestMalformed, format!("invalid upload: {reason}"))
+        .allowed(json!({"key": "or key_b64", "...": "content_type, ttl, metadata"}))
+}

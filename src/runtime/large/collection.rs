@@ -1,0 +1,38 @@
+//! Runs the chunk collector in the background.
+
+use super::store::ClusterStore;
+use crate::large::{Collector, Pass};
+use crate::runtime::telemetry::metrics::LargeValueMetrics;
+use std::time::Duration;
+
+/// The pause between two passes is a quarter of the grace period, within these bounds.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// After a pass that deleted nothing, the pause is at least this long for each upload. It limits the cost of
+/// checking values that are still in use to 200 reads per second.
+const IDLE_PAUSE_PER_UPLOAD: Duration = Duration::from_millis(10);
+
+/// Collects chunks for as long as the node runs. A node without internal keys sends no request.
+pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: LargeValueMetrics) {
+    let (mut collector, mut idle_pause) = (Collector::new(store.clone(), grace), Duration::ZERO);
+    loop {
+        tokio::time::sleep((grace / 4).clamp(MIN_PAUSE, MAX_PAUSE).max(idle_pause)).await;
+        let pass = if store.holds_internal_keys() { collector.pass().await } else { Ok(Pass::default()) };
+        idle_pause = Duration::ZERO;
+        match pass {
+            Ok(Pass { uploads, deleted, waiting, failed }) => {
+                metrics.collected_objects.inc_by(deleted);
+                metrics.collection_failures.inc_by(failed);
+                metrics.uploads_awaiting_collection.set(waiting as i64);
+                if deleted == 0 {
+                    idle_pause = IDLE_PAUSE_PER_UPLOAD * uploads;
+                }
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot list the uploads");
+                metrics.collection_failures.inc();
+            }
+        }
+    }
+}

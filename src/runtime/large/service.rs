@@ -1,0 +1,253 @@
+//! Streamed puts, reads of byte ranges, and uploads.
+
+use super::collection;
+use super::reader::ValueReader;
+use super::store::ClusterStore;
+use super::writer::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
+use crate::base::Key;
+use crate::causal::{Content, Part, UploadId};
+use crate::large::{NamedUpload, Upload, UploadError, UploadSettings, UploadState};
+use crate::replication::{NewContent, Outcome, Quorum};
+use crate::runtime::auth::{Caller, Role};
+use crate::runtime::service::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
+use crate::runtime::telemetry::metrics::LargeValueMetrics;
+use bytes::Bytes;
+use std::num::NonZeroU32;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// An upload expires after this many milliseconds without new data. Its outcome is remembered for as long.
+const UPLOAD_IDLE_MS: u64 = 24 * 3_600_000;
+
+/// The upload of a PUT whose node has failed expires this long after the timeout for its next chunk.
+const STREAM_IDLE_MARGIN: Duration = Duration::from_secs(30);
+
+/// Maximum number of chunks that a node writes at once. They must fit into the send queue of one peer.
+const MAX_CHUNK_WRITES: usize = 16;
+
+/// Maximum number of chunks that a node reads before their clients need them.
+const MAX_READ_AHEAD: usize = 16;
+
+/// The large values and uploads of a cluster, for the clients of one node.
+#[derive(Debug)]
+pub struct LargeValues {
+    store: ClusterStore,
+    max_value_bytes: usize,
+    stream_idle: Duration,
+    chunk_writes: Arc<Semaphore>,
+    read_ahead: Arc<Semaphore>,
+    metrics: LargeValueMetrics,
+}
+
+impl LargeValues {
+    /// Creates the service. `chunk_timeout` is the longest time for which a front end waits for the next chunk.
+    pub fn new(service: &KeyValueService, chunk_timeout: Duration) -> LargeValues {
+        LargeValues {
+            store: ClusterStore::new(service.core().clone(), service.clock().clone()),
+            max_value_bytes: service.config().max_value_bytes,
+            stream_idle: chunk_timeout + STREAM_IDLE_MARGIN,
+            chunk_writes: Arc::new(Semaphore::new(MAX_CHUNK_WRITES)),
+            read_ahead: Arc::new(Semaphore::new(MAX_READ_AHEAD)),
+            metrics: service.metrics().large_values().clone(),
+        }
+    }
+
+    /// Returns the task that deletes chunks once they have been unused for `grace`. It never ends.
+    pub fn collect(&self, grace: Duration) -> impl Future<Output = ()> + use<> {
+        collection::run(self.store.clone(), grace, self.metrics.clone())
+    }
+
+    /// Starts reading `range` of a value that the caller was allowed to get. Fails if the first chunk is unavailable.
+    pub async fn read(&self, content: &Content, range: Range<u64>) -> Result<ValueReader, ServiceError> {
+        ValueReader::open(self.store.clone(), (content, range), Arc::clone(&self.read_ahead), self.metrics.clone())
+            .await
+    }
+
+    /// Stores a value of any permitted size that is already in memory.
+    pub async fn put(&self, put: PreparedPut<'_>, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
+        if value.len() <= CHUNK_BYTES || put.is_in_transaction() {
+            return put.execute(attributes, value).await;
+        }
+        let written = async {
+            self.check_size(value.len() as u64)?;
+            let (upload, writer) = self.begin_stream(&put, attributes).await?;
+            Ok((upload, writer.write_all(value).await?))
+        };
+        match written.await {
+            Ok((upload, part)) => self.finish_stream(put, &upload, part).await,
+            Err(error) => StreamedUpload::error(error).into(),
+        }
+    }
+
+    /// Starts a put whose value arrives in chunks.
+    pub async fn begin_stream(
+        &self,
+        put: &PreparedPut<'_>,
+        attributes: ValueAttributes,
+    ) -> Result<(StreamedUpload, ChunkWriter), ServiceError> {
+        let settings = settings(put.key().clone(), put.empty_content(attributes));
+        let settings = UploadSettings { idle_ms: self.stream_idle.as_millis() as u64, retention_ms: 0, ..settings };
+        let upload = Upload::begin(self.store.clone(), settings).await?;
+        let writer = self.writer(&upload, put.options().w);
+        Ok((StreamedUpload(upload), writer))
+    }
+
+    /// Makes the part that the writer of `upload` has stored the value of the key.
+    pub async fn finish_stream(
+        &self,
+        put: PreparedPut<'_>,
+        upload: &StreamedUpload,
+        part: Part,
+    ) -> Reply<WriteResponse> {
+        let attributes = upload.0.settings().attributes.clone();
+        self.write_value(put, &upload.0, vec![part], attributes).await
+    }
+
+    /// Begins an upload in parts. Requires the `write` role for the key.
+    pub async fn begin(
+        &self,
+        service: &KeyValueService,
+        caller: &Caller,
+        key: Key,
+        attributes: ValueAttributes,
+        timeout_ms: Option<u64>,
+    ) -> Result<UploadId, ServiceError> {
+        caller.authorize(Role::Write, key.as_bytes())?;
+        let attributes = service.empty_content(&key, attributes);
+        Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings(key, attributes)).await?.id())
+    }
+
+    /// Returns an open upload, whose reads and writes each get `timeout_ms`. Requires the `write` role for its key.
+    pub async fn open(
+        &self,
+        caller: &Caller,
+        id: UploadId,
+        timeout_ms: Option<u64>,
+    ) -> Result<Upload<ClusterStore>, ServiceError> {
+        let upload = Upload::open(self.store.with_timeout(timeout_ms), id).await?;
+        caller.authorize(Role::Write, upload.settings().key.as_bytes())?;
+        Ok(upload)
+    }
+
+    /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
+    pub fn writer(&self, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
+        ChunkWriter::new(upload.writer(w), Arc::clone(&self.chunk_writes), self.metrics.clone())
+    }
+
+    /// Joins the parts of an upload and writes the value, or returns the outcome of the request that did. `prepare`
+    /// receives the key of the upload, and authorizes the write. `ttl` overrides the one with which the upload began.
+    pub async fn complete<'a>(
+        &self,
+        id: UploadId,
+        ttl: Option<Ttl>,
+        prepare: impl FnOnce(Key) -> Result<PreparedPut<'a>, ServiceError>,
+    ) -> Result<Reply<WriteResponse>, ServiceError> {
+        match Upload::find(self.store.clone(), id).await? {
+            UploadState::Open(upload) => {
+                let put = prepare(upload.settings().key.clone())?;
+                let mut attributes = upload.settings().attributes.clone();
+                attributes.ttl_ms = ttl.map_or(attributes.ttl_ms, Ttl::millis);
+                self.join_parts(put, &upload, attributes).await
+            }
+            UploadState::Completed(key, result) => {
+                let put = prepare(key)?;
+                Ok(put.reply(Outcome::Written(result.ok_or(UploadError::InDoubt)?)).await)
+            }
+        }
+    }
+
+    /// Adds `piece` to the upload that `name` and `key` address, which begins with its first piece. The pieces of one
+    /// upload must be sent one at a time. Requires the `write` role for the key.
+    pub async fn append(&self, caller: &Caller, name: &str, key: &Key, piece: Bytes) -> Result<UploadId, ServiceError> {
+        self.check_size(piece.len() as u64)?;
+        let named = match self.find_named(caller, name, key).await? {
+            Some(named) => named,
+            None => {
+                let settings = settings(key.clone(), NewContent::default());
+                NamedUpload::begin(self.store.clone(), name.as_bytes(), settings).await?
+            }
+        };
+        named.append(self.writer(named.upload(), Quorum::Majority).write_all(piece).await?).await?;
+        Ok(named.upload().id())
+    }
+
+    /// Writes the pieces that were appended under `name` as the value of the key.
+    pub async fn finish_appended(
+        &self,
+        put: PreparedPut<'_>,
+        name: &str,
+        attributes: ValueAttributes,
+    ) -> Reply<WriteResponse> {
+        let reply = async move {
+            let key = put.key().clone();
+            let named = NamedUpload::find(self.store.clone(), name.as_bytes(), &key).await?;
+            let (named, attributes) = (named.ok_or(UploadError::NotFound)?, put.empty_content(attributes));
+            self.join_parts(put, named.upload(), attributes).await
+        };
+        reply.await.unwrap_or_else(Reply::from)
+    }
+
+    /// Discards the pieces that were appended under `name`, if any. Requires the `write` role for the key.
+    pub async fn discard_appended(&self, caller: &Caller, name: &str, key: &Key) -> Result<(), ServiceError> {
+        match self.find_named(caller, name, key).await? {
+            Some(named) => Ok(named.close().await?),
+            None => Ok(()),
+        }
+    }
+
+    async fn find_named(
+        &self,
+        caller: &Caller,
+        name: &str,
+        key: &Key,
+    ) -> Result<Option<NamedUpload<ClusterStore>>, ServiceError> {
+        caller.authorize(Role::Write, key.as_bytes())?;
+        Ok(NamedUpload::find(self.store.clone(), name.as_bytes(), key).await?)
+    }
+
+    async fn join_parts(
+        &self,
+        put: PreparedPut<'_>,
+        upload: &Upload<ClusterStore>,
+        attributes: NewContent,
+    ) -> Result<Reply<WriteResponse>, ServiceError> {
+        let parts = upload.consecutive_parts().await?;
+        self.check_size(Part::total(&parts))?;
+        let reply = self.write_value(put, upload, parts, attributes).await;
+        if reply.result.is_ok() {
+            // After a failure, the collector closes the upload.
+            let _ = upload.close().await;
+        }
+        Ok(reply)
+    }
+
+    async fn write_value(
+        &self,
+        mut put: PreparedPut<'_>,
+        upload: &Upload<ClusterStore>,
+        parts: Vec<Part>,
+        attributes: NewContent,
+    ) -> Reply<WriteResponse> {
+        let (upload, command) = match upload.join(parts, attributes).await {
+            Ok(content) => (upload.clone(), put.command(content)),
+            Err(error) => return ServiceError::from(error).into(),
+        };
+        // The task outlives a client that disconnects, so that a repeated request finds the outcome.
+        match tokio::spawn(async move { upload.complete(command).await }).await.unwrap_or(Err(UploadError::InDoubt)) {
+            Ok(outcome) => put.reply(outcome).await,
+            Err(error) => ServiceError::from(error).into(),
+        }
+    }
+
+    fn check_size(&self, bytes: u64) -> Result<(), ServiceError> {
+        let limit = self.max_value_bytes;
+        if bytes > limit as u64 { Err(ServiceError::ValueTooLarge { limit }) } else { Ok(()) }
+    }
+}
+
+fn settings(key: Key, attributes: NewContent) -> UploadSettings {
+    let chunk_bytes = const { NonZeroU32::new(CHUNK_BYTES as u32).expect("a chunk is not empty") };
+    UploadSettings { key, attributes, chunk_bytes, idle_ms: UPLOAD_IDLE_MS, retention_ms: UPLOAD_IDLE_MS }
+}

@@ -1,0 +1,70 @@
+//! Gives the upload protocol access to the cluster.
+
+use crate::base::{Key, Now};
+use crate::large::ObjectStore;
+use crate::replication::{Command, ListCommand, Outcome};
+use crate::runtime::cluster::clock::ClusterClock;
+use crate::runtime::service::CoreHandle;
+use crate::runtime::settings::Consistency;
+use std::time::Duration;
+
+/// Executes commands through this node's shards, without access checks.
+#[derive(Debug, Clone)]
+pub struct ClusterStore {
+    core: CoreHandle,
+    clock: ClusterClock,
+    /// Replaces the timeout of each command.
+    timeout_ms: Option<u64>,
+}
+
+impl ClusterStore {
+    pub(super) fn new(core: CoreHandle, clock: ClusterClock) -> ClusterStore {
+        ClusterStore { core, clock, timeout_ms: None }
+    }
+
+    pub(super) fn with_timeout(&self, timeout_ms: Option<u64>) -> ClusterStore {
+        ClusterStore { timeout_ms, ..self.clone() }
+    }
+
+    pub(super) fn holds_internal_keys(&self) -> bool {
+        self.core.status().holdings.iter().any(|partition| partition.internal_keys > 0)
+    }
+}
+
+impl ObjectStore for ClusterStore {
+    async fn execute(&self, mut command: Command) -> Outcome {
+        command.options.timeout_ms = self.timeout_ms.unwrap_or(command.options.timeout_ms);
+        self.core.execute(command).await
+    }
+
+    async fn list(&self, mut command: ListCommand) -> Outcome {
+        command.options.timeout_ms = self.timeout_ms.unwrap_or(command.options.timeout_ms);
+        self.core.list(command).await
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        tokio::time::sleep(duration).await;
+    }
+
+    fn now(&self) -> Now {
+        Now { wall: self.clock.now(), ..self.clock.uncorrected() }
+    }
+
+    fn random(&self) -> u64 {
+        rand::random()
+    }
+
+    fn replicas(&self) -> usize {
+        self.core.status().replicas
+    }
+
+    fn is_strong(&self, key: &Key) -> bool {
+        self.core.consistency().of(key.as_bytes()) == Consistency::Strong
+    }
+
+    fn layout_if_first_primary(&self, key: &Key) -> Option<u64> {
+        let status = self.core.status();
+        let first = status.rows.get(status.partition_of(key)?)?.primaries.first()?;
+        (status.live_layouts == 1 && *first == status.node.id).then_some(status.layout_version)
+    }
+}

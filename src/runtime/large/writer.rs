@@ -1,0 +1,82 @@
+//! Writes chunks within the node's memory limit.
+
+use super::store::ClusterStore;
+use crate::base::limits::MAX_INLINE_VALUE_BYTES;
+use crate::causal::Part;
+use crate::large::{PartWriter, Upload, UploadError};
+use crate::replication::Failure;
+use crate::runtime::service::ServiceError;
+use crate::runtime::telemetry::metrics::LargeValueMetrics;
+use bytes::Bytes;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The size of a chunk in bytes.
+pub const CHUNK_BYTES: usize = MAX_INLINE_VALUE_BYTES;
+
+/// Stores the bytes of one request as a part.
+#[derive(Debug)]
+pub struct ChunkWriter {
+    writer: PartWriter<ClusterStore>,
+    /// One permit for each chunk that the node is writing.
+    permits: Arc<Semaphore>,
+    metrics: LargeValueMetrics,
+}
+
+/// The upload behind a single PUT. Dropping it closes the upload, so that its chunks do not wait for it to expire.
+#[derive(Debug)]
+pub struct StreamedUpload(pub(super) Upload<ClusterStore>);
+
+impl ChunkWriter {
+    pub(super) fn new(writer: PartWriter<ClusterStore>, permits: Arc<Semaphore>, metrics: LargeValueMetrics) -> Self {
+        ChunkWriter { writer, permits, metrics }
+    }
+
+    /// Starts to write the next chunk. All but the last must have [`CHUNK_BYTES`] bytes.
+    pub async fn write(&mut self, chunk: Bytes) -> Result<(), ServiceError> {
+        if chunk.is_empty() {
+            return Ok(());
+        }
+        let permit = self.writer.alongside(Arc::clone(&self.permits).acquire_owned()).await?;
+        self.metrics.received_bytes.inc_by(chunk.len() as u64);
+        Ok(self.writer.write(chunk, permit.map_err(|_| ServiceError::ShuttingDown)?).await?)
+    }
+
+    /// Awaits `other` while the writes continue. Waiting in any other way would hold up the writes of other requests.
+    pub async fn alongside<T>(&mut self, other: impl Future<Output = T>) -> Result<T, ServiceError> {
+        Ok(self.writer.alongside(other).await?)
+    }
+
+    /// Waits until all chunks are durable.
+    pub async fn finish(self) -> Result<Part, ServiceError> {
+        Ok(self.writer.finish().await?)
+    }
+
+    /// Writes all of `value`.
+    pub(super) async fn write_all(mut self, mut value: Bytes) -> Result<Part, ServiceError> {
+        while !value.is_empty() {
+            self.write(value.split_to(value.len().min(CHUNK_BYTES))).await?;
+        }
+        self.finish().await
+    }
+}
+
+impl StreamedUpload {
+    /// Converts an error of this upload. Its client knows of no upload, so a closed one is a transient failure.
+    pub fn error(error: ServiceError) -> ServiceError {
+        match error {
+            ServiceError::Upload(UploadError::NotFound) => UploadError::Failed(Failure::NotReady).into(),
+            other => other,
+        }
+    }
+}
+
+impl Drop for StreamedUpload {
+    fn drop(&mut self) {
+        // After a failure, or at shutdown, the upload expires instead.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let upload = self.0.clone();
+            runtime.spawn(async move { upload.close().await });
+        }
+    }
+}

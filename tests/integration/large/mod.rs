@@ -1,0 +1,7 @@
+//! Large values and uploads on real node processes.
+
+mod faults;
+mod fixture;
+mod guide;
+mod uploads;
+mod values;
