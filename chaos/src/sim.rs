@@ -38,6 +38,9 @@ pub(crate) struct SimCommand {
     /// Run only the seeds that use in-memory mode
     #[arg(long)]
     memory: bool,
+    /// Run only the seeds that write values in chunks
+    #[arg(long)]
+    chunked: bool,
     /// Disable all faults
     #[arg(long)]
     no_faults: bool,
@@ -62,7 +65,7 @@ const REDUCING_OPTIONS: [&str; 8] =
     ["no_faults", "without", "nodes", "clients", "keys", "operations", "duration_ms", "schedule"];
 
 /// The other options that do not apply to scenarios.
-const RANDOM_RUN_OPTIONS: [&str; 4] = ["layout_changes", "actor_gc", "memory", "shrink"];
+const RANDOM_RUN_OPTIONS: [&str; 5] = ["layout_changes", "actor_gc", "memory", "chunked", "shrink"];
 
 /// The combined results of all seeds.
 struct Summary {
@@ -144,7 +147,7 @@ impl SimCommand {
 
     /// Returns whether all seeds run without restrictions, which the coverage assertions require.
     fn is_unrestricted(&self) -> bool {
-        let selects = self.layout_changes || self.actor_gc || self.memory || self.scenario.is_some();
+        let selects = self.layout_changes || self.actor_gc || self.memory || self.chunked || self.scenario.is_some();
         !selects && self.reduction == Reduction::default()
     }
 
@@ -153,6 +156,7 @@ impl SimCommand {
         (!self.layout_changes || config.layout_changes.is_some())
             && (!self.actor_gc || config.actor_gc_requests.is_some())
             && (!self.memory || config.durability == Durability::Memory)
+            && (!self.chunked || config.chunked.is_some())
     }
 
     fn run_seed(&self, seed: u64, scenario: Option<&Scenario>) -> Report {

@@ -7,5 +7,7 @@ mod run_config;
 pub use layout::identity_of;
 pub(crate) use layout::{first_layout, full_layout, replica_groups, view_of};
 pub use reduction::{Part, Reduction};
-pub(crate) use run_config::{Detection, Encoding, MAX_DELAY, NetworkFaults, StrongWorkload, Survivors};
+pub(crate) use run_config::{
+    ChunkedWorkload, Detection, Encoding, MAX_DELAY, NetworkFaults, StrongWorkload, Survivors,
+};
 pub use run_config::{Fault, RunConfig};

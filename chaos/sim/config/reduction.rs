@@ -57,6 +57,8 @@ pub enum Part {
     Strong,
     /// Transactions on strong keys.
     Transactions,
+    /// Uploads, chunked values and their collection.
+    ChunkedValues,
     /// Compaction and the log's background jobs.
     Compaction,
     /// Scrubbing of sealed segments.
@@ -96,6 +98,7 @@ impl Part {
             Part::PolicyChanges,
             Part::Strong,
             Part::Transactions,
+            Part::ChunkedValues,
             Part::Compaction,
             Part::Scrub,
             Part::Listings,
@@ -125,6 +128,7 @@ impl Part {
             Part::PolicyChanges => config.policy_changes = None,
             Part::Strong => config.strong = None,
             Part::Transactions => config.strong.iter_mut().for_each(|strong| strong.transactions = 0.0),
+            Part::ChunkedValues => config.chunked = None,
             Part::Compaction => config.compaction = None,
             Part::Scrub => config.scrub = None,
             Part::Listings => config.listings = 0.0,

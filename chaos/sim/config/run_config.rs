@@ -2,7 +2,7 @@
 
 use crate::oracle::FRAME_BYTES;
 use dunlin_core::base::Random;
-use dunlin_core::base::limits::DEFAULT_MAX_VALUE_BYTES;
+use dunlin_core::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
@@ -121,11 +121,24 @@ pub struct StrongWorkload {
     pub transactions: f64,
 }
 
+/// The clients that write values in chunks, in addition to the other clients.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct ChunkedWorkload {
+    /// The size of a chunk in bytes.
+    pub chunk_bytes: u32,
+    /// The number of clients.
+    pub clients: usize,
+    /// How long the collectors keep unused chunks.
+    pub grace: Duration,
+    /// An upload expires after this long without new data.
+    pub idle: Duration,
+}
+
 /// The safety phase ends after this time even if the clients have not finished.
 const MAX_SAFETY_PHASE: Duration = Duration::from_secs(600);
 
 /// The maximum padding in runs with large values: about a tenth of the default size limit, or all of it.
-const LARGE_PADDINGS: [usize; 2] = [100_000, DEFAULT_MAX_VALUE_BYTES - FRAME_BYTES];
+const LARGE_PADDINGS: [usize; 2] = [100_000, MAX_INLINE_VALUE_BYTES - FRAME_BYTES];
 
 /// The number of requests in runs with large values. It is low because the simulated disk copies each byte several
 /// times.
@@ -203,6 +216,8 @@ pub struct RunConfig {
     pub policy_changes: Option<Duration>,
     /// The clients of strong keys, or `None` if no key is strong.
     pub strong: Option<StrongWorkload>,
+    /// The clients of chunked values, or `None` if there are none.
+    pub chunked: Option<ChunkedWorkload>,
     /// The largest replication factor that a layout change may set. It equals `replicas` if the factor is fixed.
     pub max_replicas: usize,
     /// The number of nodes in the first layout. The others start as spares without partitions.
@@ -245,6 +260,7 @@ impl RunConfig {
             actor_gc_requests: None,
             deaths: false,
             strong: None,
+            chunked: None,
             policy_changes: None,
             faults: BTreeSet::new(),
             hint_bytes: NodeConfig::default().hint_bytes,
@@ -293,6 +309,7 @@ impl RunConfig {
             actor_gc: ActorGcMode::Never,
             deaths: false,
             strong: None,
+            chunked: None,
             policy_changes: None,
             max_replicas: replicas,
             initial_nodes: nodes,
@@ -319,6 +336,7 @@ impl RunConfig {
         config.draw_strong(&mut fork.fork());
         config.draw_memory(&mut fork.fork());
         config.draw_replica_groups(&mut fork.fork());
+        config.draw_chunked(&mut fork.fork());
         config
     }
 
@@ -472,6 +490,20 @@ impl RunConfig {
     /// Enables static shards in a third of the runs that have more nodes than replicas.
     fn draw_replica_groups(&mut self, random: &mut Random) {
         self.replica_groups = self.nodes > self.replicas && random.chance(0.33);
+    }
+
+    /// Adds chunked values to a quarter of the runs with the real control plane in which all nodes sync and survive. The
+    /// collector needs every primary.
+    fn draw_chunked(&mut self, random: &mut Random) {
+        let is_possible = self.detection == Detection::Real
+            && self.durability == Durability::Fsync
+            && self.survivors == Survivors::All;
+        self.chunked = (is_possible && random.chance(0.25)).then(|| ChunkedWorkload {
+            chunk_bytes: pick(random, &[3, 8, 16]),
+            clients: pick(random, &[1, 2, 4]),
+            grace: Duration::from_millis(pick(random, &[0, 0, 5_000])),
+            idle: Duration::from_millis(pick(random, &[1_000, 10_000])),
+        });
     }
 
     /// Returns whether layout changes may change the replication factor.

@@ -24,6 +24,8 @@ pub(crate) enum Event {
     Client { client: usize },
     /// A watcher requests its next events.
     Watcher { watcher: usize },
+    /// A task of the chunked workload on a node continues after the call with this id.
+    Chunked { node: usize, call: u64 },
     /// The response to a request is due.
     RequestDeadline { request: u64 },
     /// A stopped node starts a new process.
@@ -106,6 +108,7 @@ impl Event {
             Event::Process { node, .. }
             | Event::Deliver { to: node, .. }
             | Event::Gossip { to: node, .. }
+            | Event::Chunked { node, .. }
             | Event::Detect { node }
             | Event::Poll { node } => Some(*node),
             _ => None,

@@ -125,6 +125,11 @@ impl Oracle {
         self.losses.push(at);
     }
 
+    /// Returns how many disks have lost data so far.
+    pub fn disk_losses(&self) -> usize {
+        self.losses.len()
+    }
+
     /// Moves the disk loss that was recorded at `noted` to the later time `at`. It still counts as one loss.
     pub fn postpone_loss(&mut self, noted: Time, at: Time) {
         if let Some(loss) = self.losses.iter_mut().find(|loss| **loss == noted) {

@@ -9,6 +9,7 @@ use dunlin_core::store::RotationReason;
 /// Counter names, grouped by the number of seeds that must produce them. That number is about 20 times the mean, so a
 /// range misses a counter by chance about once in ten million.
 const EXPECTED: &[(u64, &[&str])] = &[
+    (500, &["chunked: value written", "chunked: value read", "chunked: garbage deleted", "chunked: audit passed"]),
     (
         100,
         &[

@@ -12,6 +12,12 @@ use std::time::Duration;
 /// The time to wait for the final requests. It exceeds their timeout.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
+/// The time within which all unused chunks must be gone. It exceeds the longest delay of a client plus the collector's.
+const COLLECTION_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The time between two searches for unused chunks.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Reads every key at every living node, from all replicas or, if nodes stay down, from a majority.
 ///
 /// Returns (key, node, response) for each read.
@@ -132,4 +138,17 @@ pub(super) fn check_strong_keys(simulation: &mut Simulation) {
     }
     let World { cx, clients, .. } = &mut simulation.world;
     cx.report(clients.check_strong());
+}
+
+/// Waits until the cluster holds exactly the chunks that its values refer to.
+pub(super) fn check_chunks(simulation: &mut Simulation) {
+    let end = simulation.now() + COLLECTION_TIMEOUT;
+    while !simulation.has_failed() {
+        let World { cx, nodes, clients, .. } = &mut simulation.world;
+        let Some(finding) = clients.chunked().and_then(|chunked| chunked.audit(cx, nodes)) else { return };
+        if cx.now() >= end {
+            return cx.fail(Property::ChunkCollection, finding);
+        }
+        simulation.run_for(AUDIT_INTERVAL);
+    }
 }

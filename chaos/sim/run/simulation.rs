@@ -106,7 +106,15 @@ impl Simulation {
                 world.check_space(node);
                 self.layouts.iter().for_each(|operator| operator.inspect(world, node));
                 self.strong.iter_mut().for_each(|operator| operator.inspect(world, node));
+                if let Some(chunked) = world.clients.chunked() {
+                    chunked.start_tasks(&mut world.cx, &world.nodes, node);
+                }
                 self.schedule_poll(node);
+            }
+            Event::Chunked { node, call } => {
+                if let Some(chunked) = world.clients.chunked() {
+                    chunked.resume(&mut world.cx, &world.nodes[node], call);
+                }
             }
             Event::Client { client } => world.clients.send_next(&mut world.cx, &world.nodes, client),
             Event::Watcher { watcher } => world.watchers.start_call(&mut world.cx, &world.nodes, watcher),
@@ -186,6 +194,9 @@ impl Simulation {
         }
         if !self.has_failed() && self.strong.is_some() {
             final_reads::check_strong_keys(self);
+        }
+        if !self.has_failed() {
+            final_reads::check_chunks(self);
         }
     }
 

@@ -370,6 +370,7 @@ impl Toy {
             written_at: HybridTime::default(),
             expires_at: None,
             mode: WriteMode::WithContext,
+            chunks: None,
         });
         let live: DotSet = content.iter().map(|_| dot).collect();
         let content = content.map(Arc::new);
@@ -505,10 +506,11 @@ mod tests {
 
     fn supported_features() -> Reduction {
         let lost = [Fault::DiskLoss, Fault::Corruption, Fault::SyncError].map(Part::Fault);
-        let without = [Part::Listings, Part::Watchers, Part::LayoutChanges, Part::ActorGc, Part::Strong]
-            .into_iter()
-            .chain(lost)
-            .collect();
+        let without =
+            [Part::Listings, Part::Watchers, Part::LayoutChanges, Part::ActorGc, Part::Strong, Part::ChunkedValues]
+                .into_iter()
+                .chain(lost)
+                .collect();
         Reduction { without, ..Reduction::default() }
     }
 

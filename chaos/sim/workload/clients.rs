@@ -1,5 +1,6 @@
 //! Sends client requests to nodes and passes the responses to the checkers.
 
+use super::chunked::{self, ChunkedClients};
 use super::copies::DurableCopies;
 use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
@@ -34,6 +35,7 @@ pub(crate) struct Clients {
     workload: Workload,
     /// The clients of strong keys. Their indices follow those of the other clients.
     strong: Option<StrongClients>,
+    chunked: Option<ChunkedClients>,
     cluster_restores: usize,
     partitioning: Partitioning,
     in_flight: InFlightRequests,
@@ -47,6 +49,7 @@ impl Clients {
     pub(crate) fn new(config: &RunConfig, workload: Workload, partitioning: Partitioning, random: Random) -> Self {
         Self {
             workload,
+            chunked: config.chunked.map(|settings| ChunkedClients::new(settings, random.clone().fork())),
             strong: StrongClients::new(config, random),
             cluster_restores: 0,
             partitioning,
@@ -125,7 +128,16 @@ impl Clients {
 
     /// Returns whether all clients have sent their last request.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.workload.is_exhausted() && self.strong.as_ref().is_none_or(StrongClients::is_exhausted)
+        self.workload.is_exhausted()
+            && self.strong.as_ref().is_none_or(StrongClients::is_exhausted)
+            && self.chunked.as_ref().is_none_or(ChunkedClients::is_exhausted)
+    }
+
+    /// Returns the clients of chunked values, if the run has any.
+    pub(crate) fn chunked(&mut self) -> Option<&mut ChunkedClients> {
+        // Chunks are acknowledged by a majority, and a restore takes its backups at different times.
+        let (losses, restores) = (self.oracle().disk_losses(), self.cluster_restores);
+        self.chunked.as_mut().map(|chunked| chunked.with_losses(if restores > 0 { usize::MAX } else { losses }))
     }
 
     /// Makes clients forget their tokens and switch to new strong keys.
@@ -187,6 +199,9 @@ impl Clients {
     /// Checks a response from `node` and schedules the client's next request.
     pub(crate) fn receive(&mut self, cx: &mut Context, nodes: &Nodes, node: usize, request: u64, mut outcome: Outcome) {
         cx.record(node, outcome_name(&outcome), request, 0);
+        if let Some(chunked) = self.chunked.as_mut().filter(|_| chunked::is_call(request)) {
+            return chunked.on_outcome(cx, node, request, outcome);
+        }
         cx.count(&format!("response: {}", outcome_name(&outcome)));
         if let Some(violation) = self.in_flight.responded(request, node) {
             return cx.report([violation]);
@@ -200,7 +215,7 @@ impl Clients {
             return;
         }
         if let Outcome::Listed(page) = &mut outcome {
-            page.keys.retain(|key| !key.as_bytes().starts_with(STRONG_PREFIX.as_bytes()));
+            page.keys.retain(|key| !key.as_bytes().starts_with(STRONG_PREFIX.as_bytes()) && !chunked::is_key(key));
         }
         if let (Outcome::Written(written), Some(key)) = (&outcome, self.workload.key_of(request)) {
             let durable_on = self.copies.count(self.partitioning.of(key), &written.live);
@@ -236,6 +251,7 @@ impl Clients {
 
     /// Abandons the requests at a node whose process has exited. Their clients continue with new requests.
     pub(crate) fn node_stopped(&mut self, cx: &mut Context, node: usize) {
+        self.chunked.iter_mut().for_each(|chunked| chunked.node_stopped(node));
         for request in self.in_flight.abandon_all(node) {
             let strong = self.strong.as_mut().and_then(|strong| strong.on_outcome(request, None, cx.now()));
             if let Some(client) =

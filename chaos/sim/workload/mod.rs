@@ -1,6 +1,7 @@
 //! Simulated clients: they generate requests, record the history, and check every response.
 
 mod causal_history;
+mod chunked;
 mod clients;
 mod copies;
 mod generator;
