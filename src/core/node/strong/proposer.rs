@@ -251,7 +251,8 @@ impl Proposer {
             return Err(Failure::TooFewReplicas { required: owners.len() / 2 + 1, reachable });
         }
         self.highest_ballot = ballot;
-        let mut call = self.io.call(&owners, StrongRequest::Prepare(self.partition, ballot), self.phase_deadline());
+        let request = StrongRequest::Prepare(self.partition, ballot);
+        let (mut call, mut is_repeated) = (self.io.call(&owners, request.clone(), self.phase_deadline()), false);
         let (mut voters, mut highest, mut all_stored) = (Voters::new(), None::<Arc<Register>>, Some(DotSet::EMPTY));
         while let Some((node, response)) = call.next().await {
             let Some((vote, stored)) = self.promise_in(response)? else { continue };
@@ -275,6 +276,13 @@ impl Proposer {
             let has_all = owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner));
             let is_lost = in_memory && may_rebuild(highest.as_deref(), &voters, generation);
             if let Some(stored) = all_stored.as_ref().filter(|_| (may_start || is_lost) && has_all) {
+                // An owner may have stored a write after its promise, and a later promise may have a register that has
+                // dropped that write. It would count as lost, so ask again now that no earlier register can be accepted.
+                if highest.is_some() && !std::mem::replace(&mut is_repeated, true) {
+                    (voters, all_stored) = (Voters::new(), Some(DotSet::EMPTY));
+                    call = self.io.call(&owners, request.clone(), self.phase_deadline());
+                    continue;
+                }
                 if !may_start {
                     self.io.emit(NodeEvent::RegisterRebuilt);
                 }

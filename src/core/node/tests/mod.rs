@@ -9,6 +9,7 @@ mod coordinator;
 mod corruption;
 mod disk_loss;
 mod expiry;
+mod forced_recovery;
 mod handoff;
 mod layout_changes;
 mod parts;
