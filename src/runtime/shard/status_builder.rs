@@ -210,6 +210,7 @@ pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport)
         complete: report.complete,
         leftovers: report.residual_contexts,
         gaps: report.clock.iter().map(|(_, counters)| counters.above().len()).sum(),
+        register_entries: report.register_entries,
         keys: report.keys,
         internal_keys: report.internal_keys,
         bytes: report.bytes,

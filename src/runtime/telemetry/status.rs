@@ -224,6 +224,8 @@ pub struct PartitionStatus {
     pub leftovers: usize,
     /// The number of ranges of writes missing from the clock.
     pub gaps: usize,
+    /// The number of pending writes, locks and transaction records of strong keys. It is 0 in an idle partition.
+    pub register_entries: usize,
     /// The number of keys.
     pub keys: usize,
     /// Number of chunks and other internal objects.

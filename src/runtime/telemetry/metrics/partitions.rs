@@ -14,6 +14,7 @@ pub(super) struct PartitionMetrics {
     residual_contexts: Gauge,
     clock_gaps: Gauge,
     missing_votes: Gauge,
+    register_entries: Gauge,
 }
 
 impl PartitionMetrics {
@@ -28,6 +29,8 @@ impl PartitionMetrics {
         registry.register("clock_gaps", gaps, self.clock_gaps.clone());
         let votes = "Partitions of this node in which it does not vote on strong keys";
         registry.register("missing_votes", votes, self.missing_votes.clone());
+        let entries = "Pending writes, locks and transaction records of strong keys on this node";
+        registry.register("register_entries", entries, self.register_entries.clone());
     }
 
     pub(super) fn observe(&self, status: &ClusterStatus) {
@@ -37,6 +40,7 @@ impl PartitionMetrics {
         self.record_bytes.set(sum(|held| held.bytes));
         self.residual_contexts.set(sum(|held| held.leftovers as u64));
         self.clock_gaps.set(sum(|held| held.gaps as u64));
+        self.register_entries.set(sum(|held| held.register_entries as u64));
         self.missing_votes.set(gauge(status.missing_votes as u64));
     }
 }
