@@ -25,6 +25,7 @@ pub use cluster::{Cluster, RetryPolicy};
 pub use connection::{
     Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, ResponseBody,
 };
+pub use hyper::header::HeaderName;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
 pub use large::{Download, DownloadPosition, Upload, UploadOptions};
 pub use lock::Lock;

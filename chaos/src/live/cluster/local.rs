@@ -52,6 +52,7 @@ impl Cluster {
     pub(crate) fn create(
         binary: &Path,
         (nodes, more): (usize, usize),
+        partitions: Option<u32>,
         keep: Keep,
         link_random: Option<Random>,
     ) -> Result<Cluster, String> {
@@ -67,7 +68,7 @@ impl Cluster {
         let peers = free_udp_pairs(nodes)?;
         cluster.network = link_random.map(|random| Network::start(&peers, random)).transpose()?;
         let known = cluster.network.as_ref().map_or(&peers[..], Network::proxy_addresses);
-        init_cluster(&cluster.binary, &home, &names, known, replicas)?;
+        init_cluster(&cluster.binary, &home, &names, known, replicas, partitions)?;
         for ((name, http), peer) in names.iter().zip(&cluster.http).zip(&peers) {
             let mut node = NodeProcess::new(name, *http, &cluster.binary, home.join(name));
             if cluster.network.is_some() {
@@ -174,11 +175,13 @@ pub(crate) fn init_cluster(
     names: &[String],
     peers: &[SocketAddr],
     replicas: usize,
+    partitions: Option<u32>,
 ) -> Result<(), String> {
     let nodes: Vec<String> = names.iter().zip(peers).map(|(name, peer)| format!("{name}={peer}")).collect();
     let output = Command::new(binary)
         .args(["cluster", "init", "--nodes", &nodes.join(","), "--replicas", &replicas.to_string(), "--dir"])
         .arg(home)
+        .args(partitions.map(|partitions| format!("--partitions={partitions}")))
         .stdin(Stdio::null())
         .output()
         .map_err(|error| format!("{}: {error}", binary.display()))?;
@@ -240,7 +243,7 @@ mod tests {
     #[test]
     fn failed_creation_removes_directory() {
         let before = ours();
-        assert!(Cluster::create(Path::new("/bin/false"), (3, 0), Keep::Nothing, None).is_err());
+        assert!(Cluster::create(Path::new("/bin/false"), (3, 0), None, Keep::Nothing, None).is_err());
         assert_eq!(ours(), before);
     }
 

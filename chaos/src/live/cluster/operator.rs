@@ -23,6 +23,13 @@ impl Operator {
         self.run(Command::new(&self.binary).arg("cluster").args(words).args(["--url", url])).await.map(|_| ())
     }
 
+    /// Makes `prefix` a strong namespace through the node at `url`, and returns once it is usable.
+    pub(crate) async fn make_strong(&self, url: &str, prefix: &str) -> Result<(), String> {
+        let mut command = Command::new(&self.binary);
+        command.args(["namespace", "set", prefix, "--consistency", "strong", "--url", url]);
+        self.run(&mut command).await.map(|_| ())
+    }
+
     /// Replaces the certificate of the node `name` with a new one.
     pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), String> {
         let mut command = Command::new(&self.binary);

@@ -1,7 +1,7 @@
 //! Queries the status endpoints of nodes over HTTP.
 
 use dunlin::client::{Client, Method, ReadResult, Request, key_path};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,6 +57,11 @@ pub(crate) struct ReplicaSummary {
 #[derive(Debug, Deserialize)]
 struct PartitionsView {
     partitions: Vec<ReplicaSummary>,
+}
+
+#[derive(Debug, Deserialize)]
+struct TransactionsView {
+    transactions: Vec<IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -180,6 +185,11 @@ impl Probe {
     /// Returns the plan for the layout changes staged on the node.
     pub(crate) async fn plan(&self, node: usize) -> Result<PlanView, String> {
         self.json(node, "/admin/layout/plan").await
+    }
+
+    /// Returns the number of open interactive transactions in the cluster.
+    pub(crate) async fn open_transactions(&self) -> Result<usize, String> {
+        Ok(self.json::<TransactionsView>(0, "/transactions").await?.transactions.len())
     }
 
     /// Returns the value of the metric `name`, which includes any labels, or 0 if the node does not report it.

@@ -45,6 +45,9 @@ pub(crate) struct Options {
     /// Number of nodes; each record has three replicas
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=32))]
     pub(crate) nodes: u64,
+    /// Number of partitions, a power of two [default: that of `dunlin cluster init`]
+    #[arg(long)]
+    pub(crate) partitions: Option<u32>,
     /// File of records to write: Debian control stanzas (apt-cache dumpavail) or `key TAB value` lines
     #[arg(long, value_name = "FILE")]
     pub(crate) input: Option<PathBuf>,
@@ -72,6 +75,9 @@ pub(crate) struct Options {
     /// Also write an HTML report with plots of faults, throughput and latency
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
+    /// Write the history of strong keys to this file, for `just porcupine` [default: strong.ndjson in the run's directory]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) strong_history: Option<PathBuf>,
     /// Allow no failed requests except those in flight at a killed node, directly or forwarded
     #[arg(long)]
     pub(crate) strict: bool,
@@ -82,7 +88,8 @@ pub(crate) struct Options {
 
 /// Flags that conflict with `--url`. They configure a local cluster or its faults, except for `--input`, whose keys
 /// could overwrite existing data.
-const SCENARIO_FLAGS: [&str; 6] = ["scenario", "nodes", "input", "cut", "binary", "strict"];
+const SCENARIO_FLAGS: [&str; 8] =
+    ["scenario", "nodes", "partitions", "input", "cut", "binary", "strong_history", "strict"];
 
 /// The credentials that `dunlin` commands read from the environment.
 #[derive(Debug, Parser)]
@@ -149,6 +156,7 @@ impl Options {
             None => words.push(format!("--url {}", self.url.join(","))),
         }
         words.push(format!("--connections {} --register-clients {}", self.connections, self.register_clients));
+        words.extend(self.partitions.map(|partitions| format!("--partitions {partitions}")));
         words.extend(self.rate.map(|rate| format!("--rate {rate}")));
         words.extend(self.seed.map(|seed| format!("--seed {seed}")));
         words.extend(self.duration.map(|duration| format!("--duration {}ms", duration.as_millis())));

@@ -91,6 +91,12 @@ pub enum Scenario {
     HotKey,
     /// Open 10,000 idle connections for --cut: p99 latency at most triples
     IdleConnections,
+    /// Read, write and compare-and-set strong keys during kills, pauses, partitions and layout changes (with 4 or more
+    /// nodes) for --duration or --cut: the history is linearizable, and a counter loses no increment
+    Register,
+    /// Transfer money in one-shot and nested transactions under the faults of `register`: the history is strictly
+    /// serializable, and no lock or record remains
+    Bank,
     /// Rewrite the same records for --duration, with occasional short faults of one node: memory stays bounded
     Soak,
     /// Combine random network, process and clock faults with layout changes for --cut: requests may fail, acknowledged
@@ -108,10 +114,10 @@ impl Scenario {
     /// Returns whether the scenario needs the network proxy.
     pub(crate) fn disturbs_links(self) -> bool {
         use Scenario::{BadNetwork, Bridge, Clogged, Flapping, Lossy, OneWay, Partition, Ring, SlowLink};
+        use Scenario::{Bank, Everything, Hints, LayoutFaults, Register, Soak, Watch};
         let by_links =
             matches!(self, Partition | OneWay | Flapping | Bridge | Ring | SlowLink | Clogged | Lossy | BadNetwork);
-        let by_links = by_links || self == Scenario::Watch;
-        by_links || matches!(self, Scenario::Hints | Scenario::LayoutFaults | Scenario::Soak | Scenario::Everything)
+        by_links || matches!(self, Hints | LayoutFaults | Register | Bank | Watch | Soak | Everything)
     }
 
     /// Returns how many of the nodes have a faulty clock. These run the harness executable, not the binary under test.
@@ -164,7 +170,9 @@ impl Scenario {
             Scenario::Overload => Strictness::Refusals,
             // The availability guarantee does not cover partial partitions.
             Scenario::Bridge | Scenario::Ring => Strictness::AnyFailures,
-            Scenario::KillMajority | Scenario::Everything => Strictness::AnyFailures,
+            Scenario::KillMajority | Scenario::Register | Scenario::Bank | Scenario::Everything => {
+                Strictness::AnyFailures
+            }
         }
     }
 

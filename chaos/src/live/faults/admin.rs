@@ -1,4 +1,4 @@
-//! Admin operations under load: layout changes and certificate renewal.
+//! Admin operations under load: layout changes, namespaces and certificate renewal.
 
 use crate::live::cluster::probe::{Probe, Transferred};
 use crate::live::harness::Harness;
@@ -73,6 +73,13 @@ pub(crate) async fn apply(harness: &mut Harness, at: usize, words: &[&str]) -> R
     operator.cluster_command(&url, &["apply"]).await?;
     harness.log_event(&format!("{}: applied layout {version}", words.join(" ")));
     Ok(version)
+}
+
+/// Creates the strong namespace `prefix`.
+pub(crate) async fn make_strong(harness: &mut Harness, prefix: &str) -> Result<(), String> {
+    harness.cluster.operator().make_strong(&harness.cluster.nodes[0].url(), prefix).await?;
+    harness.log_event(&format!("created the strong namespace {prefix}"));
+    Ok(())
 }
 
 /// Pauses and resumes transfers, which makes every node persist a layout update without moving data.

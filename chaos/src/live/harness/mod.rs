@@ -89,7 +89,7 @@ impl Harness {
         let mut random = Random::from_seed(seed);
         let (nodes, more) = (options.nodes as usize, scenario.joining_nodes());
         let link_random = scenario.disturbs_links().then(|| random.fork());
-        let cluster = Cluster::create(&binary, (nodes, more), options.keep_policy(), link_random)?;
+        let cluster = Cluster::create(&binary, (nodes, more), options.partitions, options.keep_policy(), link_random)?;
         let history = Arc::new(History::create(&cluster.directory().join("history.ndjson"))?);
         let tracker = Arc::new(NodeTracker::new(nodes, more));
         let registers = Registers::new(

@@ -39,7 +39,7 @@ pub(super) enum Started {
 impl Node {
     /// Creates a single-node cluster in `home`, which must not exist yet. It uses the smallest allowed segment size.
     pub(super) fn create(binary: &Path, home: &Path, flags: &[&str]) -> Result<Node, String> {
-        init_cluster(binary, home, &[NAME.to_owned()], &free_udp_pairs(1)?, 1)?;
+        init_cluster(binary, home, &[NAME.to_owned()], &free_udp_pairs(1)?, 1, None)?;
         let http = free_tcp(1)?.pop().ok_or("no free port")?;
         let flags = ["--storage-segment-bytes", "1MiB"].iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
         Ok(Node { binary: binary.into(), home: home.into(), http, flags, child: None, starts: 0 })

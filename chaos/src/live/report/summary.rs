@@ -10,6 +10,7 @@ use crate::live::workload::outcome::FailureClass;
 use crate::live::workload::records::Skipped;
 use crate::live::workload::registers::RegisterReport;
 use crate::live::workload::stats::{Failure, LoadStats, RecordState};
+use crate::live::workload::strong::StrongReport;
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
@@ -44,6 +45,8 @@ pub struct Report {
     pub(crate) reads: ReadReport,
     /// Results of the register and set workload.
     pub(crate) registers: RegisterReport,
+    /// Results of the clients of strong keys. `None` if the scenario has none.
+    pub(crate) strong: Option<StrongReport>,
     /// Injected corruption and its repair. `None` if the scenario corrupts nothing.
     pub(crate) rot: Option<CorruptionReport>,
     /// Layout changes. `None` if the scenario measures none.
@@ -254,7 +257,7 @@ impl Report {
         format!(
             "{}: {verdict}; {} writes acknowledged ({:.0}/s), {} reads ({:.0}/s, {} wrong); {} registers with \
              {} puts and {} deletes, {} set additions ({} wrong); failed requests: {} at killed nodes, {} \
-             forwarded to killed nodes, {} at running nodes; {} violations",
+             forwarded to killed nodes, {} at running nodes; {}{} violations",
             self.scenario,
             puts.acknowledged,
             puts.per_second,
@@ -269,6 +272,7 @@ impl Report {
             failures.at_killed,
             failures.passed_to_killed,
             failures.other,
+            self.strong.as_ref().map(|strong| format!("{strong}; ")).unwrap_or_default(),
             self.violations.len()
         )
     }
@@ -348,7 +352,11 @@ impl Report {
     /// Sets the verdict. Call it after all results and violations have been added.
     pub(crate) fn conclude(&mut self) {
         let few = [self.puts.acknowledged, self.reads.reads].into_iter().any(|count| count < MIN_OPERATIONS);
-        self.inconclusive = few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS);
+        self.inconclusive = match &self.strong {
+            // The load on eventual keys is only a disturbance in these scenarios.
+            Some(strong) => !strong.conclusive,
+            None => few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS),
+        };
         self.verdict = match self.passed() {
             false => "failed",
             true if self.inconclusive => "inconclusive",

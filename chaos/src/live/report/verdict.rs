@@ -224,7 +224,7 @@ fn records(report: &Report) -> Vec<String> {
     }
     // The last convergence check ran after all writes, so it must count every key.
     let last = report.convergence.last().filter(|last| last.ms.is_some());
-    let least = puts.acknowledged + report.registers.held;
+    let least = puts.acknowledged + report.registers.held + report.strong.as_ref().map_or(0, |strong| strong.held);
     if let Some(last) = last
         && !(least..=least + puts.in_doubt).contains(&last.keys)
     {

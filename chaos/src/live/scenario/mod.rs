@@ -11,6 +11,7 @@ mod links;
 mod overload;
 mod processes;
 mod soak;
+mod strong;
 mod watch;
 
 use crate::live::cluster::run_error::RunError;
@@ -19,6 +20,7 @@ use crate::live::config::scenario::Scenario;
 use crate::live::faults::sync_injector::{SyncFault, SyncInjector};
 use crate::live::harness::Harness;
 use crate::live::report::summary::Report;
+use crate::live::workload::strong::StrongWorkload;
 use std::time::Duration;
 
 /// Runs a scenario. Violated guarantees are listed in the report; an error means that the harness itself failed.
@@ -30,13 +32,14 @@ pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report,
         let trial = SyncInjector::attach(harness.cluster.nodes[0].pid()?, harmless).await;
         trial.map_err(RunError::Skipped)?.detach().await?;
     }
-    if let Err(why) = play(scenario, &mut harness).await {
+    if let Err(why) = play(scenario, options, &mut harness).await {
         harness.abort(why).await?;
     }
     Ok(harness.close().await)
 }
 
-async fn play(scenario: Scenario, harness: &mut Harness) -> Result<(), String> {
+async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> Result<(), String> {
+    let history = options.strong_history.clone().unwrap_or_else(|| harness.cluster.directory().join("strong.ndjson"));
     match scenario {
         Scenario::KillOne => processes::kill_one(harness).await,
         Scenario::KillMinority => processes::kill_minority(harness).await,
@@ -71,6 +74,8 @@ async fn play(scenario: Scenario, harness: &mut Harness) -> Result<(), String> {
         Scenario::Overload => overload::overload(harness).await,
         Scenario::HotKey => clients::hot_key(harness).await,
         Scenario::IdleConnections => clients::idle_connections(harness).await,
+        Scenario::Register => strong::strong(harness, StrongWorkload::Register, &history).await,
+        Scenario::Bank => strong::strong(harness, StrongWorkload::Bank, &history).await,
         Scenario::Soak => soak::soak(harness).await,
         Scenario::Everything => everything::everything(harness).await,
     }

@@ -8,4 +8,5 @@ pub(crate) mod outcome;
 pub(crate) mod records;
 pub(crate) mod registers;
 pub(crate) mod stats;
+pub(crate) mod strong;
 pub(crate) mod tracker;

@@ -1,0 +1,141 @@
+//! Scenarios with clients of strong keys, which run beside the usual load on eventual keys.
+
+use crate::live::faults::{admin, network, process};
+use crate::live::harness::{Fraction, Harness};
+use crate::live::workload::strong::{STRONG_PREFIX, StrongClients, StrongReport, StrongWorkload};
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// Range of a fault's duration, which spans the failure detection time and the lease of a transaction. A fault also
+/// lasts at most a third of `--cut`.
+const FAULT_MS: (u64, u64) = (700, 6_000);
+
+/// Time for which the clients run on a healthy cluster before each fault.
+const CALM: Duration = Duration::from_millis(300);
+
+/// On a slow machine the faults continue for up to this much longer, until the clients have made enough progress.
+const MAX_EXTENSION: Duration = Duration::from_secs(120);
+
+/// Time allowed for locks and records to disappear: ten times the lease of a transaction.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Longer than the 200 ms for which a node caches its status.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The metric that counts a node's pending writes, locks and transaction records.
+const ENTRIES: &str = "dunlin_register_entries";
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    Kill,
+    Pause,
+    Partition,
+    KillMajority,
+    KillAll,
+}
+
+/// Runs `workload` under faults, writes its history to the file `history`, and checks it.
+pub(super) async fn strong(harness: &mut Harness, workload: StrongWorkload, history: &Path) -> Result<(), String> {
+    admin::make_strong(harness, STRONG_PREFIX).await?;
+    let mut clients = StrongClients::start(workload, harness.cluster.client()?, harness.random.fork());
+    let finished = run_and_read_back(harness, &mut clients).await;
+    clients.save(history)?;
+    let (healed_ms, held) = finished?;
+    let (report, violations) = clients.check();
+    harness.log_event(&format!("checked {} groups of strong keys, {} violations", report.groups, violations.len()));
+    harness.report.strong = Some(StrongReport { held, ..report });
+    harness.report.violations.extend(violations);
+    harness.finish_and_verify(healed_ms).await
+}
+
+/// Returns the run time at which the last fault ended, and the number of strong keys that have a value.
+async fn run_and_read_back(harness: &mut Harness, clients: &mut StrongClients) -> Result<(u64, u64), String> {
+    harness.start_load(Fraction::WHOLE);
+    let healed_ms = inject_faults(harness, clients).await?;
+    sleep(CALM).await;
+    clients.stop().await?;
+    // The final audits would release abandoned locks, so the nodes must do that on their own first.
+    wait_for_cleanup(harness).await?;
+    let held = clients.read_back().await.map_err(|why| harness.fail_cluster(why))?;
+    Ok((healed_ms, held))
+}
+
+/// Each round has a kill, a pause and a partition in random order, and every second round also kills a majority or all
+/// of the nodes. If there are more nodes than replicas, the last node leaves or rejoins the layout in each round.
+async fn inject_faults(harness: &mut Harness, clients: &StrongClients) -> Result<u64, String> {
+    let nodes = harness.cluster.nodes.len();
+    let spare = (nodes > harness.cluster.replicas).then(|| harness.names(&[nodes - 1]).join(""));
+    let (begun, mut healed_ms, mut round) = (Instant::now(), 0, 0);
+    let (shortest, longest) = (harness.duration(), harness.duration() + MAX_EXTENSION);
+    while begun.elapsed() < shortest || (begun.elapsed() < longest && !clients.is_conclusive()) {
+        let (mut faults, is_odd) = (vec![Fault::Kill, Fault::Pause, Fault::Partition], round % 2 == 1);
+        faults.extend(harness.random.pick(&[Fault::KillMajority, Fault::KillAll]).copied().filter(|_| is_odd));
+        harness.random.shuffle(&mut faults);
+        let mut version = None;
+        for fault in faults {
+            sleep(CALM).await;
+            if let Some(name) = spare.as_ref().filter(|_| version.is_none()) {
+                version = Some(admin::apply(harness, 0, &[if is_odd { "join" } else { "leave" }, name]).await?);
+            }
+            healed_ms = inject_and_heal(harness, fault).await?;
+        }
+        if let Some(version) = version {
+            admin::wait_for_layout(harness, version).await?;
+        }
+        round += 1;
+    }
+    Ok(healed_ms)
+}
+
+/// Injects and heals a fault and waits until all nodes are ready. Returns the run time at which the fault ended.
+async fn inject_and_heal(harness: &mut Harness, fault: Fault) -> Result<u64, String> {
+    let (minority, all) = (harness.minority(), 0..harness.cluster.nodes.len());
+    let victims: Vec<usize> = match fault {
+        Fault::Kill | Fault::Pause => vec![harness.any_node()],
+        Fault::Partition => minority,
+        Fault::KillMajority => all.filter(|node| !minority.contains(node)).collect(),
+        Fault::KillAll => all.collect(),
+    };
+    match fault {
+        Fault::Kill | Fault::KillMajority | Fault::KillAll => process::kill(harness, &victims)?,
+        Fault::Pause => process::pause(harness, victims[0])?,
+        Fault::Partition => network::cut_off(harness, &victims)?,
+    }
+    if harness.load.tracker.up().is_empty() {
+        // The clients of eventual keys give up if no node is up. Let them retry instead.
+        harness.load.tracker.mark_ready(0);
+    }
+    let longest_ms = (harness.fault_duration().as_millis() as u64 / 3).clamp(FAULT_MS.0, FAULT_MS.1);
+    sleep(Duration::from_millis(harness.random.between(FAULT_MS.0, longest_ms))).await;
+    let healed_ms = match fault {
+        Fault::Kill | Fault::KillMajority | Fault::KillAll => process::restart(harness, &victims)?,
+        Fault::Pause => process::resume(harness, victims[0])?,
+        Fault::Partition => network::heal(harness)?,
+    };
+    harness.wait_until_ready().await?;
+    Ok(healed_ms)
+}
+
+/// Waits until no node has a pending write, a lock, a transaction record or an open transaction.
+async fn wait_for_cleanup(harness: &mut Harness) -> Result<(), String> {
+    let (begun, mut most) = (Instant::now(), 0);
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let mut left = 0;
+        for node in 0..harness.cluster.nodes.len() {
+            left += harness.probe().metric(node, ENTRIES).await?;
+        }
+        let open = harness.probe().open_transactions().await?;
+        most = most.max(left);
+        if left == 0 && open == 0 {
+            let ms = begun.elapsed().as_millis();
+            harness.log_event(&format!("{most} pending writes, locks and records disappeared within {ms} ms"));
+            return Ok(());
+        }
+        if begun.elapsed() >= CLEANUP_TIMEOUT {
+            let why = format!("{left} pending writes, locks and records and {open} open transactions remain");
+            return Err(harness.fail_cluster(why));
+        }
+    }
+}
