@@ -9,6 +9,8 @@ use super::workload::StageRole;
 use super::workload::operation::Operation;
 use super::workload::value::ValueTag;
 use crate::base::Random;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 use std::time::{Duration, Instant};
@@ -84,6 +86,7 @@ impl Connection {
             Operation::Read => read_outcome(self.key_request(state, key, Method::Get, None).await),
             Operation::Update | Operation::Insert => self.put(state, key, None, began).await,
             Operation::Delete => self.delete(state, key).await,
+            Operation::Transaction => self.transaction(state, key, began).await,
             Operation::Scan => self.scan(state, key).await,
             Operation::ReadModifyWrite => match self.key_request(state, key, Method::Get, None).await {
                 Ok(Response { status: 200 | 404 | 409, context, .. }) => self.put(state, key, context, began).await,
@@ -99,17 +102,35 @@ impl Connection {
         let bytes = state.values.draw_bytes(&mut self.random);
         let method = Method::Put { bytes, tag: ValueTag { write, key } };
         let response = self.key_request(state, key, method, context.as_deref()).await;
-        write_outcome(state, key, (write, began), response)
+        write_outcome(state, &[(key, write)], began, response)
     }
 
     async fn delete(&mut self, state: &StageState, key: u64) -> Outcome {
         let (write, began) = (state.begin(key, WriteKind::Delete), Instant::now());
         let response = self.key_request(state, key, Method::Delete, None).await;
-        write_outcome(state, key, (write, began), response)
+        write_outcome(state, &[(key, write)], began, response)
+    }
+
+    /// Writes `key` and a second key, which is drawn independently, in one transaction.
+    async fn transaction(&mut self, state: &StageState, key: u64, began: Instant) -> Outcome {
+        let keys = [key, state.keys.borrow().draw(&mut self.random)];
+        let writes = keys.map(|key| (key, state.begin(key, WriteKind::Value)));
+        let [first, second] = writes.map(|(key, write)| {
+            let (mut value, bytes) = (Vec::new(), state.values.draw_bytes(&mut self.random));
+            state.values.put(&mut value, bytes, ValueTag { write, key }, &mut self.random);
+            let (key, value) = (key_text(state.load.prefix(), key), STANDARD.encode(value));
+            format!(r#"{{"op":"put","key":"{key}","value_b64":"{value}"}}"#)
+        });
+        let (body, node) = (format!(r#"{{"then":[{first},{second}]}}"#), self.index % self.lanes.len().max(1));
+        self.request.clear();
+        self.request.extend(b"POST /txn HTTP/1.1\r\n");
+        self.write_common_headers(state, node);
+        let _ = write!(self.request, "Content-Length: {}\r\n\r\n{body}", body.len());
+        write_outcome(state, &writes, began, self.send(state, node).await)
     }
 
     async fn scan(&mut self, state: &StageState, key: u64) -> Outcome {
-        let (start, limit) = (key_text(key), state.load.scan_length);
+        let (start, limit) = (key_text(state.load.prefix(), key), state.load.scan_length);
         let node = self.index % self.lanes.len().max(1);
         self.request.clear();
         let _ = write!(self.request, "GET /kv?start={start}&limit={limit} HTTP/1.1\r\n");
@@ -130,7 +151,7 @@ impl Connection {
         context: Option<&str>,
     ) -> Result<Response, SendError> {
         self.key.clear();
-        put_key(&mut self.key, key);
+        put_key(&mut self.key, state.load.prefix(), key);
         let node = state.target.node_for(self.index, &self.key);
         self.request.clear();
         let verb = match method {
@@ -197,15 +218,15 @@ fn cause(error: &io::Error) -> String {
     causes.last().map_or_else(String::new, ToString::to_string)
 }
 
-/// Returns the 16-byte key for a key number.
-pub(super) fn key_text(key: u64) -> String {
+/// Returns the key for a key number: `prefix` and 16 more bytes.
+pub(super) fn key_text(prefix: &str, key: u64) -> String {
     let mut bytes = Vec::new();
-    put_key(&mut bytes, key);
+    put_key(&mut bytes, prefix, key);
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn put_key(out: &mut Vec<u8>, key: u64) {
-    let _ = write!(out, "key{key:013}");
+fn put_key(out: &mut Vec<u8>, prefix: &str, key: u64) {
+    let _ = write!(out, "{prefix}key{key:013}");
 }
 
 fn read_outcome(response: Result<Response, SendError>) -> Outcome {
@@ -218,10 +239,11 @@ fn read_outcome(response: Result<Response, SendError>) -> Outcome {
     }
 }
 
+/// Records the outcome of `writes`, each given as its key and its number.
 fn write_outcome(
     state: &StageState,
-    key: u64,
-    write: (u64, Instant),
+    writes: &[(u64, u64)],
+    began: Instant,
     response: Result<Response, SendError>,
 ) -> Outcome {
     let (write_result, outcome) = match response {
@@ -234,6 +256,6 @@ fn write_outcome(
         Err(SendError::NotSent(why)) => (WriteOutcome::Refused, Outcome::Failed(why)),
         Err(SendError::Unknown(why)) => (WriteOutcome::InDoubt, Outcome::Failed(why)),
     };
-    state.end(key, write, write_result);
+    writes.iter().for_each(|(key, write)| state.end(*key, (*write, began), write_result));
     outcome
 }

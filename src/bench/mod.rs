@@ -20,7 +20,7 @@ mod target;
 mod verify;
 pub(crate) mod workload;
 
-use crate::client::Client;
+use crate::client::{Client, Request};
 use report::{FORMAT, LoadReport, Machine, Report};
 use run::Run;
 use target::Target;
@@ -35,12 +35,15 @@ pub(crate) async fn measure(
     command: Vec<String>,
 ) -> Result<Report, String> {
     let target = Target::find(urls, plan.route, &client).await?;
+    if let Some(prefix) = plan.load.strong_prefix {
+        check_strong(&client, prefix).await?;
+    }
     let living_nodes = target.living_addresses.as_ref().map(Vec::len);
     let (mut run, tasks) = (Run::new(plan, target), LocalSet::new());
     let watched_nodes = run.servers();
     let stages = tasks.run_until(run.stages(plan)).await?;
     let verification = match run.into_history() {
-        Some(history) => Some(tasks.run_until(verify::verify(client, history)).await?),
+        Some(history) => Some(tasks.run_until(verify::verify(client, plan.load.prefix(), history)).await?),
         None => None,
     };
     let load = LoadReport {
@@ -56,4 +59,20 @@ pub(crate) async fn measure(
     };
     let version = env!("CARGO_PKG_VERSION").into();
     Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages, verification })
+}
+
+/// Fails unless the keys under `prefix` are strong. Otherwise the run would silently measure eventual keys.
+async fn check_strong(client: &Client, prefix: &str) -> Result<(), String> {
+    let mut failure = String::new();
+    for node in 0..client.nodes() {
+        failure = match client.send(Request::get(connection::key_text(prefix, 0).as_bytes()).at(node)).await {
+            Ok(response) if response.header("dunlin-consistency") == Some("strong") => return Ok(()),
+            Ok(response) if matches!(response.status.as_u16(), 200 | 404 | 409) => {
+                return Err(format!("--strong needs a namespace: dunlin namespace set {prefix} --consistency strong"));
+            }
+            Ok(response) => format!("status {}", response.status),
+            Err(error) => error.to_string(),
+        };
+    }
+    Err(format!("cannot read the keys under {prefix}: {failure}"))
 }

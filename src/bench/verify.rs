@@ -35,6 +35,7 @@ struct Sibling {
 
 struct Shared {
     client: Client,
+    prefix: &'static str,
     history: WriteHistory,
     keys: Vec<u64>,
     next: Cell<usize>,
@@ -42,9 +43,13 @@ struct Shared {
 }
 
 /// Reads every key in `history` with the default quorum and checks its values. Requires a `LocalSet`.
-pub(super) async fn verify(client: Client, history: WriteHistory) -> Result<Verification, String> {
+pub(super) async fn verify(
+    client: Client,
+    prefix: &'static str,
+    history: WriteHistory,
+) -> Result<Verification, String> {
     let keys = history.keys().collect();
-    let state = Rc::new(Shared { client, history, keys, next: Cell::default(), result: RefCell::default() });
+    let state = Rc::new(Shared { client, prefix, history, keys, next: Cell::default(), result: RefCell::default() });
     let readers: Vec<_> = (0..READERS).map(|_| spawn_local(read_some(Rc::clone(&state)))).collect();
     for reader in readers {
         reader.await.map_err(|error| error.to_string())?;
@@ -54,21 +59,21 @@ pub(super) async fn verify(client: Client, history: WriteHistory) -> Result<Veri
 
 async fn read_some(state: Rc<Shared>) {
     while let Some(key) = state.keys.get(state.next.replace(state.next.get() + 1)).copied() {
-        let checked = read(&state.client, key).await.and_then(|found| check(&state.history, key, &found));
+        let checked = read(&state, key).await.and_then(|found| check(&state.history, key, &found));
         let mut result = state.result.borrow_mut();
         result.keys += 1;
         if let Err(what) = checked {
             result.wrong += 1;
             if result.examples.len() < MAX_EXAMPLES {
-                result.examples.push(format!("{}: {what}", key_text(key)));
+                result.examples.push(format!("{}: {what}", key_text(state.prefix, key)));
             }
         }
     }
 }
 
-async fn read(client: &Client, key: u64) -> Result<Found, String> {
-    let request = Request::get(key_text(key).as_bytes()).header(ACCEPT, SIBLINGS);
-    let response = client.send(request).await.map_err(|error| error.to_string())?;
+async fn read(state: &Shared, key: u64) -> Result<Found, String> {
+    let request = Request::get(key_text(state.prefix, key).as_bytes()).header(ACCEPT, SIBLINGS);
+    let response = state.client.send(request).await.map_err(|error| error.to_string())?;
     if response.status != StatusCode::OK {
         return Err(format!("read failed with status {}", response.status.as_u16()));
     }

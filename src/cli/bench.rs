@@ -1,6 +1,6 @@
 //! `dunlin bench`: command-line options and output of the benchmark.
 
-use super::dev::LocalCluster;
+use super::dev::{DEFAULT_STRONG_PREFIX, LocalCluster};
 use crate::bench::report::{Report, compare, html};
 use crate::bench::workload::keys::Distribution;
 use crate::bench::workload::operation::{Mix, Operation};
@@ -46,12 +46,15 @@ pub(super) struct Bench {
     /// Workloads to run, one stage each
     #[arg(long, value_delimiter = ',', value_enum, ignore_case = true, default_values = ["put", "get"], value_name = "NAME,...")]
     workload: Vec<Workload>,
-    /// Custom operation weights, e.g. read=90,update=5,insert=1,read-modify-write=2,scan=1,delete=1
+    /// Custom operation weights, e.g. read=90,update=5,insert=1,read-modify-write=2,scan=1,delete=1,transaction=1
     #[arg(long, conflicts_with = "workload", value_parser = str::parse::<Mix>)]
     mix: Option<Mix>,
-    /// Override the key distribution: uniform, zipf, latest, or hot:KEYS:REQUESTS (percentages)
+    /// Override the key distribution: uniform, zipf, latest, single, or hot:KEYS:REQUESTS (percentages)
     #[arg(long, value_parser = str::parse::<Distribution>)]
     distribution: Option<Distribution>,
+    /// Use keys in the strong namespace strong/, which `dunlin dev` and --local create
+    #[arg(long, conflicts_with_all = ["r", "w", "sloppy"])]
+    strong: bool,
     /// Number of concurrent connections
     #[arg(long, short, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=MAX_CONNECTIONS))]
     connections: u64,
@@ -144,8 +147,14 @@ impl Bench {
         let cluster = LocalCluster::start(nodes as usize).await?;
         let mut signals = Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let urls = cluster.urls();
+        let measuring = async {
+            if let Some(prefix) = plan.load.strong_prefix {
+                cluster.make_strong(prefix).await?;
+            }
+            self.measure_at(&urls, plan).await
+        };
         let report = tokio::select! {
-            report = self.measure_at(&urls, plan) => report,
+            report = measuring => report,
             () = signals.next() => Err("interrupted".into()),
         };
         cluster.stop().await;
@@ -165,8 +174,12 @@ impl Bench {
         if self.verify && self.no_prepare {
             return Err("--verify cannot be combined with --no-prepare: it must write every key itself".into());
         }
+        if !self.strong && self.loads().iter().any(|(_, mix, _)| mix.has(Operation::Transaction)) {
+            return Err("transactions require --strong".into());
+        }
         let load = Load {
             connections: self.connections as usize,
+            strong_prefix: self.strong.then_some(DEFAULT_STRONG_PREFIX),
             keys: self.keys,
             sizes: self.value_size,
             scan_length: self.scan_length,
@@ -322,6 +335,8 @@ mod tests {
         for (line, expected) in [
             ("--verify --value-size 10", "at least 40 bytes"),
             ("--verify --no-prepare", "cannot be combined with --no-prepare"),
+            ("--workload txn", "require --strong"),
+            ("--strong --r 1", "cannot be used with"),
             ("--rate 0", "requests per second"),
             ("--distribution pareto", "uniform, zipf, latest"),
             ("--connections 0", "1..=20000"),

@@ -14,6 +14,8 @@ pub(crate) enum Distribution {
     Zipf,
     /// Zipfian, with the most recently inserted keys hottest.
     Latest,
+    /// All requests go to one key.
+    Single,
     /// `requests` percent of the requests go to a hot set of `keys` percent of the keys.
     HotSet {
         keys: u32,
@@ -46,6 +48,7 @@ impl Distribution {
             Distribution::Uniform => "uniform".into(),
             Distribution::Zipf => "zipf".into(),
             Distribution::Latest => "latest".into(),
+            Distribution::Single => "single".into(),
             Distribution::HotSet { keys, requests } => format!("hot:{keys}:{requests}"),
         }
     }
@@ -55,12 +58,16 @@ impl FromStr for Distribution {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Distribution, String> {
-        let allowed =
-            || format!("expected uniform, zipf, latest or hot:KEYS:REQUESTS (percentages from 1 to 99), got {text:?}");
+        let allowed = || {
+            format!(
+                "expected uniform, zipf, latest, single or hot:KEYS:REQUESTS (percentages from 1 to 99), got {text:?}"
+            )
+        };
         match text {
             "uniform" => return Ok(Distribution::Uniform),
             "zipf" => return Ok(Distribution::Zipf),
             "latest" => return Ok(Distribution::Latest),
+            "single" => return Ok(Distribution::Single),
             _ => {}
         }
         let percents = text.strip_prefix("hot:").and_then(|rest| rest.split_once(':')).ok_or_else(allowed)?;
@@ -76,7 +83,7 @@ impl Keys {
     pub(crate) fn new(distribution: Distribution, count: u64) -> Keys {
         let ranks = match distribution {
             Distribution::Zipf | Distribution::Latest => Zipf::new(count),
-            Distribution::Uniform | Distribution::HotSet { .. } => Zipf::new(1),
+            Distribution::Uniform | Distribution::Single | Distribution::HotSet { .. } => Zipf::new(1),
         };
         Keys { distribution, ranks, count }
     }
@@ -91,6 +98,7 @@ impl Keys {
         let count = self.count.max(1);
         match self.distribution {
             Distribution::Uniform => random.below(count),
+            Distribution::Single => 0,
             Distribution::Zipf => scattered(self.ranks.draw(random)) % count,
             Distribution::Latest => count - 1 - self.ranks.draw(random).min(count - 1),
             Distribution::HotSet { keys, requests } => {

@@ -23,6 +23,8 @@ pub(crate) struct Plan {
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
     pub(crate) connections: usize,
+    /// A strong namespace that holds all keys, or `None` for keys without a prefix.
+    pub(crate) strong_prefix: Option<&'static str>,
     /// Number of keys after the prepare stage.
     pub(crate) keys: u64,
     pub(crate) sizes: Sizes,
@@ -110,6 +112,19 @@ pub(crate) enum Workload {
     E,
     /// YCSB F: 50% reads, 50% read-modify-writes
     F,
+    /// 100% read-modify-writes, uniform keys; with --strong, each is a compare-and-set
+    Cas,
+    /// 100% transactions that write two keys, uniform keys; needs --strong
+    Txn,
+    /// 100% updates of one key
+    Hot,
+}
+
+impl Load {
+    /// Returns the text before the number in each key.
+    pub(crate) fn prefix(&self) -> &'static str {
+        self.strong_prefix.unwrap_or_default()
+    }
 }
 
 impl Workload {
@@ -125,6 +140,9 @@ impl Workload {
             Workload::D => (mix("read=95,insert=5"), Distribution::Latest),
             Workload::E => (mix("scan=95,insert=5"), Distribution::Zipf),
             Workload::F => (mix("read=50,read-modify-write=50"), Distribution::Zipf),
+            Workload::Cas => (Mix::only(Operation::ReadModifyWrite), Distribution::Uniform),
+            Workload::Txn => (Mix::only(Operation::Transaction), Distribution::Uniform),
+            Workload::Hot => (Mix::only(Operation::Update), Distribution::Single),
         }
     }
 
@@ -138,6 +156,9 @@ impl Workload {
             Workload::D => "d",
             Workload::E => "e",
             Workload::F => "f",
+            Workload::Cas => "cas",
+            Workload::Txn => "txn",
+            Workload::Hot => "hot",
         }
     }
 }
@@ -165,6 +186,9 @@ mod tests {
             "d read=95,insert=5 latest",
             "e scan=95,insert=5 zipf",
             "f read=50,read-modify-write=50 zipf",
+            "cas read-modify-write=1 uniform",
+            "txn transaction=1 uniform",
+            "hot update=1 single",
         ];
         assert_eq!(texts, expected);
     }

@@ -12,12 +12,14 @@ pub(crate) enum Operation {
     Update,
     /// PUT to a new key.
     Insert,
-    /// GET followed by a PUT with the returned context, timed together.
+    /// GET followed by a PUT with the returned context, timed together. On a strong key this is a compare-and-set.
     ReadModifyWrite,
     /// Listing that starts at an existing key.
     Scan,
     /// DELETE of an existing key.
     Delete,
+    /// One-shot transaction that writes two existing keys.
+    Transaction,
 }
 
 /// Operations with their relative weights.
@@ -25,13 +27,14 @@ pub(crate) enum Operation {
 pub(crate) struct Mix(Vec<(Operation, u32)>);
 
 /// All operations, in report order.
-pub(crate) const OPERATIONS: [Operation; 6] = [
+pub(crate) const OPERATIONS: [Operation; 7] = [
     Operation::Read,
     Operation::Update,
     Operation::Insert,
     Operation::ReadModifyWrite,
     Operation::Scan,
     Operation::Delete,
+    Operation::Transaction,
 ];
 
 impl Operation {
@@ -44,6 +47,7 @@ impl Operation {
             Operation::ReadModifyWrite => "read-modify-write",
             Operation::Scan => "scan",
             Operation::Delete => "delete",
+            Operation::Transaction => "transaction",
         }
     }
 }

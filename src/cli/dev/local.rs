@@ -2,7 +2,7 @@
 
 use super::directory::{DevDirectory, DevNode};
 use super::process::Processes;
-use super::readiness;
+use super::{namespace, readiness};
 
 /// A running cluster in a temporary directory.
 pub(crate) struct LocalCluster {
@@ -35,6 +35,11 @@ impl LocalCluster {
     /// Returns the nodes' HTTP URLs.
     pub(crate) fn urls(&self) -> Vec<String> {
         self.nodes.iter().map(DevNode::url).collect()
+    }
+
+    /// Creates a strong namespace, and returns once it is usable.
+    pub(crate) async fn make_strong(&self, prefix: &str) -> Result<(), String> {
+        namespace::make_strong(self.nodes.first().ok_or("the cluster has no nodes")?, prefix).await
     }
 
     /// Stops the nodes and removes the directory.

@@ -18,6 +18,7 @@ use crate::cli::process::shutdown::Signals;
 use crate::runtime::settings::{Consistency, Durability};
 use directory::{DevDirectory, DevNode};
 pub(super) use local::LocalCluster;
+pub(super) use namespace::DEFAULT_STRONG_PREFIX;
 use process::{Exited, Processes};
 use std::io::Write;
 use std::path::PathBuf;
@@ -113,7 +114,7 @@ async fn prepare(
         (Some(node), Some(Consistency::Strong)) => namespace::make_strong(node, "").await,
         (Some(node), None) => {
             // The user did not ask for this namespace, so the cluster is still useful without it.
-            if let Err(reason) = namespace::make_strong(node, namespace::DEFAULT_STRONG_PREFIX).await {
+            if let Err(reason) = namespace::make_strong(node, DEFAULT_STRONG_PREFIX).await {
                 eprintln!("dunlin dev: {reason}");
             }
             Ok(())

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// The strong namespace of a cluster that was started without `--consistency`.
-pub(super) const DEFAULT_STRONG_PREFIX: &str = "strong/";
+pub(crate) const DEFAULT_STRONG_PREFIX: &str = "strong/";
 
 /// Attempts after a transient failure. Nodes that are ready may not be connected to all their peers yet.
 const MAX_ATTEMPTS: usize = 50;

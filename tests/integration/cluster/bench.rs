@@ -45,6 +45,29 @@ fn mixed_workload_is_measured_verified_and_reported() {
 }
 
 #[test]
+fn strong_workloads_are_measured_and_verified() {
+    let (cluster, directory) = (Cluster::start(1, |_| {}), tempfile::tempdir().unwrap());
+    let json = directory.path().join("result.json");
+    let run = || {
+        let mut bench = dunlin();
+        bench.args(["bench", "--url", &cluster.urls[0], "--strong", "--workload", "cas,txn,hot", "--verify"]);
+        bench.args(["--keys", "50", "--connections", "1", "--warm-up", "0", "--duration", "0.1", "--rate", "100"]);
+        bench.arg("--json").arg(&json).output().unwrap()
+    };
+    let refused = run();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--strong needs a namespace"), "{refused:?}");
+    let create = ["namespace", "set", "strong/", "--consistency", "strong", "--url", &cluster.urls[0]];
+    assert!(dunlin().args(create).output().unwrap().status.success());
+    let output = run();
+    assert!(output.status.success(), "{output:?}");
+    let result = result(&json);
+    for (stage, operation) in ["read-modify-write", "transaction", "update"].into_iter().enumerate() {
+        assert_eq!(result["stages"][stage]["operations"][operation]["count"], 10, "{result}");
+    }
+    assert_eq!([&result["verification"]["keys"], &result["verification"]["wrong"]], [50, 0]);
+}
+
+#[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux finds the process of a socket")]
 fn server_cpu_includes_replicas_that_receive_no_client_requests() {
     let (cluster, directory) = (Cluster::start(3, |_| {}), tempfile::tempdir().unwrap());
