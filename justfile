@@ -64,6 +64,10 @@ mutants *args:
 live scenario duration="60s" seed="1":
     cargo build --release -p dunlin -p chaos && target/release/chaos live --scenario {{scenario}} --duration {{duration}} --seed {{seed}}
 
+# Run the live scenario `register` or `bank`, and check its history with Porcupine
+porcupine scenario="register" duration="60s" seed="1":
+    cargo build --release -p dunlin -p chaos && target/release/chaos live --scenario {{scenario}} --duration {{duration}} --rate 500 --seed {{seed}} --strong-history target/strong.ndjson && cargo run --manifest-path chaos/porcupine/Cargo.toml --target-dir target/porcupine -- target/strong.ndjson
+
 # Benchmark a new local cluster and write a report to target/bench.html
 bench *args:
     cargo run --profile dist -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
@@ -71,6 +75,10 @@ bench *args:
 # Measure the speed of bootstrap, hinted handoff and anti-entropy, and their effect on clients (needs Python)
 recovery *args:
     cargo build --release && tests/bench/recovery.py target/release/dunlin {{args}}
+
+# Compare strong keys with etcd (needs Python and etcd)
+strong *args:
+    cargo build --profile dist && tests/bench/strong.py target/dist/dunlin {{args}}
 
 # Build target/pgo/dunlin with profile-guided optimization (needs `rustup component add llvm-tools`)
 pgo:
