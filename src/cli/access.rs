@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// Manage per-prefix settings (consistency, TTL, quorums, conflicts, compression)
+/// Manage per-prefix settings (consistency, TTL, quorums, conflicts, compression, indexes)
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
     /// Create or replace the settings for a key prefix; omitted options revert to their defaults
@@ -82,6 +82,9 @@ pub(super) struct SetNamespace {
     /// Compression of new values: none, lz4 (faster) or zstd (smaller) [default: each node's storage.compression]
     #[arg(long, value_parser = named::<Compression>)]
     compression: Option<Compression>,
+    /// Index this field for `dunlin find`: a JSON Pointer such as /city, or '' for the whole value. Repeatable
+    #[arg(long = "index", alias = "indexes", value_name = "FIELD")]
+    indexes: Vec<String>,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -181,7 +184,8 @@ impl NamespaceCommand {
 
 impl SetNamespace {
     fn run(self) -> Result<(), Failure> {
-        let Self { prefix, conflicts, blind_writes, consistency, ttl, r, w, sloppy, compression, admin } = self;
+        let Self { prefix, conflicts, blind_writes, consistency, ttl, r, w, sloppy, compression, indexes, admin } =
+            self;
         let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let members = [
             ("conflicts", json!(conflicts)),
@@ -192,6 +196,7 @@ impl SetNamespace {
             ("w", json!(w)),
             ("sloppy", json!(sloppy)),
             ("compression", json!(compression)),
+            ("indexes", json!(Some(indexes).filter(|indexes| !indexes.is_empty()))),
         ];
         let given = members.into_iter().filter(|(_, value)| !value.is_null());
         let namespace: Map<String, Value> = given.map(|(name, value)| (name.to_owned(), value)).collect();
@@ -249,8 +254,8 @@ impl PasswordArgs {
     }
 }
 
-const NAMESPACE_COLUMNS: [&str; 9] =
-    ["prefix", "conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "consistency"];
+const NAMESPACE_COLUMNS: [&str; 10] =
+    ["prefix", "conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "consistency", "indexes"];
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 5] = ["id", "grants", "created_at", "expires_at", "note"];
 
@@ -280,6 +285,9 @@ fn cell(value: Option<&Value>) -> String {
         None | Some(Value::Null) => "-".into(),
         Some(Value::String(text)) if text.is_empty() => "''".into(),
         Some(Value::String(text)) => text.clone(),
+        Some(Value::Array(items)) if items.iter().all(Value::is_string) => {
+            items.iter().map(|item| cell(Some(item))).collect::<Vec<_>>().join(" ")
+        }
         Some(Value::Array(grants)) => {
             let grants = grants.iter().filter_map(|grant| serde_json::from_value::<Grant>(grant.clone()).ok());
             grants.map(|grant| grant.to_string()).collect::<Vec<_>>().join(" ")

@@ -31,7 +31,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 /// Commands that exit with status 3 on a usage error, because their status 2 means "siblings".
-const DATA_COMMANDS: &[&str] = &["put", "get", "delete", "list", "export", "import"];
+const DATA_COMMANDS: &[&str] = &["put", "get", "delete", "list", "find", "export", "import"];
 
 /// Shown at the end of `dunlin --help`.
 const FIRST_STEPS: &str = "Quick start: run `dunlin serve` for one durable node or `dunlin dev` for three temporary ones. Then, \
@@ -52,6 +52,7 @@ enum Command {
     Get(kv::GetArgs),
     Delete(kv::DeleteArgs),
     List(data::export::ListArgs),
+    Find(data::find::FindArgs),
     Export(data::export::ExportArgs),
     Import(data::import::ImportArgs),
     Shell(strong::Shell),
@@ -100,6 +101,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Get(args) => return data::get(&args),
         Command::Delete(args) => return data::delete(&args),
         Command::List(args) => return data::list(&args),
+        Command::Find(args) => return data::find(&args),
         Command::Export(args) => return data::export(&args),
         Command::Import(args) => return data::import(&args),
         Command::Shell(shell) => shell.run(),

@@ -2,6 +2,7 @@
 
 use super::cluster_map::ClusterMap;
 use super::connection::{Client, ClientError, ResponseBody};
+use super::query::{Found, Query, QueryPage};
 use super::read_result::ReadResult;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
@@ -112,6 +113,16 @@ impl Cluster {
     /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
+    }
+
+    /// Returns all keys that match a query, in byte order. The result is not a snapshot.
+    pub async fn find(&self, query: &Query) -> Result<Vec<Found>, RequestError> {
+        query.all(|request| self.send(request)).await
+    }
+
+    /// Returns the first page of [`Cluster::find`], for a result that may not fit in memory.
+    pub async fn find_page(&self, query: &Query) -> Result<QueryPage, RequestError> {
+        query.page(&self.send(query.request()).await?)
     }
 
     /// Reads a key, calls `change` on its siblings, and replaces exactly those siblings with the result.

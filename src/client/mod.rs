@@ -13,6 +13,7 @@ mod connection;
 mod large;
 mod lock;
 mod placement;
+mod query;
 mod read_result;
 mod request;
 mod request_error;
@@ -21,6 +22,7 @@ mod security;
 mod transaction;
 mod watch;
 
+pub use crate::filter::Operator;
 pub use cluster::{Cluster, RetryPolicy};
 pub use connection::{
     Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, ResponseBody,
@@ -30,6 +32,7 @@ pub use hyper::{HeaderMap, Method, StatusCode, Uri};
 pub use large::{Download, DownloadPosition, Upload, UploadOptions};
 pub use lock::Lock;
 pub use placement::Placement;
+pub use query::{Condition, ConditionError, Found, Query, QueryPage};
 pub use read_result::{OmittedSibling, ReadResult, Sibling};
 pub use request::{Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};

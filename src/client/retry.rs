@@ -1,6 +1,7 @@
 //! Decides whether a failed attempt may be retried. This module performs no I/O.
 
 use super::connection::ClientError;
+use super::query::QUERY_PATH;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
 use hyper::{Method, StatusCode};
@@ -41,7 +42,8 @@ pub(super) enum Step {
 
 impl RetryState {
     pub(super) fn new(request: &Request, in_doubt: InDoubt) -> RetryState {
-        let writes = request.method != Method::GET && request.method != Method::HEAD;
+        let is_query = request.path.split('?').next() == Some(QUERY_PATH);
+        let writes = request.method != Method::GET && request.method != Method::HEAD && !is_query;
         RetryState { is_write: writes, in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
     }
 

@@ -1,6 +1,7 @@
 //! Interactive transactions on strong keys.
 
 use super::cluster::{Cluster, RetryPolicy};
+use super::query::{Found, Query};
 use super::read_result::ReadResult;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
@@ -122,6 +123,12 @@ impl Transaction {
     /// Deletes a key at the commit.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
+    }
+
+    /// Like [`Cluster::find`], including the writes of this transaction. The query's prefix must be within the
+    /// exclusive prefix.
+    pub async fn find(&self, query: &Query) -> Result<Vec<Found>, RequestError> {
+        query.all(|request| self.send(request)).await
     }
 
     /// Like [`Cluster::send`], for a key, batch or listing request that is part of this transaction.

@@ -9,7 +9,7 @@
 //! | Layer | Modules |
 //! |---|---|
 //! | 0 | [`base`] |
-//! | 1 | [`causal`], [`paxos`], [`ring`], [`policy`] |
+//! | 1 | [`causal`], [`paxos`], [`ring`], [`policy`], [`filter`] |
 //! | 2 | [`register`], [`membership`] |
 //! | 3 | [`store`] |
 //! | 4 | [`replication`] |
@@ -19,6 +19,7 @@
 pub mod base;
 pub mod causal;
 pub mod control;
+pub mod filter;
 pub mod large;
 pub mod membership;
 pub mod node;

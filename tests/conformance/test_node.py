@@ -16,6 +16,7 @@ ENDPOINTS = {
     "/cluster/ring": {"GET", "HEAD"},
     "/cluster/ring/some-key": {"GET", "HEAD"},
     "/batch": {"POST"},
+    "/query": {"POST"},
     "/": {"GET", "HEAD"},
     "/ui/": {"GET", "HEAD"},
     "/cluster/nodes": {"GET", "HEAD"},

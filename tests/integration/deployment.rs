@@ -29,6 +29,7 @@ fn metrics() -> String {
     let metrics = Metrics::new();
     metrics.record("get", 200, Duration::from_millis(1));
     metrics.count_event(NodeEvent::HintStored);
+    metrics.count_query("scan");
     metrics.certificate("peer", Some(1));
     metrics.count_quorum("read", &Outcome::Failed(Failure::NotReady));
     metrics.observe_lag("shard", Duration::from_millis(1));

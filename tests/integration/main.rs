@@ -10,6 +10,7 @@ mod concurrency;
 mod configs;
 mod deployment;
 mod environment;
+mod find;
 mod http;
 mod large;
 mod memory;

@@ -11,11 +11,12 @@ use crate::disk::SimDisk;
 use dunlin_core::base::limits::MAX_EPOCH;
 use dunlin_core::base::{Key, Mutation, NodeId, Now, Random, Time, broken};
 use dunlin_core::causal::{Actor, DotSet, Outline};
+use dunlin_core::filter::{IndexDefinition, Pointer};
 use dunlin_core::node::{DiskSpace, Effect, Input, Node, NodeOptions};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
-    AppendError, CodecOptions, Compression, Disk, Encryption, FileName, InitialState, InspectDepth, KeyLister, KeyPage,
-    KeyQuery, Linked, Log, OpenOptions, OpenOutcome, Reader, Record, RecordLocation, RotationReason, SecretKey,
+    AppendError, CodecOptions, Compression, Disk, Encryption, FileName, InitialState, InspectDepth, KeyFinder, KeyPage,
+    KeyQuery, Linked, Log, OpenOptions, OpenOutcome, Reader, Record, RecordLocation, RotationReason, Search, SecretKey,
     Sequence, back_up, inspect, open,
 };
 use std::collections::BTreeSet;
@@ -60,7 +61,7 @@ struct DunlinProcess {
     opening: OpenOutcome,
     log_job: LogJobState<SimDisk>,
     reader: Reader<SimDisk>,
-    lister: KeyLister<SimDisk>,
+    finder: KeyFinder<SimDisk>,
     read_errors: Arc<std::sync::Mutex<f64>>,
     random: Random,
     recovered: Vec<(PartitionId, DotSet)>,
@@ -206,8 +207,8 @@ impl Machine for DunlinMachine {
             scrub: Scrubber::new(),
             opening,
             log_job: LogJobState::Idle,
+            finder: KeyFinder::new(self.disk.clone(), opened.reader.clone()),
             reader: opened.reader,
-            lister: KeyLister::new(self.disk.clone()),
             read_errors: self.read_errors.clone(),
             random: Random::from_seed(boot.epoch),
         }))
@@ -425,7 +426,18 @@ impl Process for DunlinProcess {
         if self.random.chance(share) {
             return None;
         }
-        self.lister.page(&self.log.key_snapshot(), query, &|partition| partitions.contains(&partition)).ok()
+        let (snapshot, wanted) = (self.log.key_snapshot(), |partition| partitions.contains(&partition));
+        let (mut indexes, mut is_slow) = (Vec::new(), false);
+        // Queries meet indexes that are absent, partly built, complete or just removed.
+        if query.filter.is_some() {
+            let whole_value = Pointer::try_from(String::new()).expect("the empty pointer is valid");
+            indexes.extend(self.random.chance(0.9).then(|| IndexDefinition::new(Default::default(), whole_value)));
+            is_slow = self.random.chance(0.1);
+            // An armed fault is meant for the log.
+            let updates = if self.disk.has_pending_faults() { 0 } else { self.random.below(4) };
+            (0..updates).for_each(|_| drop(self.finder.update_indexes(&snapshot, &indexes, self.reserve_bytes)));
+        }
+        self.finder.page(&snapshot, Search { query, wanted: &wanted, indexes: &indexes, is_due: &|| is_slow }).ok()
     }
 
     fn space(&self) -> DiskSpace {

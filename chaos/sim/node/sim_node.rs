@@ -308,6 +308,9 @@ impl SimNode {
     pub(crate) fn list(&mut self, cx: &mut Context, id: u64, query: &KeyQuery, partitions: &[PartitionId]) -> Input {
         let page = self.driver_mut().and_then(|driver| driver.process_mut().list(query, partitions));
         cx.count(if page.is_some() { "disk: keys listed" } else { "disk: listing failed" });
+        if query.filter.is_some() && page.as_ref().is_some_and(|page| !page.keys.is_empty()) {
+            cx.count("disk: keys found by value");
+        }
         cx.record(self.index, "keys", id, page.as_ref().map_or(u64::MAX, |page| page.keys.len() as u64));
         Input::Listed { id, page }
     }

@@ -329,8 +329,10 @@ impl Workload {
 
     fn content(&mut self, id: WriteId, ttl_ms: Option<u64>) -> NewContent {
         let padding = self.random.below(self.config.padding as u64 + 1) as usize;
+        let value = value_of(id, padding);
+        self.pages.record_value(value.clone());
         NewContent {
-            value: value_of(id, padding),
+            value,
             content_type: "application/octet-stream".into(),
             metadata: Vec::new(),
             ttl_ms,

@@ -117,7 +117,8 @@ impl StrongClients {
                 (Job::Interactive(transaction), next)
             }
             Some(job) => {
-                let query = KeyQuery { prefix: STRONG_PREFIX.into(), from: bytes::Bytes::new(), limit: 1_000 };
+                let query =
+                    KeyQuery { prefix: STRONG_PREFIX.into(), from: bytes::Bytes::new(), limit: 1_000, filter: None };
                 (job, ClientRequest::List(ListCommand { query, options: Options::default() }))
             }
             None => self.start_job(),

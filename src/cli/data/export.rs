@@ -41,6 +41,7 @@ pub(crate) struct ExportArgs {
 
 /// Prints the keys in the range. Returns `Err` only if writing the output fails.
 pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
+    let format = if args.json { ItemFormat::Json } else { ItemFormat::Key };
     let mut left = args.limit.unwrap_or(usize::MAX);
     let session = match args.cluster.session() {
         Ok(session) => session,
@@ -54,13 +55,24 @@ pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<
             Err(error) => return failed(&mut output, &error),
         };
         left = left.saturating_sub(items.len());
-        for item in &items {
-            let line = if args.json { item.to_string().into_bytes() } else { key_bytes(item).unwrap_or_default() };
-            output.stdout.write_all(&[line.as_slice(), b"\n"].concat())?;
-        }
+        items.iter().try_for_each(|item| print_item(&mut output, item, format))?;
     }
     output.stdout.flush()?;
     Ok(Exit::Done)
+}
+
+/// How an item of a listing is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ItemFormat {
+    Key,
+    Json,
+}
+
+/// Prints an item of a listing as one line.
+pub(super) fn print_item(output: &mut Output<'_>, item: &Value, format: ItemFormat) -> io::Result<()> {
+    let line =
+        if format == ItemFormat::Json { item.to_string().into_bytes() } else { key_bytes(item).unwrap_or_default() };
+    output.stdout.write_all(&[line.as_slice(), b"\n"].concat())
 }
 
 /// Prints the keys in the range with their values. Returns `Err` only if writing the output fails.

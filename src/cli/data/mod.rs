@@ -1,4 +1,4 @@
-//! The commands that read and write keys: `put`, `get`, `delete`, `list`, `export` and `import`.
+//! The commands that read and write keys: `put`, `get`, `delete`, `list`, `find`, `export` and `import`.
 //!
 //! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
@@ -6,6 +6,7 @@ pub(super) mod entry;
 pub(super) mod export;
 pub(super) mod exporter;
 mod files;
+pub(super) mod find;
 pub(super) mod import;
 pub mod kv;
 pub(super) mod pages;
@@ -45,6 +46,12 @@ pub(super) fn delete(args: &DeleteArgs) -> ExitCode {
 pub(super) fn list(args: &ListArgs) -> ExitCode {
     let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
     run(async { ignore_broken_pipe(export::list(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
+}
+
+/// Runs `dunlin find`.
+pub(super) fn find(args: &find::FindArgs) -> ExitCode {
+    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
+    run(async { ignore_broken_pipe(find::find(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
 /// Runs `dunlin export`.

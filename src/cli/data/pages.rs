@@ -1,7 +1,7 @@
 //! Paginated key listing for `list`, `export` and `backup`.
 
 use super::session::Session;
-use crate::client::{Method, Request};
+use crate::client::{Method, Request, Response};
 use crate::replication::MAX_PAGE_KEYS;
 use clap::Args;
 use serde_json::Value;
@@ -60,14 +60,17 @@ impl<'a> Pages<'a> {
             Cursor::End => return Ok(None),
         };
         let response = self.session.fetch(request.query("limit", &limit.to_string())).await?;
-        let mut page = response.json().ok_or("the response is not JSON; check that --url points to a Dunlin node")?;
-        self.cursor = match page.get("next").and_then(Value::as_str) {
-            Some(next) => Cursor::Next(next.to_owned()),
-            None => Cursor::End,
-        };
-        match page.get_mut("items").map(Value::take) {
-            Some(Value::Array(items)) => Ok(Some(items)),
-            _ => Err("the response has no items field".into()),
-        }
+        let (items, next) = parse_page(&response)?;
+        self.cursor = next.map_or(Cursor::End, Cursor::Next);
+        Ok(Some(items))
+    }
+}
+
+/// Returns the items of a page and the cursor of the next one.
+pub(super) fn parse_page(response: &Response) -> Result<(Vec<Value>, Option<String>), String> {
+    let mut page = response.json().ok_or("the response is not JSON; check that --url points to a Dunlin node")?;
+    match page.get_mut("items").map(Value::take) {
+        Some(Value::Array(items)) => Ok((items, page.get("next").and_then(Value::as_str).map(str::to_owned))),
+        _ => Err("the response has no items field".into()),
     }
 }

@@ -1,6 +1,10 @@
 //! Executes the commands of `dunlin shell`.
 
+use crate::cli::data::find::QueryArgs;
 use crate::client::{Cluster, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::Parser;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -12,8 +16,9 @@ get KEY             print the value of a key
 put KEY VALUE       write a value; quote words that contain spaces
 delete KEY          delete a key
 list [PREFIX]       print the keys with a prefix
+find VALUE          print the keys with a value; also takes --prefix PREFIX and --where CONDITION, like `dunlin find`
 begin               begin a transaction, or a nested one
-begin PREFIX        begin a transaction that can list PREFIX, and makes it read-only for all other clients
+begin PREFIX        begin a transaction that can list and find in PREFIX, and makes it read-only for all other clients
 rollback            discard the innermost transaction
 commit              commit all open transactions
 exit                leave the shell, and discard the open transactions
@@ -24,21 +29,33 @@ exit                leave the shell, and discard the open transactions
 pub(super) enum CommandError {
     #[error("{0}")]
     Usage(&'static str),
+    #[error("{}", .0.to_string().trim_start_matches("error: ").trim_end())]
+    Arguments(#[from] clap::Error),
     #[error("invalid response: {0}")]
     Response(String),
     #[error(transparent)]
     Request(#[from] RequestError),
 }
 
+/// Find keys by their values
+#[derive(Parser)]
+#[command(name = "find")]
+struct Find {
+    #[command(flatten)]
+    query: QueryArgs,
+}
+
 /// A connection, and its open transaction with the nesting depth.
 pub(super) struct Session {
     cluster: Cluster,
     open: Option<(Transaction, u64)>,
+    /// The exclusive prefix of the transaction that was begun last.
+    exclusive: String,
 }
 
 impl Session {
     pub(super) fn new(cluster: Cluster) -> Session {
-        Session { cluster, open: None }
+        Session { cluster, open: None, exclusive: String::new() }
     }
 
     pub(super) fn depth(&self) -> u64 {
@@ -57,6 +74,7 @@ impl Session {
             ["delete", key] => self.send(Request::delete(key.as_bytes())).await.map(|_| "ok\n".into()),
             ["list"] => self.list("").await,
             ["list", prefix] => self.list(prefix).await,
+            ["find", ..] => self.find(&Find::try_parse_from(words.iter().copied())?.query).await,
             ["begin"] => self.begin(None).await,
             ["begin", prefix] => self.begin(Some(prefix)).await,
             ["rollback"] => self.rollback().await,
@@ -112,6 +130,19 @@ impl Session {
         Ok(keys)
     }
 
+    /// In an exclusive transaction, the default prefix is that of the transaction.
+    async fn find(&self, args: &QueryArgs) -> Result<String, CommandError> {
+        let found = match &self.open {
+            Some((transaction, _)) => transaction.find(&args.query(self.exclusive.as_bytes())).await?,
+            None => self.cluster.find(&args.query(b"")).await?,
+        };
+        let line = |key: &[u8]| match std::str::from_utf8(key) {
+            Ok(text) => format!("{text}\n"),
+            Err(_) => format!("(base64) {}\n", STANDARD.encode(key)),
+        };
+        Ok(found.iter().map(|found| line(&found.key)).collect())
+    }
+
     async fn begin(&mut self, exclusive: Option<&str>) -> Result<String, CommandError> {
         match (&mut self.open, exclusive) {
             (Some(_), Some(_)) => return Err(CommandError::Usage("only the outermost transaction can have a prefix")),
@@ -119,6 +150,7 @@ impl Session {
             (None, _) => {
                 let options = TransactionOptions { ttl: Some(TRANSACTION_TTL), exclusive: exclusive.map(Vec::from) };
                 self.open = Some((Transaction::begin(&self.cluster, &options).await?, 1));
+                self.exclusive = exclusive.unwrap_or_default().to_owned();
             }
         }
         Ok(format!("depth {}\n", self.depth()))

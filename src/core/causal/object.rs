@@ -147,6 +147,11 @@ impl<C: Clone> Clone for Filled<C> {
 pub type Outline = Filled<()>;
 
 impl Content {
+    /// Returns the value, or `None` if it is stored in chunks.
+    pub fn inline_value(&self) -> Option<&[u8]> {
+        self.chunks.is_none().then_some(&*self.value)
+    }
+
     /// Returns the combined size of the inline value or chunk list, content type and metadata, in bytes.
     pub fn bytes(&self) -> usize {
         bytes_of(&self.value, &self.content_type, &self.metadata) + self.chunks.as_deref().map_or(0, ChunkList::bytes)

@@ -2,6 +2,7 @@
 
 use super::{Compression, KeyPrefix, Policies, PrefixMap, Quorum, quorum};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// Prefix of the names of namespace entries in [`Policies`].
 const ENTRY_PREFIX: &str = "namespace/";
@@ -10,7 +11,7 @@ const ENTRY_PREFIX: &str = "namespace/";
 pub type Namespaces = PrefixMap<Namespace>;
 
 /// The settings of one namespace. A field that is `None` uses the node's default.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Namespace {
     /// How concurrent versions are resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -33,6 +34,10 @@ pub struct Namespace {
     /// Compression of newly written records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
+    /// JSON Pointers of the fields to index, or `""` for the whole value. Unlike the other settings, an index also covers
+    /// namespaces with longer prefixes, so that it can answer a query for this prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub indexes: Option<Arc<[String]>>,
 }
 
 /// How concurrent versions of a key are resolved.
@@ -63,7 +68,7 @@ pub enum BlindWrites {
 
 impl Namespace {
     /// The JSON names of all fields.
-    pub const FIELDS: [&str; 7] = ["conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression"];
+    pub const FIELDS: [&str; 8] = ["conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "indexes"];
 }
 
 /// Returns the name of the [`Policies`] entry that stores the namespace for `prefix`.
@@ -89,7 +94,7 @@ mod tests {
 
     #[test]
     fn namespace_json_uses_the_request_syntax() {
-        let text = r#"{"conflicts":"newest","blind_writes":"reject","ttl_ms":5,"r":"1","w":"quorum","sloppy":false,"compression":"zstd"}"#;
+        let text = r#"{"conflicts":"newest","blind_writes":"reject","ttl_ms":5,"r":"1","w":"quorum","sloppy":false,"compression":"zstd","indexes":["/a"]}"#;
         let namespace: Namespace = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&namespace).unwrap(), text);
         let fields: serde_json::Value = serde_json::from_str(text).unwrap();

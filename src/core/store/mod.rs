@@ -59,7 +59,10 @@ pub use inspect::{
     Closed, InspectDepth, InspectedManifest, InspectedSealed, InspectedSegment, Inspection, LockedFiles, RecordCounts,
     inspect, inspect_encrypted,
 };
-pub use listing::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, MAX_OPEN_KEY_FILES, PageEnd};
+pub use listing::{
+    IndexStatus, KeyFinder, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, MAX_OPEN_KEY_FILES, PageEnd, Search,
+    indexes_of,
+};
 pub use log::Log;
 pub use log::directory::AppendError;
 pub use log::jobs::Job;

@@ -1,4 +1,4 @@
-//! The interface through which the compactor and the scrubber reach the log and the shards.
+//! The interface through which the compactor, the scrubber and the indexer reach the log and the shards.
 //!
 //! These threads own no shared state. Log operations run on the flusher between two batches, and shard operations run
 //! on the drivers.
@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Queue capacity per driver. Each of the two threads has at most one request pending.
+/// Queue capacity per driver. The compactor and the scrubber each have at most one request pending.
 const MAX_PENDING: usize = 2;
 
 /// A request from a maintenance thread to a shard driver, with the channel for the response.

@@ -2,6 +2,7 @@
 
 use super::attributes::MAX_TTL_MS;
 use crate::base::WallTime;
+use crate::filter::Pointer;
 use crate::policy::{KeyPrefix, Namespace, PolicyError, namespace_entry_name};
 use crate::runtime::auth::{
     AccessRules, Authenticator, BearerToken, Grant, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Role, Token,
@@ -15,6 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use utoipa::ToSchema;
+
+/// Maximum number of indexes per namespace. Each one reads every record of the namespace once more.
+const MAX_INDEXES: usize = 12;
 
 /// Maximum length of a user name in bytes.
 const MAX_USER_NAME_BYTES: usize = 128;
@@ -136,6 +140,17 @@ impl AccessAdmin {
             return Err(AccessError::Invalid(format!(
                 "ttl_ms must be between 1 and {MAX_TTL_MS}; omit it if values should not expire"
             )));
+        }
+        let indexes = namespace.indexes.as_deref().unwrap_or_default();
+        if indexes.len() > MAX_INDEXES {
+            return Err(AccessError::Invalid(format!("indexes: a namespace may have at most {MAX_INDEXES}")));
+        }
+        for (position, field) in indexes.iter().enumerate() {
+            let invalid = |reason: String| AccessError::Invalid(format!("indexes[{position}]: {reason}"));
+            Pointer::try_from(field.clone()).map_err(|error| invalid(error.to_string()))?;
+            if indexes.iter().take(position).any(|earlier| earlier == field) {
+                return Err(invalid(format!("{field:?} is listed twice")));
+            }
         }
         Ok(())
     }

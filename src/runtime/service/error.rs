@@ -2,6 +2,7 @@
 
 use super::core_handle::CoreHandle;
 use crate::causal::TokenError;
+use crate::filter::PatternError;
 use crate::large::UploadError;
 use crate::replication::Failure;
 use crate::runtime::auth::AccessDenied;
@@ -55,6 +56,9 @@ pub enum ServiceError {
         /// After a write exceeded a sibling limit: a token for the current state of the key that covers no sibling.
         context: Option<String>,
     },
+    /// A regular expression of a listing's filter does not compile.
+    #[error(transparent)]
+    InvalidPattern(#[from] PatternError),
     /// The limit on concurrent listings is reached.
     #[error("too many listings are in progress on this node")]
     TooManyListings,

@@ -269,7 +269,7 @@ impl KeyValueService {
     }
 
     pub(super) fn namespace(&self, key: &Key) -> Namespace {
-        self.config.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied().unwrap_or_default()
+        self.config.authenticator.rules().namespaces.longest_match(key.as_bytes()).cloned().unwrap_or_default()
     }
 
     fn prepare_write(

@@ -7,14 +7,15 @@ use super::key_view::{KeyView, Sibling};
 use super::request::{ListDetail, ListRequest};
 use crate::base::{Key, WallTime};
 use crate::causal::{Filled, TokenSecret};
+use crate::filter::{Filter, IndexDefinition, Matcher};
 use crate::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome};
 use crate::runtime::auth::Authenticator;
 use crate::runtime::cluster::clock::ClusterClock;
-use crate::store::{KeyPage, KeyQuery, PageEnd};
+use crate::store::{KeyPage, KeyQuery, PageEnd, indexes_of};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 /// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
@@ -44,9 +45,24 @@ pub struct Listing {
     from: Bytes,
     options: Options,
     detail: ListDetail,
+    filter: Option<Arc<Filter>>,
+    /// The compiled filter. Set by the first page.
+    matcher: Option<Arc<Matcher>>,
     /// Shared by all listings. A permit is never held while waiting for a client.
     permits: Arc<Semaphore>,
 }
+
+/// How the replicas find the keys that match a filter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Plan {
+    /// They look up one condition in an index, and scan only data that is not indexed yet.
+    Index,
+    /// They read all values in the range.
+    Scan,
+}
+
+/// A listing's share of `max_listings`.
+type Permit = Arc<OwnedSemaphorePermit>;
 
 /// One page of a listing.
 #[derive(Debug)]
@@ -94,6 +110,38 @@ pub fn successor(key: &Key) -> Bytes {
     [key.as_bytes(), &[0]].concat().into()
 }
 
+/// Runs `work` outside the threads that serve requests. The permit is held until it ends, even if the client is gone.
+async fn offload<T: Send + 'static>(
+    permit: &Permit,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ServiceError> {
+    let permit = Arc::clone(permit);
+    let result = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    result.await.map_err(|_| ServiceError::ShuttingDown)
+}
+
+/// Returns whether one of the values that a read of the key shows satisfies the filter.
+fn shows_match(view: &KeyView, matcher: &Matcher) -> bool {
+    let shown = if view.newest_wins { 1 } else { view.values.len() };
+    view.values
+        .iter()
+        .take(shown)
+        .any(|sibling| sibling.content.inline_value().is_some_and(|value| matcher.matches(value)))
+}
+
+impl Plan {
+    /// Returns the name of the plan in responses and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Plan::Index => "index",
+            Plan::Scan => "scan",
+        }
+    }
+}
+
 impl Listing {
     pub(super) fn new(
         core: CoreHandle,
@@ -104,7 +152,7 @@ impl Listing {
         defaults: Options,
         permits: Arc<Semaphore>,
     ) -> Listing {
-        let ListRequest { prefix, start, options, detail } = request;
+        let ListRequest { prefix, start, options, detail, filter } = request;
         Listing {
             core,
             secret,
@@ -115,8 +163,17 @@ impl Listing {
             from: start,
             options: options.or(defaults),
             detail,
+            filter,
+            matcher: None,
             permits,
         }
+    }
+
+    /// Returns the plan for the listing's filter under the current namespaces.
+    pub fn plan(&self) -> Plan {
+        let indexes = indexes_of(&self.authenticator.rules().namespaces);
+        let lookup = self.filter.as_ref().and_then(|filter| IndexDefinition::choose(&indexes, &self.prefix, filter));
+        if lookup.is_some() { Plan::Index } else { Plan::Scan }
     }
 
     /// Returns up to `limit` more items.
@@ -126,9 +183,12 @@ impl Listing {
     pub async fn next_page(&mut self, limit: usize) -> Result<ListPage, ServiceError> {
         let permit = Arc::clone(&self.permits).acquire_owned();
         let permit = tokio::time::timeout(Duration::from_millis(self.options.timeout_ms), permit).await;
-        let _permit = permit.ok().and_then(Result::ok).ok_or(ServiceError::TooManyListings)?;
+        let permit = Arc::new(permit.ok().and_then(Result::ok).ok_or(ServiceError::TooManyListings)?);
+        if let (Some(filter), None) = (self.filter.clone(), &self.matcher) {
+            self.matcher = Some(Arc::new(offload(&permit, || Matcher::new(filter)).await??));
+        }
         let mut page = ListPage { items: Vec::new(), continue_after: None };
-        match self.fill(&mut page, limit).await {
+        match self.fill(&mut page, limit, &permit).await {
             Err(error) if page.continue_after.is_none() => Err(error),
             _ => Ok(page),
         }
@@ -148,13 +208,19 @@ impl Listing {
         }
     }
 
-    async fn fill(&mut self, page: &mut ListPage, limit: usize) -> Result<(), ServiceError> {
+    async fn fill(&mut self, page: &mut ListPage, limit: usize, permit: &Permit) -> Result<(), ServiceError> {
         let (started, timeout) = (Instant::now(), Duration::from_millis(self.options.timeout_ms));
         let mut bytes = 0;
         loop {
             let candidates = self.candidates(limit - page.items.len()).await?;
             for keys in candidates.keys.chunks(READ_CONCURRENCY) {
-                let items = self.read(keys).await?;
+                let mut views = self.read(keys).await?;
+                // A stale replica may have listed the key for a value that was overwritten since.
+                if let Some(matcher) = self.matcher.clone() {
+                    let confirm = move || views.into_iter().filter(|(_, view)| shows_match(view, &matcher)).collect();
+                    views = offload(permit, confirm).await?;
+                }
+                let items: Vec<ListItem> = views.into_iter().filter_map(|(key, view)| self.item(key, view)).collect();
                 let siblings = items.iter().flat_map(|item| &item.values).flat_map(|values| &values.siblings);
                 bytes += siblings.map(|sibling| sibling.content.value.len()).sum::<usize>();
                 page.items.extend(items);
@@ -182,12 +248,13 @@ impl Listing {
 
     /// Returns the next keys that any replica has. Some of them may be deleted or expired.
     async fn candidates(&mut self, limit: usize) -> Result<KeyPage, ServiceError> {
-        let query = KeyQuery { prefix: self.prefix.clone(), from: self.from.clone(), limit: limit.min(MAX_PAGE_KEYS) };
+        let (prefix, from, filter) = (self.prefix.clone(), self.from.clone(), self.filter.clone());
+        let query = KeyQuery { prefix, from, limit: limit.min(MAX_PAGE_KEYS), filter };
         self.strong.list(&self.core, ListCommand { query, options: self.options }).await
     }
 
-    /// Reads `keys` concurrently and returns an item for each key that has a value.
-    async fn read(&self, keys: &[Key]) -> Result<Vec<ListItem>, ServiceError> {
+    /// Reads `keys` concurrently and returns their states in the same order.
+    async fn read(&self, keys: &[Key]) -> Result<Vec<(Key, KeyView)>, ServiceError> {
         let mut reads = JoinSet::new();
         for (index, key) in keys.iter().cloned().enumerate() {
             let (core, options, own_write) = (self.core.clone(), self.options, self.strong.own_write(&key));
@@ -199,22 +266,27 @@ impl Listing {
                 (index, key, outcome)
             });
         }
-        let mut items = Vec::with_capacity(keys.len());
+        let mut views = Vec::with_capacity(keys.len());
         while let Some(read) = reads.join_next().await {
             let (index, key, outcome) = read.map_err(|_| ServiceError::ShuttingDown)?;
             let Outcome::Read(result) = outcome else { return Err(unexpected(outcome, &self.core)) };
-            items.extend(self.item_of(key, result.state).map(|item| (index, item)));
+            let view = self.view_of(&key, result.state);
+            views.push((index, key, view));
         }
-        items.sort_by_key(|(index, _)| *index);
-        Ok(items.into_iter().map(|(_, item)| item).collect())
+        views.sort_by_key(|(index, ..)| *index);
+        Ok(views.into_iter().map(|(_, key, view)| (key, view)).collect())
     }
 
     /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.
     pub fn item_of(&self, key: Key, state: Filled) -> Option<ListItem> {
-        let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).copied();
-        let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
-        let view = KeyView::new(state, now, &namespace.unwrap_or_default());
+        let view = self.view_of(&key, state);
         self.item(key, view)
+    }
+
+    fn view_of(&self, key: &Key, state: Filled) -> KeyView {
+        let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).cloned();
+        let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
+        KeyView::new(state, now, &namespace.unwrap_or_default())
     }
 
     fn item(&self, key: Key, view: KeyView) -> Option<ListItem> {

@@ -35,7 +35,7 @@ pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPA
 pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
 pub use key_view::{KeyView, Sibling};
-pub use listing::{ListItem, ListPage, ListedValues, Listing, successor};
+pub use listing::{ListItem, ListPage, ListedValues, Listing, Plan, successor};
 pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, WriteRequest};
 pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};

@@ -3,9 +3,11 @@
 use super::attributes::ValueAttributes;
 use super::preconditions::Preconditions;
 use crate::base::Key;
+use crate::filter::Filter;
 use crate::policy::{Conflicts, Namespace};
 use crate::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// Per-request overrides. An unset field takes the value of the key's namespace, or else the node's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -82,6 +84,8 @@ pub struct ListRequest {
     pub options: RequestOptions,
     /// Whether values are returned.
     pub detail: ListDetail,
+    /// Only keys with a matching value are listed.
+    pub filter: Option<Arc<Filter>>,
 }
 
 /// What a listing returns for each key.

@@ -15,7 +15,7 @@ use crate::runtime::cluster::reports::ReportExchange;
 use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::runtime::maintenance::compactor::{self, NodeLoad};
 use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
-use crate::runtime::maintenance::scrubber;
+use crate::runtime::maintenance::{indexer, scrubber};
 use crate::runtime::memory::{MemoryBudget, MemoryMeter};
 use crate::runtime::process::error::ServeError;
 use crate::runtime::service::{ConsistencyMap, CoreHandle, REQUEST_QUEUE_CAPACITY};
@@ -23,12 +23,13 @@ use crate::runtime::settings::Settings;
 use crate::runtime::storage::backend::NodeDisk;
 use crate::runtime::storage::flusher::FlushRequest;
 use crate::runtime::storage::handle::StorageHandle;
+use crate::runtime::storage::listing_pool::NodeFinder;
 use crate::runtime::storage::record_cache::CacheBudget;
 use crate::runtime::storage::space_monitor::SpaceMonitor;
 use crate::runtime::telemetry::metrics::Metrics;
 use crate::runtime::telemetry::status::ClusterStatus;
 use crate::runtime::transport::{Received, Transport};
-use crate::store::{Opened, Reader};
+use crate::store::{KeyFinder, Opened, Reader};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
@@ -71,8 +72,10 @@ impl Drivers {
         let shards = sharding.shards();
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
         let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));
+        let finder = finder_of(&disk, &reader, parts.cluster.clone());
         let memory = disk.memory().map(|disk| Arc::new(MemoryBudget::new(Arc::clone(disk), settings, shards)));
-        let storage = StorageHandle::start(&disk, log, &reader, shards, cache.records_bytes, memory.clone(), &metrics);
+        let storage =
+            StorageHandle::start(&finder, log, &reader, shards, cache.records_bytes, memory.clone(), &metrics);
         let (storage, flusher) = storage.map_err(cannot_start)?;
 
         let (actor_gc, durability) = (settings.cluster.actor_gc, settings.storage.durability);
@@ -85,7 +88,8 @@ impl Drivers {
         let (activity, space) = (node.client_activity(), memory.as_ref().map_or(space, |memory| memory.space()));
         let load = NodeLoad { activity, started: started.into_std(), space: space.clone(), memory: memory.clone() };
         let (senders, maintenance) = MaintenanceSenders::new(sharding);
-        let threads = start_maintenance(settings, &flusher, &senders, &reader, load, &metrics).map_err(cannot_start)?;
+        let threads =
+            start_maintenance(settings, &flusher, &senders, &reader, finder, load, &metrics).map_err(cannot_start)?;
         let space_monitor = SpaceMonitor::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics));
         let status_builder =
             StatusBuilder::new(&view, &settings.node.name).with_consistency(settings.cluster.consistency);
@@ -129,18 +133,30 @@ impl Drivers {
     }
 }
 
-/// Starts the compactor and the scrubber.
+fn finder_of(
+    disk: &Arc<NodeDisk>,
+    reader: &Reader<NodeDisk>,
+    cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+) -> Arc<NodeFinder> {
+    let keys = KeyFinder::new(Arc::clone(disk), reader.clone());
+    Arc::new(NodeFinder::new(keys, move || Arc::clone(&cluster.borrow().view.namespaces)))
+}
+
+/// Starts the compactor, the scrubber and the indexer.
 fn start_maintenance(
     settings: &Settings,
     flusher: &std::sync::mpsc::Sender<FlushRequest>,
     shards: &MaintenanceSenders,
     reader: &Reader<NodeDisk>,
+    finder: Arc<NodeFinder>,
     load: NodeLoad,
     metrics: &Arc<Metrics>,
-) -> std::io::Result<[StopOnDrop; 2]> {
+) -> std::io::Result<[StopOnDrop; 3]> {
     let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     compactor::start(compactor, settings.storage.compaction.0, load, Arc::clone(metrics))?;
     let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, &settings.node.data_dir, Arc::clone(metrics))?;
-    Ok([stop_compactor, stop_scrubber])
+    let (indexer, stop_indexer) = MaintenanceHandle::new(flusher.clone(), shards.clone());
+    indexer::start(indexer, finder, settings.storage.reserve_bytes.0, Arc::clone(metrics))?;
+    Ok([stop_compactor, stop_scrubber, stop_indexer])
 }

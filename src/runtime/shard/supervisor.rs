@@ -26,7 +26,7 @@ pub(super) struct NodeSupervisor {
     /// Whether that rotation failed because the disk was full.
     rotation_failed: bool,
     #[expect(dead_code, reason = "dropping these stops the compactor and the scrubber")]
-    maintenance: [StopOnDrop; 2],
+    maintenance: [StopOnDrop; 3],
 }
 
 impl NodeSupervisor {
@@ -34,7 +34,7 @@ impl NodeSupervisor {
         status_builder: StatusBuilder,
         space_monitor: SpaceMonitor<NodeDisk>,
         space: watch::Sender<DiskSpace>,
-        maintenance: [StopOnDrop; 2],
+        maintenance: [StopOnDrop; 3],
     ) -> Self {
         let status = watch::Sender::default();
         Self {

@@ -3,7 +3,7 @@
 use super::append_queue::AppendQueue;
 use super::backend::NodeDisk;
 use super::flusher::{self, Append, FlushRequest, FlushResponse};
-use super::listing_pool::{CompletedPage, ListingPool};
+use super::listing_pool::{CompletedPage, ListingPool, NodeFinder};
 use super::read_pool::{CompletedRead, ReadPool};
 use super::record_cache::RecordCache;
 use crate::causal::Actor;
@@ -39,7 +39,7 @@ impl StorageHandle {
     /// Starts the storage threads. Returns one handle per shard, and the channel to the flusher for maintenance.
     /// `cache_bytes` is the total size of the record caches.
     pub(crate) fn start(
-        disk: &Arc<NodeDisk>,
+        finder: &Arc<NodeFinder>,
         log: Log<NodeDisk>,
         reader: &Reader<NodeDisk>,
         shards: usize,
@@ -49,7 +49,7 @@ impl StorageHandle {
     ) -> std::io::Result<(Vec<Self>, Sender<FlushRequest>)> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded_channel()).unzip();
         let flusher = flusher::start(log, senders, memory, Arc::clone(metrics))?;
-        let mut listings = Some(ListingPool::start(Arc::clone(disk), reader.max_open_segments() / 2, &flusher)?);
+        let mut listings = Some(ListingPool::start(finder, &flusher)?);
         let mut handles = Vec::with_capacity(shards);
         for flushed in receivers {
             // Each key belongs to one shard, so the shards do not need to share a cache.

@@ -2,14 +2,21 @@
 //!
 //! Each page is built from a snapshot that the flusher takes between two batches, so it includes every acknowledged
 //! append.
+//!
+//! Scans of values have one thread of their own, and so do filters with regular expressions. However many there are,
+//! they neither delay listings and index lookups nor take more than those two cores.
 
 use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
+use crate::filter::IndexDefinition;
+use crate::policy::Namespaces;
 use crate::ring::PartitionId;
-use crate::store::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, Log};
+use crate::store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// With two threads, one can merge keys while the other waits for the disk or the flusher.
@@ -18,6 +25,15 @@ const THREADS: usize = 2;
 /// Maximum attempts per page. A page is retried when compaction removes one of its segments, which is rare because a
 /// page takes only milliseconds.
 const MAX_ATTEMPTS: usize = 4;
+
+/// A filtered page ends after this long, so that concurrent scans take turns.
+const TIME_SLICE: Duration = Duration::from_millis(10);
+
+/// The store's [`KeyFinder`], and the source of its index definitions.
+pub(crate) struct NodeFinder {
+    keys: KeyFinder<NodeDisk>,
+    namespaces: Box<dyn Fn() -> Arc<Namespaces> + Send + Sync>,
+}
 
 /// A finished listing: the request id and the page, or `None` on failure.
 pub(crate) type CompletedPage = (u64, Option<KeyPage>);
@@ -28,49 +44,77 @@ struct Request {
     id: u64,
     query: KeyQuery,
     partitions: BTreeSet<PartitionId>,
+    indexes: Vec<IndexDefinition>,
 }
 
 /// A handle to the listing threads. They exit when it is dropped.
 pub(crate) struct ListingPool {
-    requests: Sender<Request>,
+    finder: Arc<NodeFinder>,
+    listings: Sender<Request>,
+    scans: Sender<Request>,
+    pattern_scans: Sender<Request>,
     responses: UnboundedReceiver<CompletedPage>,
 }
 
 #[derive(Clone)]
 struct Worker {
-    lister: Arc<KeyLister<NodeDisk>>,
+    finder: Arc<NodeFinder>,
     flusher: Sender<FlushRequest>,
     requests: Arc<Mutex<Receiver<Request>>>,
     responses: UnboundedSender<CompletedPage>,
 }
 
+impl NodeFinder {
+    /// Creates the finder of a store. `namespaces` returns the current namespaces.
+    pub(crate) fn new(
+        keys: KeyFinder<NodeDisk>,
+        namespaces: impl Fn() -> Arc<Namespaces> + Send + Sync + 'static,
+    ) -> Self {
+        NodeFinder { keys, namespaces: Box::new(namespaces) }
+    }
+
+    pub(crate) fn keys(&self) -> &KeyFinder<NodeDisk> {
+        &self.keys
+    }
+
+    /// Returns the indexes that the namespaces define now.
+    pub(crate) fn definitions(&self) -> Vec<IndexDefinition> {
+        indexes_of(&(self.namespaces)())
+    }
+}
+
 impl ListingPool {
-    /// Starts the listing threads, which keep at most `max_open_files` key files open.
-    pub(crate) fn start(
-        disk: Arc<NodeDisk>,
-        max_open_files: usize,
-        flusher: &Sender<FlushRequest>,
-    ) -> std::io::Result<ListingPool> {
-        let (requests, waiting) = channel();
+    /// Starts the listing threads.
+    pub(crate) fn start(finder: &Arc<NodeFinder>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
         let (sender, responses) = unbounded_channel();
-        let requests_waiting = Arc::new(Mutex::new(waiting));
-        let lister = Arc::new(KeyLister::new(disk).with_max_open_files(max_open_files));
-        for number in 0..THREADS {
-            let worker = Worker {
-                lister: Arc::clone(&lister),
-                flusher: flusher.clone(),
-                requests: Arc::clone(&requests_waiting),
-                responses: sender.clone(),
-            };
-            std::thread::Builder::new().name(format!("listings-{number}")).spawn(move || worker.run())?;
-        }
-        Ok(ListingPool { requests, responses })
+        let start_queue = |name: &str, threads: usize| {
+            let (queue, waiting) = channel();
+            let (finder, requests) = (Arc::clone(finder), Arc::new(Mutex::new(waiting)));
+            let worker = Worker { finder, flusher: flusher.clone(), requests, responses: sender.clone() };
+            for (number, worker) in std::iter::repeat_n(worker, threads).enumerate() {
+                std::thread::Builder::new().name(format!("{name}-{number}")).spawn(move || worker.run())?;
+            }
+            std::io::Result::Ok(queue)
+        };
+        Ok(ListingPool {
+            finder: Arc::clone(finder),
+            listings: start_queue("listings", THREADS)?,
+            scans: start_queue("scans", 1)?,
+            pattern_scans: start_queue("patterns", 1)?,
+            responses,
+        })
     }
 
     /// Starts building a page. [`Self::recv`] returns the result.
     pub(crate) fn begin(&self, id: u64, query: KeyQuery, partitions: Vec<PartitionId>) {
+        let indexes = if query.filter.is_some() { self.finder.definitions() } else { Vec::new() };
+        let queue = match &query.filter {
+            Some(filter) if filter.has_pattern() => &self.pattern_scans,
+            Some(filter) if IndexDefinition::choose(&indexes, &query.prefix, filter).is_none() => &self.scans,
+            _ => &self.listings,
+        };
         // The threads exit only at shutdown.
-        let _ = self.requests.send(Request { id, query, partitions: partitions.into_iter().collect() });
+        let _ = queue.send(Request { id, query, partitions: partitions.into_iter().collect(), indexes });
     }
 
     /// Waits for the next finished page, forever if none is pending. Cancel-safe.
@@ -100,9 +144,14 @@ impl Worker {
         }
     }
 
-    fn page(&self, Request { query, partitions, .. }: &Request) -> Option<KeyPage> {
+    fn page(&self, Request { query, partitions, indexes, .. }: &Request) -> Option<KeyPage> {
+        let wanted = |partition| partitions.contains(&partition);
         for _ in 0..MAX_ATTEMPTS {
-            match self.lister.page(&self.snapshot()?, query, &|partition| partitions.contains(&partition)) {
+            // The slice starts at the first key, so that a slow start does not reduce the page to one key.
+            let started = OnceCell::new();
+            let is_due = || started.get_or_init(Instant::now).elapsed() >= TIME_SLICE;
+            match self.finder.keys.page(&self.snapshot()?, Search { query, wanted: &wanted, indexes, is_due: &is_due })
+            {
                 Ok(page) => return Some(page),
                 Err(ListError::Stale) => {}
                 Err(error) => {

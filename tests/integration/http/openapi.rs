@@ -228,6 +228,9 @@ impl Explorer {
                 "/kv" => "/kv?prefix=strong/linked".into(),
                 path => path.replace("greeting", "strong/linked"),
             };
+            if request.path == "/query" {
+                request = request.body(r#"{"prefix": "strong/linked", "value": "x"}"#);
+            }
             self.send_checked(target, request);
         }
         assert_eq!(self.send(Request::raw(Method::DELETE, format!("/transactions/{id}"))).status, 204);

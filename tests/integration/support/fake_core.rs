@@ -118,7 +118,7 @@ impl FakeCore {
     }
 
     /// Includes deleted keys, as a stale replica would.
-    fn page(&self, KeyQuery { prefix, from, limit }: &KeyQuery) -> KeyPage {
+    fn page(&self, KeyQuery { prefix, from, limit, .. }: &KeyQuery) -> KeyPage {
         let in_range = |key: &&Key| key.as_bytes().starts_with(prefix) && key.as_bytes() >= from.as_ref();
         let keys: Vec<Key> = self.objects.keys().filter(in_range).take(*limit).cloned().collect();
         let reach = match keys.last() {

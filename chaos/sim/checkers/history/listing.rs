@@ -3,7 +3,7 @@
 
 use super::{ObservedRead, check_stale};
 use crate::checkers::{Property, Violation};
-use crate::oracle::{Oracle, WriteId, WriteKind, WriteSet, WriteStatus};
+use crate::oracle::{Oracle, WriteId, WriteKind, WriteSet, WriteStatus, write_of};
 use dunlin_core::base::{Key, Time};
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 
@@ -23,7 +23,7 @@ pub struct ObservedPage<'a> {
 }
 
 /// Checks a page. Each listed key must have been written, and each omitted key is checked like a strict read that
-/// returned no value.
+/// returned no value. A search for one write's value is checked like a read that returned all other writes.
 pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -> Vec<Violation> {
     let ObservedPage { query, page, reads, begun, ended } = *listed;
     let mut violations = Vec::new();
@@ -40,12 +40,13 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
         violations
             .push(Violation::new(Property::Integrity, format!("a page contains a key that no client uses: {page:?}")));
     }
+    let may_be = |id: &WriteId| {
+        let write = oracle.write(*id);
+        write.kind == WriteKind::Put && write.status != WriteStatus::NotWritten && write.invoked <= ended
+    };
+    let sought = query.filter.as_ref().and_then(|filter| write_of(filter.value.as_ref()?));
     for (number, key) in keys.iter().enumerate() {
         if page.keys.contains(key) {
-            let may_be = |id: &WriteId| {
-                let write = oracle.write(*id);
-                write.kind == WriteKind::Put && write.status != WriteStatus::NotWritten && write.invoked <= ended
-            };
             if !oracle.of_key(number).iter().any(may_be) {
                 violations.push(Violation::new(
                     Property::Integrity,
@@ -53,7 +54,9 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
                 ));
             }
         } else if in_query(key) && reached(key) {
-            let observed = ObservedRead { key: number, writes: WriteSet::default(), reads, strict: true, begun, ended };
+            let is_other = |id: &WriteId| sought.is_some_and(|sought| sought != *id) && may_be(id);
+            let writes: WriteSet = oracle.of_key(number).iter().copied().filter(is_other).collect();
+            let observed = ObservedRead { key: number, writes, reads, strict: true, begun, ended };
             violations.extend(check_stale(oracle, &observed));
         }
     }
@@ -64,14 +67,15 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
 mod tests {
     use super::super::histories::{acknowledged, set};
     use super::*;
-    use crate::oracle::Seen;
+    use crate::oracle::{Seen, value_of};
+    use dunlin_core::filter::Filter;
 
     fn key(text: &'static str) -> Key {
         Key::new(text).unwrap()
     }
 
     fn check(oracle: &Oracle, begun: u64, names: &[&'static str], reach: PageEnd) -> usize {
-        let query = KeyQuery { prefix: "k".into(), from: "k1".into(), limit: 2 };
+        let query = KeyQuery { prefix: "k".into(), from: "k1".into(), limit: 2, filter: None };
         let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach };
         let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(begun), ended: Time(begun + 1) };
         check_listing(oracle, &[key("k1"), key("k2")], &listed).len()
@@ -87,6 +91,21 @@ mod tests {
         assert_eq!(check(&oracle, 0, &[], PageEnd::End), 0, "the put was not acknowledged yet");
         acknowledged(&mut oracle, 20, WriteKind::Delete, Seen::Exactly(set(&[put])));
         assert_eq!(check(&oracle, 30, &[], PageEnd::End), 0);
+    }
+
+    #[test]
+    fn search_may_omit_a_key_only_if_the_value_was_superseded() {
+        let mut oracle = Oracle::new(1, 3);
+        let old = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
+        let new = acknowledged(&mut oracle, 2, WriteKind::Put, Seen::Exactly(set(&[old])));
+        let violations = |sought| {
+            let filter = Filter { value: Some(value_of(sought, 0)), conditions: Vec::new() };
+            let query = KeyQuery { limit: 1, filter: Some(filter.into()), ..KeyQuery::default() };
+            let page = KeyPage { keys: Vec::new(), reach: PageEnd::End };
+            let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(9), ended: Time(10) };
+            check_listing(&oracle, &[key("k1")], &listed).len()
+        };
+        assert_eq!([old, new].map(violations), [0, 1]);
     }
 
     #[test]

@@ -191,7 +191,7 @@ async fn find_leak(store: &SimStore, keys: &[Key]) -> Option<Option<String>> {
     }
     let (prefix, mut from) = (Bytes::from(Keyspace::Uploads.prefix(&[])), Bytes::new());
     loop {
-        let query = KeyQuery { prefix: prefix.clone(), from, limit: 100 };
+        let query = KeyQuery { prefix: prefix.clone(), from, limit: 100, filter: None };
         let options = Options { r: Quorum::All, ..Options::default() };
         let Outcome::Listed(page) = store.list(ListCommand { query, options }).await else { return None };
         if let Some(leak) = page.keys.iter().find(|key| !needed.contains(*key)) {

@@ -12,7 +12,7 @@ import httpx
 from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
-from ._operations import Page
+from ._operations import Page, Where, query_of
 from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
@@ -182,6 +182,25 @@ class AsyncClient(Connection):
             for item in page.items:
                 yield entry_of_item(item)
 
+    async def find(
+        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+    ) -> AsyncIterator[Listed]:
+        """Yields the keys that have exactly `value` and satisfy all conditions in `where`, in byte order.
+
+        A condition has a JSON Pointer as `field` and an operator: `{"field": "/age", "ge": 18}`. Without `field`, it
+        applies to the whole value as text. The operators are `eq`, `ne`, `lt`, `le`, `gt`, `ge`, `starts_with`,
+        `contains`, `matches` and `exists`.
+        """
+        async for item in self._matches(query_of(value, where, prefix, values=False), start):
+            yield listed(item)
+
+    async def find_entries(
+        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+    ) -> AsyncIterator[Entry]:
+        """Yields the same keys as `find`, with their values."""
+        async for item in self._matches(query_of(value, where, prefix, values=True), start):
+            yield entry_of_item(item)
+
     async def watch(
         self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
     ) -> AsyncGenerator[Event, None]:
@@ -291,6 +310,15 @@ class AsyncClient(Connection):
         while page.next is not None:
             page = await self._run(self._operations.page(prefix, start, page.next, values))
             yield page
+
+    async def _matches(self, query: Mapping[str, Any], start: str | bytes) -> AsyncIterator[Mapping[str, Any]]:
+        cursor = None
+        while True:
+            page = await self._run(self._operations.matches(query, start, cursor))
+            for item in page.items:
+                yield item
+            if (cursor := page.next) is None:
+                return
 
     async def _run(self, steps: Steps[T]) -> T:
         try:

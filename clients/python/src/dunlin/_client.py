@@ -13,7 +13,7 @@ import httpx
 from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
-from ._operations import Page
+from ._operations import Page, Where, query_of
 from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
@@ -181,6 +181,23 @@ class Client(Connection):
         for page in self._pages(prefix, start, values=True):
             yield from map(entry_of_item, page.items)
 
+    def find(
+        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+    ) -> Iterator[Listed]:
+        """Yields the keys that have exactly `value` and satisfy all conditions in `where`, in byte order.
+
+        A condition has a JSON Pointer as `field` and an operator: `{"field": "/age", "ge": 18}`. Without `field`, it
+        applies to the whole value as text. The operators are `eq`, `ne`, `lt`, `le`, `gt`, `ge`, `starts_with`,
+        `contains`, `matches` and `exists`.
+        """
+        return map(listed, self._matches(query_of(value, where, prefix, values=False), start))
+
+    def find_entries(
+        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+    ) -> Iterator[Entry]:
+        """Yields the same keys as `find`, with their values."""
+        return map(entry_of_item, self._matches(query_of(value, where, prefix, values=True), start))
+
     def watch(
         self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
     ) -> Generator[Event, None, None]:
@@ -285,6 +302,14 @@ class Client(Connection):
         while page.next is not None:
             page = self._run(self._operations.page(prefix, start, page.next, values))
             yield page
+
+    def _matches(self, query: Mapping[str, Any], start: str | bytes) -> Iterator[Mapping[str, Any]]:
+        cursor = None
+        while True:
+            page = self._run(self._operations.matches(query, start, cursor))
+            yield from page.items
+            if (cursor := page.next) is None:
+                return
 
     def _run(self, steps: Steps[T]) -> T:
         try:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, TypeAlias
 from urllib.parse import quote, urlencode
 
 from . import errors
@@ -15,6 +15,7 @@ from ._delivery import Nodes, Options, Request, Response, Steps, deliver
 from ._translation import (
     batch_item_of,
     body_of,
+    bytes_field,
     conditions,
     context_of,
     entry_of,
@@ -44,6 +45,12 @@ BATCH_CONCURRENCY = 32
 
 READ_STATUSES = frozenset({200, 404, 409})
 """Statuses of a successful read: one value, no value, or siblings."""
+
+Where: TypeAlias = Iterable[Mapping[str, object]]
+"""Conditions on a value, such as `[{"field": "/age", "ge": 18}]`."""
+
+LISTINGS = frozenset({("GET", "/kv"), ("POST", "/query")})
+"""The requests that list keys. They take no write quorum."""
 
 
 @dataclass(frozen=True)
@@ -158,6 +165,13 @@ class Operations:
         page = response.json()
         return Page(page["items"], page.get("next"))
 
+    def matches(self, query: Mapping[str, Any], start: str | bytes, cursor: str | None) -> Steps[Page]:
+        """Fetches one page of the result of a query from `query_of`."""
+        position = bytes_field("start", start) if cursor is None else {"cursor": cursor}
+        response = yield from self.send("POST", "/query", body=json.dumps({**query, **position}).encode(), writes=False)
+        page = response.json()
+        return Page(page["items"], page.get("next"))
+
     def send(
         self,
         method: str,
@@ -173,7 +187,7 @@ class Operations:
         transaction = None if path.startswith("/transactions") else self.transaction.get()
         if transaction is not None:
             headers = {**(headers or {}), "dunlin-transaction": transaction}
-        query = {**self._query_parameters(listing=path == "/kv" and method == "GET"), **(parameters or {})}
+        query = {**self._query_parameters(listing=(method, path) in LISTINGS), **(parameters or {})}
         for name, text in (headers or {}).items():
             if not re.fullmatch("[ -~]*", text):
                 raise ValueError(f"{name} is {text!r}: header values must be printable ASCII")
@@ -197,6 +211,12 @@ class Operations:
         parameters = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
         given = {name: value for name, value in parameters.items() if value is not None}
         return {**given, "timeout": milliseconds(self.options.timeout)}
+
+
+def query_of(value: str | bytes | None, where: Where, prefix: str | bytes, *, values: bool) -> dict[str, Any]:
+    """Returns the body of a query, without its position."""
+    query = {"where": [dict(condition) for condition in where], "limit": PAGE_ITEMS, "values": values}
+    return {**query, **bytes_field("prefix", prefix), **({} if value is None else bytes_field("value", value))}
 
 
 def _split_batch(operations: Sequence[Operation]) -> Iterable[list[Operation]]:

@@ -176,7 +176,7 @@ impl Watch {
                 other => return Err(failure_of(other)),
             }
         }
-        let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS };
+        let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS, filter: None };
         let page = match io.execute(WatchRequest::List(ListCommand { query, options: options() })).await {
             Outcome::Listed(page) => page,
             other => return Err(failure_of(other)),

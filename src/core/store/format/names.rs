@@ -62,6 +62,16 @@ pub(crate) fn key_file_name(segment: u32) -> FileName {
     FileName(format!("keys-{segment:08x}.idx"))
 }
 
+/// Returns the name of one of a segment's index files. `stamp` identifies the index and the segment's contents.
+pub(crate) fn index_file_name(segment: u32, stamp: u64) -> FileName {
+    FileName(format!("index-{segment:08x}-{stamp:016x}.terms"))
+}
+
+pub(crate) fn is_index_file(name: &FileName) -> bool {
+    let stamp = name.0.split(['-', '.']).nth(2).and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    stamp.is_some_and(|stamp| number_in(name, |segment| index_file_name(segment, stamp)).is_some())
+}
+
 /// Returns the name of the checkpoint that covers all records up to `sequence`.
 pub(crate) fn checkpoint_name(sequence: Sequence) -> FileName {
     FileName(format!("checkpoint-{:016x}", sequence.0))
@@ -116,7 +126,11 @@ pub(crate) fn check_usable(names: &[FileName]) -> Result<(), OpenError> {
 pub fn is_store_file(name: &FileName) -> bool {
     let markers = [genesis_name(), unfinished_backup_name()];
     let own = [manifest_name(), new_manifest_name(), keys_name(), new_keys_name()];
-    own.contains(name) || markers.contains(name) || is_unfinished(name) || is_evidence_of_log(name)
+    own.contains(name)
+        || markers.contains(name)
+        || is_unfinished(name)
+        || is_index_file(name)
+        || is_evidence_of_log(name)
 }
 
 /// Returns whether this file holds records: a segment, or one that is still being written.
@@ -176,7 +190,7 @@ mod tests {
         assert!(is_unfinished(&unfinished_name(0xab)) && is_checkpoint(&checkpoint_name(Sequence(0xab))));
         assert!(!is_unfinished(&segment_name(0xab)) && !is_unfinished(&new_manifest_name()));
         assert_eq!((segment_of(&manifest_name()), segment_of_key_file(&manifest_name())), (None, None));
-        assert!(!is_checkpoint(&manifest_name()));
+        assert!(!is_checkpoint(&manifest_name()) && is_store_file(&index_file_name(0xab, 0xcd)));
         for name in [
             "segment-ab.log",
             "segment-000000AB.log",
@@ -189,6 +203,7 @@ mod tests {
             "keys-000000AB.idx",
             "keys-+00000ab.idx",
             "keys-000000ab.new",
+            "index-000000ab-cd.terms",
             "checkpoint",
             "checkpoint-",
             "checkpoint-ab",

@@ -39,6 +39,16 @@ impl<D: Disk> KeyCursor<D> {
         (self.start, self.peeked) = (start.to_vec(), None);
     }
 
+    /// Like [`KeyCursor::seek`], but only forward, and without reading the current block again.
+    pub(super) fn skip_to(&mut self, start: &[u8]) {
+        if self.blocks.first_for(start) >= self.next_block {
+            return self.seek(start);
+        }
+        if self.key() < start {
+            (self.start, self.peeked) = (start.to_vec(), None);
+        }
+    }
+
     /// Returns the segment that the entries belong to.
     pub(crate) fn segment(&self) -> u32 {
         match &self.blocks {

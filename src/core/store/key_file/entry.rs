@@ -35,6 +35,11 @@ pub(crate) enum EntryKind {
 }
 
 impl EntryKind {
+    /// Returns whether a record of this kind is an object with at least one version.
+    pub(crate) fn is_live(self) -> bool {
+        matches!(self, EntryKind::Live | EntryKind::LiveWithResidual)
+    }
+
     /// Returns whether the in-memory index can point to a record of this kind.
     pub(crate) fn may_be_indexed(self) -> bool {
         matches!(self, EntryKind::Live | EntryKind::LiveWithResidual | EntryKind::TombstoneWithResidual)

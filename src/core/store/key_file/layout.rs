@@ -1,10 +1,12 @@
 //! The header, footer and checksums of a key file.
 
 use super::filter::LINE_BYTES;
-use crate::store::Sequence;
+use crate::filter::TERM_BYTES;
 use crate::store::cipher::CipherPosition;
 use crate::store::format::bytes::{u32_at, u64_at};
+use crate::store::format::names::{index_file_name, key_file_name};
 use crate::store::format::sealed::KeyFileStamp;
+use crate::store::{FileName, Sequence};
 
 /// Size of the header that precedes the first block.
 pub(super) const HEADER_BYTES: usize = 32;
@@ -19,6 +21,32 @@ const MAGIC: &[u8; 8] = b"DUNLINKY";
 /// The current format version.
 const FORMAT: u32 = 1;
 const HEADER_CHECKSUM_AT: usize = 28;
+
+/// The two uses of the format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileKind {
+    /// The key file of a segment.
+    Keys,
+    /// An index file. Each key is preceded by a term, and the header has the file's stamp in place of the generation.
+    Index,
+}
+
+impl FileKind {
+    pub(super) fn name(self, segment: u32, generation: u64) -> FileName {
+        match self {
+            FileKind::Keys => key_file_name(segment),
+            FileKind::Index => index_file_name(segment, generation),
+        }
+    }
+
+    /// Returns the part of an entry's key that the Bloom filter holds.
+    pub(super) fn filtered(self, key: &[u8]) -> &[u8] {
+        match self {
+            FileKind::Keys => key,
+            FileKind::Index => key.get(..TERM_BYTES).unwrap_or(key),
+        }
+    }
+}
 
 /// The position of a part of a key file. It is part of the checksum, so a misdirected or stale part fails verification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

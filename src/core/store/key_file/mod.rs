@@ -3,6 +3,8 @@
 //! A [`KeyRun`] collects the entries in memory while a segment is written, and [`write_key_file`] stores them when it
 //! is sealed. Recovery, compaction and key listing read them back through [`KeyFile`] and [`Merge`].
 //!
+//! The files of value indexes have the same format, with a term before each key.
+//!
 //! A reader either returns exactly the entries that were written or fails. An open file keeps its block index in
 //! memory, and a cursor holds one block.
 

@@ -1,9 +1,11 @@
 //! Iteration over the distinct keys of a segment.
 
+use super::entry::EntryMeta;
 use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
 use crate::base::Key;
+use crate::filter::Term;
 use crate::ring::PartitionId;
-use crate::store::{Disk, Sequence};
+use crate::store::{Disk, RecordLocation, Sequence};
 
 /// Number of older entries of one key to skip linearly before seeking through the block index.
 const MAX_LINEAR_SKIPS: usize = 64;
@@ -16,6 +18,8 @@ pub(crate) struct NewestEntry {
     pub(crate) sequence: Sequence,
     /// The kind of the key's newest object. `Hint` only if the segment has no object for the key.
     pub(crate) kind: EntryKind,
+    /// The location of that object.
+    pub(crate) location: RecordLocation,
 }
 
 /// Yields each key once, in ascending order.
@@ -23,31 +27,50 @@ pub(crate) struct NewestCursor<D: Disk> {
     cursor: KeyCursor<D>,
     /// The last key returned. Empty before the first.
     last: Vec<u8>,
+    /// In an index: the cursor ends after the entries of this term, and removes it from their keys.
+    term: Option<Term>,
 }
 
-impl From<&KeyEntry> for NewestEntry {
-    /// Treats `entry` as the only entry of its key.
-    fn from(entry: &KeyEntry) -> Self {
-        NewestEntry { key: entry.key.clone(), partition: entry.partition, sequence: entry.sequence, kind: entry.kind }
+impl NewestEntry {
+    /// Treats `entry`, which belongs to `segment`, as the only entry of its key.
+    pub(crate) fn of(entry: &KeyEntry, segment: u32) -> Self {
+        let KeyEntry { partition, sequence, kind, .. } = *entry;
+        NewestEntry { key: entry.key.clone(), partition, sequence, kind, location: entry.location(segment) }
+    }
+
+    /// Converts an entry of an index. Returns `None` if it has another term.
+    pub(crate) fn of_term(entry: &KeyEntry, segment: u32, term: Term) -> Option<Self> {
+        let key = Key::new(entry.key.as_bytes().strip_prefix(term.as_bytes())?).ok()?;
+        Some(NewestEntry { key, ..NewestEntry::of(entry, segment) })
     }
 }
 
 impl<D: Disk> NewestCursor<D> {
     /// Wraps `cursor`, continuing from its current position.
     pub(crate) fn new(cursor: KeyCursor<D>) -> Self {
-        NewestCursor { cursor, last: Vec::new() }
+        NewestCursor { cursor, last: Vec::new(), term: None }
+    }
+
+    /// Wraps a cursor of an index, which must be positioned within the entries of `term`.
+    pub(crate) fn of_term(cursor: KeyCursor<D>, term: Term) -> Self {
+        NewestCursor { cursor, last: Vec::new(), term: Some(term) }
+    }
+
+    /// Skips the keys below `key`.
+    pub(crate) fn skip_to(&mut self, key: &Key) {
+        self.cursor.skip_to(&[self.term.as_ref().map_or(&[][..], Term::as_bytes), key.as_bytes()].concat());
     }
 
     /// Returns the next key, or `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut newest) = self.next_key()? else { return Ok(None) };
         self.last.clear();
-        self.last.extend_from_slice(newest.key.as_bytes());
+        self.last.extend_from_slice(self.cursor.key());
         // Hints are interleaved with the key's objects. Skip them to find the newest object.
         while newest.kind == EntryKind::Hint {
             match self.cursor.peek()? {
                 Some(meta) if self.cursor.key() == self.last => {
-                    (newest.sequence, newest.kind) = (meta.sequence, meta.kind);
+                    newest = NewestEntry::of(&KeyEntry::new(newest.key, meta), self.cursor.segment());
                     self.cursor.consume();
                 }
                 _ => break,
@@ -62,10 +85,12 @@ impl<D: Disk> NewestCursor<D> {
         loop {
             let Some(meta) = self.cursor.peek()? else { return Ok(None) };
             if self.cursor.key() != self.last {
-                let (partition, sequence, kind) = (meta.partition, meta.sequence, meta.kind);
-                let key = key_of(self.cursor.key());
+                let term = self.term.as_ref().map_or(&[][..], Term::as_bytes);
+                let Some(key) = self.cursor.key().strip_prefix(term).map(key_of) else { return Ok(None) };
                 self.cursor.consume();
-                return Ok(Some(NewestEntry { key, partition, sequence, kind }));
+                let EntryMeta { partition, sequence, offset, length, kind, .. } = meta;
+                let location = RecordLocation { segment: self.cursor.segment(), offset, length };
+                return Ok(Some(NewestEntry { key, partition, sequence, kind, location }));
             }
             self.cursor.consume();
             skipped += 1;

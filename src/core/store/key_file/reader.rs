@@ -5,10 +5,12 @@ use super::block_list::BlockList;
 use super::cursor::Blocks;
 use super::filter::{LINE_BYTES, key_hash, line_allows, line_of, line_position};
 use super::layout::{
-    FOOTER_BYTES, FOOTER_CHECKSUM_AT, Footer, HEADER_BYTES, HeaderError, KeyFileSummary, PartPosition, check_header,
+    FOOTER_BYTES, FOOTER_CHECKSUM_AT, FileKind, Footer, HEADER_BYTES, HeaderError, KeyFileSummary, PartPosition,
+    check_header,
 };
 use super::{KeyCursor, KeyEntry, KeyFileError};
 use crate::base::{Key, Random};
+use crate::filter::Term;
 use crate::store::cipher::SegmentKey;
 use crate::store::format::bytes::u32_at;
 use crate::store::format::names::key_file_name;
@@ -56,6 +58,7 @@ struct Bytes<D: Disk> {
     disk: Arc<D>,
     /// `None` if the file is opened for each read.
     file: Option<D::File>,
+    kind: FileKind,
     segment: u32,
     generation: u64,
     segment_key: SegmentKey,
@@ -87,11 +90,23 @@ impl<D: Disk> KeyFile<D> {
         descriptor: Descriptor,
     ) -> Result<Self, KeyFileError> {
         let file = disk.open(&key_file_name(segment))?;
-        let mut parts = Parts::read(Bytes { disk, file: Some(file), segment, generation, segment_key })?;
+        let mut parts =
+            Parts::read(Bytes { disk, file: Some(file), kind: FileKind::Keys, segment, generation, segment_key })?;
         if descriptor == Descriptor::PerRead {
             parts.bytes.file = None;
         }
         Ok(KeyFile { parts: Arc::new(parts) })
+    }
+
+    /// Opens one of a segment's index files. It takes no file descriptor between reads.
+    pub(crate) fn open_index(
+        disk: Arc<D>,
+        segment: u32,
+        stamp: u64,
+        segment_key: SegmentKey,
+    ) -> Result<Self, KeyFileError> {
+        let bytes = Bytes { disk, file: None, kind: FileKind::Index, segment, generation: stamp, segment_key };
+        Ok(KeyFile { parts: Arc::new(Parts::read(bytes)?) })
     }
 
     /// Returns the summary of an encrypted key file whose data key is unavailable. The blocks are not verified, because
@@ -103,7 +118,8 @@ impl<D: Disk> KeyFile<D> {
         segment_key: SegmentKey,
     ) -> Result<KeyFileSummary, KeyFileError> {
         let file = Some(disk.open(&key_file_name(segment))?);
-        Bytes { disk, file, segment, generation, segment_key }.read_metadata().map(|metadata| metadata.summary)
+        let bytes = Bytes { disk, file, kind: FileKind::Keys, segment, generation, segment_key };
+        bytes.read_metadata().map(|metadata| metadata.summary)
     }
 
     /// Returns the summary to compare with the manifest.
@@ -115,6 +131,11 @@ impl<D: Disk> KeyFile<D> {
     /// keys, and when the filter is unreadable.
     pub(crate) fn may_contain(&self, key: &Key) -> bool {
         self.parts.filter_allows(key_hash(&self.parts.bytes.segment_key, key.as_bytes())).unwrap_or(true)
+    }
+
+    /// Like [`KeyFile::may_contain`], for a term of an index file.
+    pub(crate) fn may_contain_term(&self, term: Term) -> bool {
+        self.parts.filter_allows(key_hash(&self.parts.bytes.segment_key, term.as_bytes())).unwrap_or(true)
     }
 
     /// Returns all entries of `key`, newest first.
@@ -248,7 +269,7 @@ impl<D: Disk> Bytes<D> {
     fn with_file<T>(&self, call: impl FnOnce(&D, &D::File) -> Result<T, DiskError>) -> Result<T, DiskError> {
         match &self.file {
             Some(file) => call(&self.disk, file),
-            None => call(&self.disk, &self.disk.open(&key_file_name(self.segment))?),
+            None => call(&self.disk, &self.disk.open(&self.kind.name(self.segment, self.generation))?),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::chunk::Chunk;
 use super::cursor::Blocks;
+use super::layout::FileKind;
 use super::{KeyCursor, KeyEntry, Merge};
 use crate::store::Disk;
 use crate::store::cipher::SegmentKey;
@@ -20,6 +21,7 @@ const INFALLIBLE_READ: &str = "in-memory chunks are always readable";
 /// Collects the key entries of one segment. Clones share the packed chunks and copy only the buffered entries.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRun {
+    kind: FileKind,
     segment: u32,
     generation: u64,
     segment_key: SegmentKey,
@@ -32,7 +34,22 @@ pub(crate) struct KeyRun {
 impl KeyRun {
     /// Creates an empty run for a segment.
     pub(crate) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> KeyRun {
-        KeyRun { segment, generation, segment_key, closed: Vec::new(), open: Vec::new(), open_key_bytes: 0, len: 0 }
+        let (closed, open) = (Vec::new(), Vec::new());
+        KeyRun { kind: FileKind::Keys, segment, generation, segment_key, closed, open, open_key_bytes: 0, len: 0 }
+    }
+
+    /// Makes [`write_key_file`](super::write_key_file) store the run as the index file with this stamp.
+    pub(crate) fn into_index(self, stamp: u64) -> KeyRun {
+        KeyRun { kind: FileKind::Index, generation: stamp, ..self }
+    }
+
+    pub(super) fn kind(&self) -> FileKind {
+        self.kind
+    }
+
+    /// Returns the number of packed chunks.
+    pub(crate) fn chunks(&self) -> usize {
+        self.closed.len()
     }
 
     pub(crate) fn segment(&self) -> u32 {

@@ -2,12 +2,11 @@
 
 use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
-use super::layout::{Footer, KeyFileSummary, PartPosition, encode_header};
+use super::layout::{FileKind, Footer, KeyFileSummary, PartPosition, encode_header};
 use super::{KeyEntry, KeyRun};
 use crate::base::Key;
 use crate::base::varint::put_varint;
 use crate::store::disk::files::remove_if_exists;
-use crate::store::format::names::key_file_name;
 use crate::store::{Disk, DiskError, Sequence};
 
 /// Size of the write buffer.
@@ -16,7 +15,7 @@ const WRITE_BYTES: usize = 256 << 10;
 /// Writes and syncs the key file of the run's segment, replacing any existing one. The caller must sync the directory.
 /// On failure, the incomplete file is deleted.
 pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
-    let name = key_file_name(run.segment());
+    let name = run.kind().name(run.segment(), run.generation());
     remove_if_exists(disk, &name)?;
     let file = disk.create(&name)?;
     let written = write_parts(disk, &file, run);
@@ -50,7 +49,10 @@ fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFil
     footer_bytes.extend(checksum.to_le_bytes());
     output.put(&footer_bytes)?;
     output.flush()?;
-    disk.sync(file)?;
+    // An index file that a crash has damaged fails its checksums and is rebuilt.
+    if run.kind() == FileKind::Keys {
+        disk.sync(file)?;
+    }
     Ok(footer.summary(output.at(), checksum))
 }
 
@@ -65,7 +67,7 @@ fn write_blocks<D: Disk>(
     let (mut before, mut separator) = (None, Vec::new());
     for entry in run.entries::<D>() {
         if before.as_ref() != Some(&entry.key) {
-            filter.insert(key_hash(run.segment_key(), entry.key.as_bytes()));
+            filter.insert(key_hash(run.segment_key(), run.kind().filtered(entry.key.as_bytes())));
         }
         if block.bytes.is_empty() {
             separator = separator_of(before.as_ref().map_or(&[], Key::as_bytes), entry.key.as_bytes()).to_vec();

@@ -1,10 +1,12 @@
 //! Builds pages of keys, caching open key files between requests.
 
 use super::page::Merge;
+use super::snapshot::Segment;
 use super::{KeyPage, KeyQuery, KeySnapshot};
+use crate::filter::PatternError;
 use crate::ring::PartitionId;
 use crate::store::format::sealed::SealedSegment;
-use crate::store::key_file::{Descriptor, KeyFile, KeyFileError, KeyRun, NewestCursor, NewestEntry};
+use crate::store::key_file::{Descriptor, KeyFile, KeyFileError, NewestCursor, NewestEntry};
 use crate::store::{Disk, DiskErrorKind};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,6 +38,9 @@ pub enum ListError {
     /// A key file is corrupt or unreadable. A scrub or the next recovery rebuilds it.
     #[error("{0}")]
     Unreadable(String),
+    /// The query's filter does not compile.
+    #[error(transparent)]
+    Filter(#[from] PatternError),
 }
 
 impl<D: Disk> KeyLister<D> {
@@ -49,47 +54,63 @@ impl<D: Disk> KeyLister<D> {
         KeyLister { max_open_files: count.min(MAX_OPEN_KEY_FILES), ..self }
     }
 
-    /// Returns the keys in `snapshot` that match `query` and belong to a `wanted` partition.
+    /// Returns the keys in `snapshot` that are in the range of `query` and belong to a `wanted` partition. The
+    /// query's filter is ignored; [`KeyFinder`](super::KeyFinder) applies it.
     pub fn page(
         &self,
         snapshot: &KeySnapshot,
         query: &KeyQuery,
         wanted: &dyn Fn(PartitionId) -> bool,
     ) -> Result<KeyPage, ListError> {
+        let selected = |entry: &NewestEntry| Ok(wanted(entry.partition) && snapshot.keeps(entry));
+        let page = self.merge(snapshot, query).and_then(|mut merge| merge.page(query, selected, || false));
+        page.map_err(|error| self.failed(error))
+    }
+
+    /// Returns the keys of all segments in the range of `query`.
+    pub(super) fn merge(&self, snapshot: &KeySnapshot, query: &KeyQuery) -> Result<Merge<D>, KeyFileError> {
         self.evict_compacted(snapshot);
-        let page = self.build_page(snapshot, query, wanted);
-        page.map_err(|error| match error {
+        let mut merge = Merge::new();
+        for segment in snapshot.segments() {
+            self.add_keys(&mut merge, snapshot, segment, query)?;
+        }
+        Ok(merge)
+    }
+
+    /// Adds the keys of one segment in the range of `query`.
+    pub(super) fn add_keys(
+        &self,
+        merge: &mut Merge<D>,
+        snapshot: &KeySnapshot,
+        segment: Segment<'_>,
+        query: &KeyQuery,
+    ) -> Result<(), KeyFileError> {
+        match segment {
+            Segment::Sealed(sealed) => {
+                merge.add_cursor(NewestCursor::new(self.key_file(snapshot, sealed)?.iter_from(query.start())))
+            }
+            Segment::Unsealed(run) => {
+                let open = run.open().iter().filter(|entry| query.covers(&entry.key));
+                merge.add_entries(open.map(|entry| NewestEntry::of(entry, run.segment())));
+                run.closed_from(query.start()).try_for_each(|cursor| merge.add_cursor(NewestCursor::new(cursor)))
+            }
+        }
+    }
+
+    /// Converts an error from reading key files.
+    pub(super) fn failed(&self, error: KeyFileError) -> ListError {
+        match error {
             KeyFileError::Disk(error) if error.kind == DiskErrorKind::NotFound => ListError::Stale,
             error => {
                 // The failed file may be rebuilt, and the error does not always identify it, so clear the whole cache.
                 self.lock().clear();
                 ListError::Unreadable(error.to_string())
             }
-        })
-    }
-
-    fn build_page(
-        &self,
-        snapshot: &KeySnapshot,
-        query: &KeyQuery,
-        wanted: &dyn Fn(PartitionId) -> bool,
-    ) -> Result<KeyPage, KeyFileError> {
-        let start = query.from.as_ref().max(query.prefix.as_ref());
-        let mut cursors = Vec::new();
-        for sealed in &snapshot.sealed {
-            cursors.push(self.key_file(snapshot, sealed)?.iter_from(start));
         }
-        cursors.extend(snapshot.runs.iter().flat_map(|run| run.closed_from(start)));
-        let open = snapshot.runs.iter().flat_map(KeyRun::open);
-        let open =
-            open.filter(|entry| entry.key.as_bytes() >= start && entry.key.as_bytes().starts_with(&query.prefix));
-        let counts = |partition, sequence| wanted(partition) && snapshot.keeps(partition, sequence);
-        Merge::new(cursors.into_iter().map(NewestCursor::new).collect(), open.map(NewestEntry::from))?
-            .page(query, &counts)
     }
 
     /// Opens a sealed segment's key file, or takes it from the cache, and checks it against the manifest.
-    fn key_file(&self, snapshot: &KeySnapshot, sealed: &SealedSegment) -> Result<KeyFile<D>, KeyFileError> {
+    pub(super) fn key_file(&self, snapshot: &KeySnapshot, sealed: &SealedSegment) -> Result<KeyFile<D>, KeyFileError> {
         let (descriptor, known) = {
             let open = self.lock();
             let kept = open.values().filter(|open| open.descriptor == Descriptor::Kept).count();
@@ -114,7 +135,7 @@ impl<D: Disk> KeyLister<D> {
 
     /// Closes the key files of compacted segments. Keeps segments with higher numbers than the snapshot's, which belong
     /// to a newer snapshot.
-    fn evict_compacted(&self, snapshot: &KeySnapshot) {
+    pub(super) fn evict_compacted(&self, snapshot: &KeySnapshot) {
         let listed = |segment: &u32| snapshot.sealed.binary_search_by_key(segment, |sealed| sealed.segment).is_ok();
         let highest = snapshot.sealed.last().map_or(0, |sealed| sealed.segment);
         self.lock().retain(|segment, _| *segment > highest || listed(segment));

@@ -2,22 +2,23 @@
 
 use crate::base::Key;
 use crate::base::limits::MAX_KEY_BYTES;
-use crate::ring::PartitionId;
+use crate::filter::Filter;
+use crate::store::Disk;
 use crate::store::key_file::{EntryKind, KeyFileError, NewestCursor, NewestEntry};
-use crate::store::{Disk, Sequence};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::mem;
+use std::sync::Arc;
 
 /// Maximum number of keys examined per page, including skipped ones. Bounds a page at about 30 ms, even if it is still
 /// empty.
 const MAX_EXAMINED_KEYS: usize = 16_384;
 
 /// The range of keys to list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeyQuery {
     /// The prefix that keys must have. Empty matches all keys of clients. Internal keys match only a prefix that
     /// includes their keyspace.
@@ -26,6 +27,20 @@ pub struct KeyQuery {
     pub from: Bytes,
     /// The maximum number of keys to return.
     pub limit: usize,
+    /// Omits keys of which no version matches. Some of them may still be listed, so the caller must confirm each key.
+    pub filter: Option<Arc<Filter>>,
+}
+
+impl KeyQuery {
+    /// Returns the lowest byte string in the range.
+    pub(super) fn start(&self) -> &[u8] {
+        self.from.as_ref().max(self.prefix.as_ref())
+    }
+
+    /// Returns whether `key` is in the range.
+    pub(super) fn covers(&self, key: &Key) -> bool {
+        key.as_bytes() >= self.from.as_ref() && key.as_bytes().starts_with(&self.prefix)
+    }
 }
 
 /// One page of a key listing.
@@ -75,64 +90,91 @@ struct Head {
 }
 
 impl<D: Disk> Merge<D> {
-    /// Creates a merge. `singles` may be in any order and are sorted lazily by the heap.
-    pub(super) fn new(
-        mut cursors: Vec<NewestCursor<D>>,
-        singles: impl Iterator<Item = NewestEntry>,
-    ) -> Result<Self, KeyFileError> {
-        let mut heads: Vec<Head> = singles.map(|entry| Head { entry, cursor: None }).collect();
-        for (number, cursor) in cursors.iter_mut().enumerate() {
-            heads.extend(cursor.next()?.map(|entry| Head { entry, cursor: Some(number) }));
-        }
-        Ok(Merge { cursors, heads: heads.into() })
+    pub(super) fn new() -> Self {
+        Merge { cursors: Vec::new(), heads: BinaryHeap::new() }
     }
 
-    /// Builds a page. The cursors must be positioned at the start of the query's range.
+    /// Adds a cursor, which must be positioned at the start of the query's range.
+    pub(super) fn add_cursor(&mut self, mut cursor: NewestCursor<D>) -> Result<(), KeyFileError> {
+        if let Some(entry) = cursor.next()? {
+            self.heads.push(Head { entry, cursor: Some(self.cursors.len()) });
+            self.cursors.push(cursor);
+        }
+        Ok(())
+    }
+
+    /// Adds individual entries in any order.
+    pub(super) fn add_entries(&mut self, entries: impl Iterator<Item = NewestEntry>) {
+        self.heads.extend(entries.map(|entry| Head { entry, cursor: None }));
+    }
+
+    /// Builds a page of the live keys whose newest entry is `selected`. The page ends early once it has examined a key
+    /// and `is_due` returns `true`.
     pub(super) fn page(
         &mut self,
         query: &KeyQuery,
-        wanted: &dyn Fn(PartitionId, Sequence) -> bool,
+        mut selected: impl FnMut(&NewestEntry) -> Result<bool, KeyFileError>,
+        is_due: impl Fn() -> bool,
     ) -> Result<KeyPage, KeyFileError> {
         let mut keys = Vec::new();
         let mut last = None;
         for _ in 0..MAX_EXAMINED_KEYS {
-            if keys.len() >= query.limit {
+            if keys.len() >= query.limit || (last.is_some() && is_due()) {
                 break;
             }
-            let Some((key, found)) = self.next_key(&query.prefix, wanted)? else {
+            let Some(newest) = self.next_key(&query.prefix)? else {
                 return Ok(KeyPage { keys, reach: PageEnd::End });
             };
-            if found == Found::Live {
-                keys.push(key.clone());
+            if newest.kind.is_live() && selected(&newest)? {
+                keys.push(newest.key.clone());
             }
-            last = Some(key);
+            last = Some(newest.key);
         }
         // Report the end right away if no key follows, to save the client a request for an empty page.
-        let has_more = self.heads.peek().is_some_and(|head| is_in_range(&head.entry.key, &query.prefix));
-        let reach = last.filter(|_| has_more).map_or(PageEnd::End, PageEnd::Through);
+        let reach = last.filter(|_| self.has_more(&query.prefix)).map_or(PageEnd::End, PageEnd::Through);
         Ok(KeyPage { keys, reach })
     }
 
-    /// Returns the next key, or `None` if it does not start with `prefix`.
-    fn next_key(
-        &mut self,
-        prefix: &[u8],
-        wanted: &dyn Fn(PartitionId, Sequence) -> bool,
-    ) -> Result<Option<(Key, Found)>, KeyFileError> {
-        let Some(first) = self.take_first()?.filter(|entry| is_in_range(&entry.key, prefix)) else {
+    /// Returns whether more than `count` keys with `prefix` remain, without consuming them.
+    pub(super) fn has_more_than(&mut self, count: usize, prefix: &[u8]) -> Result<bool, KeyFileError> {
+        let next = std::iter::from_fn(|| self.next_key(prefix).transpose());
+        let first = next.take(count).collect::<Result<Vec<_>, _>>()?;
+        let has_more = self.has_more(prefix);
+        self.add_entries(first.into_iter());
+        Ok(has_more)
+    }
+
+    /// Returns whether the key of `entry` has a newer object. Must be called in ascending order of keys.
+    pub(super) fn supersedes(&mut self, entry: &NewestEntry) -> Result<bool, KeyFileError> {
+        while let Some(head) = self.heads.peek().filter(|head| head.entry.key < entry.key) {
+            if let Some(cursor) = head.cursor.and_then(|number| self.cursors.get_mut(number)) {
+                cursor.skip_to(&entry.key);
+            }
+            self.take_first()?;
+        }
+        if self.heads.peek().is_none_or(|head| head.entry.key != entry.key) {
+            return Ok(false);
+        }
+        Ok(self.next_key(&[])?.is_some_and(|newest| newest.kind != EntryKind::Hint && newest.sequence > entry.sequence))
+    }
+
+    fn has_more(&self, prefix: &[u8]) -> bool {
+        self.heads.peek().is_some_and(|head| is_in_range(&head.entry.key, prefix))
+    }
+
+    /// Returns the newest entry of the next key, or `None` if that key does not start with `prefix`.
+    fn next_key(&mut self, prefix: &[u8]) -> Result<Option<NewestEntry>, KeyFileError> {
+        let Some(mut newest) = self.take_first()?.filter(|entry| is_in_range(&entry.key, prefix)) else {
             return Ok(None);
         };
-        let (key, mut newest) = (first.key.clone(), first);
-        while self.heads.peek().is_some_and(|head| head.entry.key == key) {
+        while self.heads.peek().is_some_and(|head| head.entry.key == newest.key) {
             // The newest entry comes first and wins, unless it is a hint.
             let Some(next) = self.take_first()? else { break };
             if newest.kind == EntryKind::Hint {
                 newest = next;
             }
         }
-        let live = matches!(newest.kind, EntryKind::Live | EntryKind::LiveWithResidual);
-        let live = live && wanted(newest.partition, newest.sequence);
-        Ok(Some((key, if live { Found::Live } else { Found::Skipped })))
+        Ok(Some(newest))
     }
 
     fn take_first(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
@@ -148,14 +190,6 @@ impl<D: Disk> Merge<D> {
         };
         Ok(Some(taken.entry))
     }
-}
-
-/// Whether a key belongs on the page.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
-    Live,
-    /// The key is deleted, has only hints, or is in an unwanted or dropped partition.
-    Skipped,
 }
 
 /// Reversed, because `BinaryHeap` is a max-heap.

@@ -2,10 +2,11 @@
 
 use crate::ring::PartitionId;
 use crate::store::Sequence;
+use crate::store::cipher::SegmentKey;
 use crate::store::codec::Codec;
 use crate::store::format::meta_state::MetaState;
 use crate::store::format::sealed::{SealedLog, SealedSegment};
-use crate::store::key_file::KeyRun;
+use crate::store::key_file::{KeyRun, NewestEntry};
 use crate::store::segment::tail::TailSegment;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +41,44 @@ impl KeySnapshot {
     }
 
     /// Returns whether an object record is newer than the last `Drop` of its partition.
-    pub(super) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
-        self.dropped.get(&partition).is_none_or(|dropped| sequence > *dropped)
+    pub(super) fn keeps(&self, entry: &NewestEntry) -> bool {
+        self.dropped.get(&entry.partition).is_none_or(|dropped| entry.sequence > *dropped)
+    }
+
+    /// Returns the sealed and then the unsealed segments.
+    pub(super) fn segments(&self) -> impl Iterator<Item = Segment<'_>> {
+        self.sealed.iter().map(Segment::Sealed).chain(self.runs.iter().map(Segment::Unsealed))
+    }
+
+    /// Returns the data key of a segment.
+    pub(super) fn key_of(&self, segment: Segment<'_>) -> SegmentKey {
+        match segment {
+            Segment::Sealed(sealed) => self.codec.keys().segment_key(sealed.data_key),
+            Segment::Unsealed(run) => run.segment_key().clone(),
+        }
+    }
+}
+
+/// One segment of a snapshot.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Segment<'a> {
+    Sealed(&'a SealedSegment),
+    Unsealed(&'a KeyRun),
+}
+
+impl Segment<'_> {
+    pub(super) fn number(self) -> u32 {
+        match self {
+            Segment::Sealed(sealed) => sealed.segment,
+            Segment::Unsealed(run) => run.segment(),
+        }
+    }
+
+    /// Returns the number of records that have a key.
+    pub(super) fn entries(self) -> u64 {
+        match self {
+            Segment::Sealed(sealed) => sealed.key_file.entries,
+            Segment::Unsealed(run) => run.len() as u64,
+        }
     }
 }

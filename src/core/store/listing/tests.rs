@@ -10,7 +10,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-fn options(segment_bytes: u32) -> OpenOptions {
+pub(super) fn options(segment_bytes: u32) -> OpenOptions {
     OpenOptions {
         fresh_actor: Actor(7),
         segment_bytes,
@@ -25,7 +25,7 @@ fn dots(counter: u64) -> DotSet {
     Dot { actor: Actor(7), counter }.into()
 }
 
-fn version(counter: u64, bytes: usize) -> Version {
+pub(super) fn version(counter: u64, bytes: usize) -> Version {
     let content = Content {
         value: vec![counter as u8; bytes].into(),
         content_type: String::new(),
@@ -39,7 +39,7 @@ fn version(counter: u64, bytes: usize) -> Version {
 }
 
 /// Builds an object record. Its partition is the first byte of the key.
-fn object(key: &str, counter: u64, versions: Versions) -> Record {
+pub(super) fn object(key: &str, counter: u64, versions: Versions) -> Record {
     let partition = PartitionId(u32::from(key.as_bytes()[0]));
     let key = Key::new(key).unwrap();
     let object = Object { versions, residual: DotSet::EMPTY };
@@ -66,26 +66,35 @@ fn hint(key: &str, counter: u64) -> Record {
 }
 
 fn query(prefix: &str, from: &[u8], limit: usize) -> KeyQuery {
-    KeyQuery { prefix: Bytes::copy_from_slice(prefix.as_bytes()), from: Bytes::copy_from_slice(from), limit }
+    KeyQuery {
+        prefix: Bytes::copy_from_slice(prefix.as_bytes()),
+        from: Bytes::copy_from_slice(from),
+        limit,
+        filter: None,
+    }
 }
 
-fn names(page: &KeyPage) -> Vec<String> {
+pub(super) fn names(page: &KeyPage) -> Vec<String> {
     page.keys.iter().map(|key| String::from_utf8(key.as_bytes().to_vec()).unwrap()).collect()
 }
 
 /// A store with its lister and the location of each live key.
-struct Fixture {
-    disk: Arc<MemoryDisk>,
-    store: Opened<MemoryDisk>,
+pub(super) struct Fixture {
+    pub(super) disk: Arc<MemoryDisk>,
+    pub(super) store: Opened<MemoryDisk>,
     lister: KeyLister<MemoryDisk>,
-    live: BTreeMap<String, RecordLocation>,
-    counter: u64,
+    pub(super) live: BTreeMap<String, RecordLocation>,
+    pub(super) counter: u64,
 }
 
 impl Fixture {
-    fn new(segment_bytes: u32) -> Fixture {
+    pub(super) fn new(segment_bytes: u32) -> Fixture {
+        Fixture::with_options(options(segment_bytes))
+    }
+
+    pub(super) fn with_options(options: OpenOptions) -> Fixture {
         let disk = Arc::new(MemoryDisk::default());
-        let store = open(disk.clone(), options(segment_bytes)).unwrap();
+        let store = open(disk.clone(), options).unwrap();
         Fixture { lister: KeyLister::new(disk.clone()), disk, store, live: BTreeMap::new(), counter: 0 }
     }
 
@@ -101,13 +110,13 @@ impl Fixture {
         self.live.remove(key);
     }
 
-    fn hint(&mut self, key: &str) {
+    pub(super) fn hint(&mut self, key: &str) {
         self.counter += 1;
         self.store.log.append(&[hint(key, self.counter)]).unwrap();
     }
 
     /// Compacts all sealed segments and deletes the inputs of the previous compaction.
-    fn compact(&mut self) {
+    pub(super) fn compact(&mut self) {
         let options = CompactionOptions { seed: self.counter, lowest_live_share: 2.0 };
         let mut compaction = self.store.log.begin_compaction(options);
         let live = self.live.clone();

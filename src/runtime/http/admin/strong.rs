@@ -42,7 +42,9 @@ pub(super) fn namespaces(service: &KeyValueService) -> Vec<NamespaceInfo> {
     let strong = service.core().consistency().strong_prefixes();
     let mut all: BTreeMap<KeyPrefix, Namespace> =
         strong.into_iter().map(|prefix| (prefix, Namespace::default())).collect();
-    all.extend(service.authenticator().rules().namespaces.iter().map(|(prefix, settings)| (prefix.clone(), *settings)));
+    all.extend(
+        service.authenticator().rules().namespaces.iter().map(|(prefix, settings)| (prefix.clone(), settings.clone())),
+    );
     all.into_iter().map(|(prefix, settings)| namespace_info(service, prefix, settings)).collect()
 }
 

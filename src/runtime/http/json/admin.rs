@@ -12,7 +12,7 @@ use crate::runtime::auth::Grant;
 use crate::runtime::cluster::layout_service::transfer_mode_schema;
 use crate::runtime::settings::Consistency;
 use serde::{Deserialize, Serialize};
-use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
 /// The settings of a namespace.
@@ -241,6 +241,12 @@ fn namespace_schema() -> ObjectBuilder {
         .property("w", field(Type::String, "Default write quorum: a number, `one`, `quorum` or `all`"))
         .property("sloppy", field(Type::Boolean, "Whether fallback nodes count toward quorums by default"))
         .property("compression", one_of(&["none", "lz4", "zstd"], "Compression of newly written records"))
+        .property(
+            "indexes",
+            ArrayBuilder::new()
+                .items(field(Type::String, "A JSON Pointer, or an empty string for the whole value"))
+                .description(Some("The fields for which `eq` conditions of queries use an index")),
+        )
 }
 
 fn field(kind: Type, description: &str) -> ObjectBuilder {

@@ -6,6 +6,7 @@
 pub(super) mod admin;
 pub(super) mod batch;
 pub(super) mod problem;
+pub(super) mod query;
 pub(super) mod status;
 pub(super) mod timestamp;
 pub(super) mod transaction;

@@ -71,6 +71,10 @@ pub(crate) struct Page {
     /// Cursor for the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<String>,
+    /// When finding keys by value: whether the replicas use an `index` or `scan` all values in the range.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^(index|scan)$")]
+    pub(crate) plan: Option<&'static str>,
 }
 
 /// A listed key. `size`, `content_type` and `modified` describe its newest value.

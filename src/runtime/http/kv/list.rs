@@ -1,9 +1,13 @@
-//! `GET /kv`: one page of keys as JSON, or a stream of all keys as NDJSON.
+//! `GET /kv` and `POST /query`: one page of keys as JSON, or a stream of all keys as NDJSON.
 
 use super::headers;
 use super::list_query::{ListQuery, encode_cursor};
+use super::parameters::QUERY;
+use super::query::KeyQuery;
+use crate::runtime::http::json::query::Query;
 use crate::runtime::http::json::value::{Item, Page};
 use crate::runtime::http::protocol::accept::{Accept, NDJSON};
+use crate::runtime::http::protocol::conditions::invalid_at;
 use crate::runtime::http::protocol::problem::{Code, Problem};
 use crate::runtime::http::protocol::response::{self, NEXT, Response};
 use crate::runtime::http::routing::ApiRequest;
@@ -19,6 +23,9 @@ use std::sync::Arc;
 /// Page size of a JSON listing without `limit`.
 const DEFAULT_LIMIT: usize = 100;
 
+/// Maximum size of the body of a query. It has room for a value of 1 MiB as base64.
+const MAX_QUERY_BYTES: usize = 2 << 20;
+
 /// Items per chunk of a stream.
 const CHUNK_ITEMS: usize = 256;
 
@@ -30,6 +37,31 @@ const CHUNK_ITEMS: usize = 256;
         content((Page = "application/json"), ("application/x-ndjson"))),
 ))]
 pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> {
+    let query = ListQuery::parse(request.head.uri.query(), request.state.limits.max_page_keys)?;
+    respond(request, query).await
+}
+
+/// Find keys by their values
+///
+/// A listing of the keys of which a value that GET shows satisfies all conditions. Without an index the replicas scan the
+/// values, and a page that reaches the timeout may be empty: continue until `next` is absent.
+#[utoipa::path(
+    post, path = "/query", tag = "kv",
+    request_body(content = Query, example = json!({
+        "prefix": "user/", "where": [{"field": "/city", "eq": "Oslo"}, {"field": "/age", "ge": 18}], "values": true
+    })),
+    responses((status = 200, description = "One page as JSON, or one item per line as NDJSON. Without `limit`, NDJSON streams all matches.",
+        content((Page = "application/json"), ("application/x-ndjson")))),
+)]
+pub(super) async fn query_keys(request: ApiRequest) -> Result<Response, Problem> {
+    let options = KeyQuery::parse(&QUERY, request.head.uri.query())?.options;
+    let body = request.read_body(MAX_QUERY_BYTES).await?;
+    let query = ListQuery::from_json(&body.value, options, request.state.limits.max_page_keys)?;
+    // The body counts toward the memory limit for bodies until the first page is built.
+    respond(request.clone(), query).await
+}
+
+async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Problem> {
     let ApiRequest { state, caller, head, .. } = request;
     let accept = Accept::parse(&head.headers);
     let is_ndjson = accept.names(NDJSON);
@@ -37,15 +69,21 @@ pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> 
         let problem = Problem::new(Code::NotAcceptable, "a listing is available only as JSON or NDJSON");
         return Err(problem.allowed(["application/json", NDJSON]));
     }
-    let ListQuery { mut request, limit } = ListQuery::parse(head.uri.query(), state.limits.max_page_keys)?;
+    let ListQuery { mut request, limit, places } = query;
     request.options = headers::in_transaction(request.options, &head.headers)?;
-    let prefix = request.prefix.clone();
+    let (prefix, is_query) = (request.prefix.clone(), request.filter.is_some() || head.method == Method::POST);
     let mut listing = state.service.list(&caller, request)?;
-    let first = listing.next_page(limit.unwrap_or(if is_ndjson { CHUNK_ITEMS } else { DEFAULT_LIMIT })).await?;
+    let first = match listing.next_page(limit.unwrap_or(if is_ndjson { CHUNK_ITEMS } else { DEFAULT_LIMIT })).await {
+        Err(ServiceError::InvalidPattern(error)) => {
+            return Err(invalid_at(places.get(error.condition).map_or("where", String::as_str), error));
+        }
+        page => page?,
+    };
+    let plan = is_query.then(|| listing.plan().name()).inspect(|plan| state.service.metrics().count_query(plan));
     let next = first.continue_after.as_ref().map(|last| encode_cursor(last, &prefix));
     let mut response = if !is_ndjson {
-        response::json(StatusCode::OK, &Page { items: items(first.items, &state), next })
-    } else if next.is_some() && limit.is_none() && head.method == Method::GET {
+        response::json(StatusCode::OK, &Page { items: items(first.items, &state), next, plan })
+    } else if next.is_some() && limit.is_none() && head.method != Method::HEAD {
         response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks(state, listing, first)))
     } else {
         let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first.items, &state));

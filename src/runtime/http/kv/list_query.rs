@@ -4,64 +4,136 @@ use super::parameters::LIST;
 use super::query::{digits, invalid_value, set_option};
 use crate::base::Key;
 use crate::base::limits::MAX_KEY_BYTES;
+use crate::filter::Filter;
+use crate::runtime::http::protocol::conditions::{Conditions, invalid_at};
 use crate::runtime::http::protocol::path::percent_decoded;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::service::{ListDetail, ListRequest, successor};
+use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::service::{ListDetail, ListRequest, RequestOptions, successor};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use serde_json::{Map, Value};
+use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const CURSOR_FORMAT: u8 = 1;
+
+/// The fields of the body of `POST /query`.
+const JSON_FIELDS: [&str; 13] = [
+    "where",
+    "value",
+    "value_b64",
+    "prefix",
+    "prefix_b64",
+    "start",
+    "start_b64",
+    "cursor",
+    "limit",
+    "values",
+    "r",
+    "sloppy",
+    "timeout",
+];
 
 /// The parsed query of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct ListQuery {
     pub(super) request: ListRequest,
     pub(super) limit: Option<usize>,
+    /// The place in the request of each condition of the filter.
+    pub(super) places: Vec<String>,
 }
 
 impl ListQuery {
     /// Parses a query string. Unknown, repeated and malformed parameters are errors.
     pub(super) fn parse(query: Option<&str>, max_limit: usize) -> Result<ListQuery, Problem> {
-        let (mut request, mut limit, mut cursor) = (ListRequest::default(), None, Vec::new());
+        let (mut parsed, mut cursor) = (ListQuery::default(), Vec::new());
         LIST.visit_query(query, |name, raw| {
             let bytes = percent_decoded(raw).ok_or_else(|| {
                 Problem::invalid_parameter(name, "has a malformed percent escape", &["%XX for any byte"])
             })?;
-            match (name, std::str::from_utf8(&bytes).unwrap_or_default()) {
-                ("prefix" | "start", _) if bytes.len() > MAX_KEY_BYTES => {
-                    return Err(Problem::invalid_parameter(name, "exceeds the maximum key length", &["0..1024 bytes"]));
-                }
-                ("prefix", _) => request.prefix = bytes.into(),
-                ("start", _) => request.start = bytes.into(),
-                ("cursor", _) => cursor = bytes,
-                ("limit", text) => limit = Some(parse_limit(text, max_limit)?),
-                ("values", "true") => request.detail = ListDetail::Values,
-                ("values", "false") => request.detail = ListDetail::Summary,
-                ("values", _) => return Err(invalid_value(name, &["true", "false"])),
-                (_, text) => set_option(&mut request.options, name, text)?,
-            }
-            Ok(())
+            parsed.set(name, bytes, &mut cursor, max_limit)
         })?;
-        // An empty cursor is ignored, so that a client's paging loop needs no special case for the first page.
-        if !cursor.is_empty() {
-            if !request.start.is_empty() {
-                return Err(Problem::invalid_parameter(
-                    "cursor",
-                    "cannot be combined with start",
-                    &["start", "cursor"],
-                ));
-            }
-            let last = decode_cursor(&cursor, &request.prefix).ok_or_else(|| {
-                Problem::invalid_parameter(
-                    "cursor",
-                    "is not valid for this prefix",
-                    &["the `next` of the previous page"],
-                )
-            })?;
-            request.start = successor(&last);
+        parsed.resume(&cursor)
+    }
+
+    /// Parses the body of `POST /query`. Its fields override the `options` of the query string.
+    pub(super) fn from_json(body: &[u8], options: RequestOptions, max_limit: usize) -> Result<ListQuery, Problem> {
+        let mut fields: Map<String, Value> = serde_json::from_slice(body).map_err(|error| {
+            Problem::new(Code::RequestMalformed, format!("invalid query: {error}")).allowed(JSON_FIELDS.as_slice())
+        })?;
+        fields.retain(|name, value| !value.is_null() || !JSON_FIELDS.contains(&name.as_str()));
+        if let Some(name) =
+            fields.keys().filter_map(|name| name.strip_suffix("_b64")).find(|name| fields.contains_key(*name))
+        {
+            return Err(invalid_at(name, format!("cannot be combined with {name}_b64")));
         }
-        Ok(ListQuery { request, limit })
+        let (mut parsed, mut cursor) = (ListQuery::default(), Vec::new());
+        parsed.request.options = options;
+        let conditions = fields.remove("where").map(Conditions::parse).transpose()?.unwrap_or_default();
+        if !conditions.parsed.is_empty() {
+            parsed.request.filter = Some(Arc::new(Filter { value: None, conditions: conditions.parsed }));
+            parsed.places = conditions.places;
+        }
+        for (name, value) in fields {
+            let bytes = parameter_bytes(&name, value)?;
+            parsed.set(name.trim_end_matches("_b64"), bytes, &mut cursor, max_limit)?;
+        }
+        parsed.resume(&cursor)
+    }
+
+    fn set(&mut self, name: &str, bytes: Vec<u8>, cursor: &mut Vec<u8>, max_limit: usize) -> Result<(), Problem> {
+        let request = &mut self.request;
+        match (name, std::str::from_utf8(&bytes).unwrap_or_default()) {
+            ("prefix" | "start", _) if bytes.len() > MAX_KEY_BYTES => {
+                return Err(Problem::invalid_parameter(name, "exceeds the maximum key length", &["0..1024 bytes"]));
+            }
+            ("prefix", _) => request.prefix = bytes.into(),
+            ("start", _) => request.start = bytes.into(),
+            ("cursor", _) => *cursor = bytes,
+            ("limit", text) => self.limit = Some(parse_limit(text, max_limit)?),
+            ("value", _) => Arc::make_mut(request.filter.get_or_insert_default()).value = Some(bytes.into()),
+            ("values", "true") => request.detail = ListDetail::Values,
+            ("values", "false") => request.detail = ListDetail::Summary,
+            ("values", _) => return Err(invalid_value(name, &["true", "false"])),
+            (_, text) => set_option(&mut request.options, name, text)?,
+        }
+        Ok(())
+    }
+
+    /// Applies the cursor. An empty one is ignored, so that a client's paging loop needs no special case for the first page.
+    fn resume(mut self, cursor: &[u8]) -> Result<ListQuery, Problem> {
+        if cursor.is_empty() {
+            return Ok(self);
+        }
+        if !self.request.start.is_empty() {
+            return Err(Problem::invalid_parameter("cursor", "cannot be combined with start", &["start", "cursor"]));
+        }
+        let last = decode_cursor(cursor, &self.request.prefix).ok_or_else(|| {
+            Problem::invalid_parameter("cursor", "is not valid for this prefix", &["the `next` of the previous page"])
+        })?;
+        self.request.start = successor(&last);
+        Ok(self)
+    }
+}
+
+/// Checks the name and type of a field of a query, and returns the bytes that the query string would have for it.
+fn parameter_bytes(name: &str, value: Value) -> Result<Vec<u8>, Problem> {
+    match (name, value) {
+        ("prefix" | "start" | "value" | "cursor" | "r" | "timeout", Value::String(text)) => Ok(text.into_bytes()),
+        ("prefix_b64" | "start_b64" | "value_b64", Value::String(text)) => {
+            STANDARD.decode(text).map_err(|error| invalid_at(name, format!("invalid base64: {error}")))
+        }
+        ("limit" | "r" | "timeout", Value::Number(number)) => Ok(number.to_string().into_bytes()),
+        ("values" | "sloppy", Value::Bool(flag)) => Ok(flag.to_string().into_bytes()),
+        ("limit", _) => Err(invalid_at(name, "must be a number")),
+        ("values" | "sloppy", _) => Err(invalid_at(name, "must be true or false")),
+        _ if JSON_FIELDS.contains(&name) => Err(invalid_at(name, "must be a string")),
+        _ => Err(Problem::new(
+            Code::ParameterUnknown,
+            format!("unknown field {name:?}; allowed: {}", JSON_FIELDS.join(", ")),
+        )
+        .with(|details| details.parameter = Some(name.into()))
+        .allowed(JSON_FIELDS.as_slice())),
     }
 }
 
@@ -101,7 +173,7 @@ mod tests {
 
     #[test]
     fn every_parameter_is_parsed() {
-        let ListQuery { request, limit } =
+        let ListQuery { request, limit, .. } =
             parse("prefix=a%2Fb%ff&start=+x&limit=1000&values=true&r=one&timeout=1s").unwrap();
         assert_eq!((&request.prefix[..], &request.start[..]), (&b"a/b\xff"[..], &b"+x"[..]));
         assert_eq!(

@@ -44,7 +44,8 @@ pub(super) const POST: Endpoint = Endpoint {
     ..Endpoint::new("post", Role::Write)
 };
 pub(super) const LIST: Endpoint =
-    per_key("list", Role::Read, &[PREFIX, START, LIMIT, CURSOR, VALUES, R, SLOPPY, TIMEOUT, TRANSACTION]);
+    per_key("list", Role::Read, &[PREFIX, START, LIMIT, CURSOR, VALUES, VALUE, R, SLOPPY, TIMEOUT, TRANSACTION]);
+pub(super) const QUERY: Endpoint = per_key("query", Role::Read, &[R, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[TIMEOUT]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
@@ -113,6 +114,8 @@ const LIMIT: Parameter = query(
     Value("10"),
     "Maximum number of items. The setting `limits.max_page_keys` changes the upper bound.",
 );
+const VALUE: Parameter =
+    query("value", Kind::Text, Value("hello"), "List only keys with exactly this value, percent-encoded");
 const VALUES: Parameter = query("values", Kind::Boolean, Value("true"), "Include values and context tokens");
 
 const CONTEXT: Parameter = header(

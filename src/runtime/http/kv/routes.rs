@@ -1,6 +1,6 @@
 //! The key-value routes, with their error codes and response headers.
 
-use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, TRANSACTIONS, TXN};
+use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, QUERY, TRANSACTIONS, TXN};
 use super::{batch, list, transactions, txn, value};
 use crate::runtime::http::protocol::problem::Code;
 use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
@@ -60,6 +60,13 @@ pub(crate) fn routes() -> Vec<Route> {
             .headers(&[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
         Route::new(LIST, routes!(list::list_keys))
             .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound]])
+            .headers(&[NEXT]),
+        Route::new(QUERY, routes!(list::query_keys))
+            .errors(&[
+                BODY_ERRORS,
+                QUORUM_ERRORS,
+                &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound],
+            ])
             .headers(&[NEXT]),
         Route::new(POST, routes!(value::post_value))
             .errors(&[CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])

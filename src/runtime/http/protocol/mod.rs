@@ -3,6 +3,7 @@
 pub(super) mod accept;
 pub(super) mod body;
 pub(super) mod body_budget;
+pub(super) mod conditions;
 pub(super) mod endpoint;
 pub(super) mod path;
 pub(super) mod problem;

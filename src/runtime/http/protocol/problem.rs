@@ -162,6 +162,7 @@ impl From<ServiceError> for Problem {
                 );
                 details.coordinator = Some(name);
             }),
+            ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
             ServiceError::TooManyListings => Problem::new(Code::Overloaded, detail).retryable(),
             ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),
             ServiceError::UnexpectedOutcome { in_doubt } => {

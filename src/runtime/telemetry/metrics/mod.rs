@@ -1,6 +1,7 @@
 //! A node's metrics, exported in the OpenMetrics text format. Metric names are a stable interface.
 
 mod clocks;
+mod find;
 mod large_values;
 mod memory;
 mod partitions;
@@ -18,7 +19,9 @@ use super::status::{ClusterStatus, MemberState};
 use crate::node::NodeEvent;
 use crate::replication::Outcome;
 use crate::runtime::transport::TransportCounters;
+use crate::store::IndexStatus;
 use clocks::ClockMetrics;
+use find::FindMetrics;
 pub(crate) use large_values::LargeValueMetrics;
 use memory::MemoryMetrics;
 use partitions::PartitionMetrics;
@@ -67,6 +70,7 @@ pub struct Metrics {
     peers: PeerMetrics,
     clocks: ClockMetrics,
     quorums: QuorumMetrics,
+    find: FindMetrics,
     lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
     requests_in_flight: Family<InFlightLabels, Gauge>,
     flushes: Histogram,
@@ -159,6 +163,7 @@ impl Metrics {
             peers: PeerMetrics::default(),
             clocks: ClockMetrics::default(),
             quorums: QuorumMetrics::default(),
+            find: FindMetrics::default(),
             lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
             requests_in_flight: Family::default(),
             flushes: Histogram::new(LATENCY_BUCKETS),
@@ -215,6 +220,7 @@ impl Metrics {
         self.peers.register(registry);
         self.clocks.register(registry);
         self.quorums.register(registry);
+        self.find.register(registry);
         let lag = "Delay between the deadline of a timer and its thread waking up";
         registry.register("scheduler_lag_seconds", lag, self.lag.clone());
         registry.register(
@@ -252,6 +258,16 @@ impl Metrics {
     /// Counts the quorum outcome of a read or write.
     pub fn count_quorum(&self, operation: &'static str, outcome: &Outcome) {
         self.quorums.count(operation, outcome);
+    }
+
+    /// Counts a request that finds keys by value.
+    pub fn count_query(&self, plan: &'static str) {
+        self.find.count_query(plan);
+    }
+
+    /// Records an update of the value indexes.
+    pub fn observe_indexes(&self, status: &IndexStatus) {
+        self.find.observe(status);
     }
 
     /// Records how late a timer fired on `thread`.

@@ -6,7 +6,7 @@ use crate::store::{KeyQuery, PageEnd};
 use std::sync::Arc;
 
 fn list(limit: usize) -> ListCommand {
-    let query = KeyQuery { prefix: "".into(), from: "".into(), limit };
+    let query = KeyQuery { prefix: "".into(), from: "".into(), limit, filter: None };
     ListCommand { query, options: Options::default() }
 }
 

@@ -1,0 +1,34 @@
+"""Tests finding keys by value against a real cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import uuid
+
+import pytest
+from conftest import Cluster
+
+from dunlin import AsyncClient, Client, DunlinError, Options
+
+PATIENT = Options(timeout=30.0, retry_for=60.0)
+
+
+def test_both_clients_find_keys_by_value_and_by_field(cluster: Cluster) -> None:
+    prefix = f"{uuid.uuid4()}/"
+    adults = [{"field": "/age", "ge": 18}]
+
+    async def find_async() -> list[str]:
+        async with AsyncClient(cluster.urls, options=PATIENT) as db:
+            keys = [found.key async for found in db.find(b"\xff", prefix=prefix)]
+            return keys + [entry.key async for entry in db.find_entries(where=adults, prefix=prefix)]
+
+    with Client(cluster.urls, options=PATIENT) as db:
+        for name, value in [("a", b'{"age": 17}'), ("b", b'{"age": 18}'), ("binary", b"\xff"), ("empty", b"")]:
+            db.put(prefix + name, value)
+        assert [found.key for found in db.with_options(w="all").find("", prefix=prefix)] == [prefix + "empty"]
+        assert [json.loads(entry.text) for entry in db.find_entries(where=adults, prefix=prefix)] == [{"age": 18}]
+        assert not list(db.find(where=adults, prefix=prefix, start=prefix + "c"))
+        with pytest.raises(DunlinError, match=r"where\[0\]\.field"):
+            list(db.find(where=[{"field": "age", "ge": 18}]))
+    assert asyncio.run(find_async()) == [prefix + "binary", prefix + "b"]

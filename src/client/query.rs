@@ -1,0 +1,241 @@
+//! Queries that find keys by their values.
+
+use super::request::{Request, Response};
+use super::request_error::RequestError;
+use crate::filter::{Operator, Pointer, PointerError};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hyper::Method;
+use serde_json::{Map, Value};
+use std::str::FromStr;
+
+/// The path of the route. A query is a read although its method is POST.
+pub(super) const QUERY_PATH: &str = "/query";
+
+/// The short forms of the operators in the text of a [`Condition`]. A symbol precedes those that it starts with.
+const SYMBOLS: [(&str, Operator); 10] = [
+    ("==", Operator::Eq),
+    ("=~", Operator::Matches),
+    ("=", Operator::Eq),
+    ("!=", Operator::Ne),
+    ("<=", Operator::Le),
+    ("<", Operator::Lt),
+    (">=", Operator::Ge),
+    (">", Operator::Gt),
+    ("^=", Operator::StartsWith),
+    ("*=", Operator::Contains),
+];
+
+/// Selects keys by their values. Without a value or a condition, it selects all keys in its range.
+///
+/// ```no_run
+/// # async fn example(cluster: dunlin::client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+/// use dunlin::client::{Condition, Operator, Query};
+///
+/// let query = Query::default()
+///     .prefix(b"user/")
+///     .condition(Condition::on_field("/city", Operator::Eq, "Oslo"))
+///     .condition("/age>=18".parse()?)
+///     .with_values();
+/// for found in cluster.find(&query).await? {
+///     println!("{:?} = {:?}", found.key, found.values);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Query {
+    fields: Map<String, Value>,
+    conditions: Vec<Value>,
+}
+
+/// A comparison of a value, or of one of its JSON fields. Values of different types never match.
+///
+/// The text form is a JSON Pointer, an operator and an operand: `/age>=18`, `/city = Oslo`, `/tags contains red` or
+/// `/email exists`. Without a pointer, the whole value is compared as a string. An operator is its name between spaces,
+/// or one of `= != < <= > >=`, `^=` (starts with), `*=` (contains) and `=~` (matches). An operand that is not valid JSON
+/// is a string.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Condition {
+    field: Option<String>,
+    operator: Operator,
+    operand: Value,
+}
+
+/// The text is not a [`Condition`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ConditionError {
+    /// The text has no operator.
+    #[error("expected an operator, as in '/age>=18', '/tags contains red' or '/email exists'")]
+    NoOperator,
+    /// The text before the operator is not a JSON Pointer.
+    #[error(transparent)]
+    Pointer(#[from] PointerError),
+    /// The operator needs an operand of the described type.
+    #[error("the operand must be {0}")]
+    Operand(&'static str),
+}
+
+/// A key that matches a query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Found {
+    /// The key.
+    pub key: Bytes,
+    /// With [`Query::with_values`]: the value, or the siblings of a conflict, newest first.
+    pub values: Vec<Bytes>,
+    /// With [`Query::with_values`]: the context token for replacing the values.
+    pub context: Option<String>,
+}
+
+/// One page of the result of a query. It can be empty without being the last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueryPage {
+    /// The matches in key order.
+    pub items: Vec<Found>,
+    /// The query for the next page, or `None` after the last one.
+    pub next: Option<Query>,
+    /// `index` or `scan`.
+    pub plan: String,
+}
+
+impl Query {
+    /// Selects only keys with this prefix.
+    pub fn prefix(self, prefix: &[u8]) -> Query {
+        self.set("prefix_b64", STANDARD.encode(prefix))
+    }
+
+    /// Selects only this key and higher ones.
+    pub fn start(self, key: &[u8]) -> Query {
+        self.set("start_b64", STANDARD.encode(key))
+    }
+
+    /// Selects only keys with exactly this value.
+    pub fn value(self, value: &[u8]) -> Query {
+        self.set("value_b64", STANDARD.encode(value))
+    }
+
+    /// Adds a condition. All conditions must hold.
+    pub fn condition(mut self, Condition { field, operator, operand }: Condition) -> Query {
+        let mut members = Map::from_iter([(operator.name().to_owned(), operand)]);
+        members.extend(field.map(|field| ("field".to_owned(), field.into())));
+        self.conditions.push(members.into());
+        self
+    }
+
+    /// Returns values and context tokens with the keys.
+    pub fn with_values(self) -> Query {
+        self.set("values", true)
+    }
+
+    /// Sets the maximum number of keys per page, from 1 to 1,000. The default is 100.
+    pub fn page_size(self, keys: usize) -> Query {
+        self.set("limit", keys)
+    }
+
+    /// Continues at the `next` cursor of a page.
+    pub fn resume(mut self, cursor: &str) -> Query {
+        self.fields.remove("start_b64");
+        self.set("cursor", cursor)
+    }
+
+    /// Returns the request for the first page.
+    pub fn request(&self) -> Request {
+        let body = self.clone().set("where", self.conditions.clone()).fields;
+        Request::raw(Method::POST, QUERY_PATH).body(Value::Object(body).to_string())
+    }
+
+    /// Parses the response to [`Query::request`].
+    pub(super) fn page(&self, response: &Response) -> Result<QueryPage, RequestError> {
+        let parse = |page: Value| {
+            let text = |name| page.get(name).and_then(Value::as_str);
+            Some(QueryPage {
+                items: page.get("items")?.as_array()?.iter().map(Found::parse).collect::<Option<_>>()?,
+                next: text("next").map(|cursor| self.clone().resume(cursor)),
+                plan: text("plan")?.to_owned(),
+            })
+        };
+        let page = response.json().and_then(parse);
+        page.ok_or_else(|| RequestError::OutcomeUnknown("invalid response: not a page of keys".into()))
+    }
+
+    /// Collects all pages, which `send` requests.
+    pub(super) async fn all<F: Future<Output = Result<Response, RequestError>>>(
+        &self,
+        send: impl Fn(Request) -> F,
+    ) -> Result<Vec<Found>, RequestError> {
+        let (mut found, mut next) = (Vec::new(), Some(self.clone()));
+        while let Some(query) = next {
+            let page = query.page(&send(query.request()).await?)?;
+            found.extend(page.items);
+            next = page.next;
+        }
+        Ok(found)
+    }
+
+    fn set(mut self, name: &str, value: impl Into<Value>) -> Query {
+        self.fields.insert(name.to_owned(), value.into());
+        self
+    }
+}
+
+impl Condition {
+    /// Compares the field with this JSON Pointer, such as `/city`.
+    pub fn on_field(pointer: &str, operator: Operator, operand: impl Into<Value>) -> Condition {
+        Condition { field: Some(pointer.to_owned()), operator, operand: operand.into() }
+    }
+
+    /// Compares the whole value as a string.
+    pub fn on_text(operator: Operator, operand: &str) -> Condition {
+        Condition { field: None, operator, operand: operand.into() }
+    }
+}
+
+impl FromStr for Condition {
+    type Err = ConditionError;
+
+    fn from_str(text: &str) -> Result<Condition, ConditionError> {
+        let (field, operator, operand) = split_at_operator(text).ok_or(ConditionError::NoOperator)?;
+        let (field, operand) = (field.trim(), operand.trim());
+        let field = (!field.is_empty()).then(|| Pointer::try_from(field.to_owned())).transpose()?;
+        let is_text = operator != Operator::Exists
+            && (field.is_none() || matches!(operator, Operator::StartsWith | Operator::Matches));
+        let operand = match serde_json::from_str::<Value>(operand) {
+            Ok(json) if json.is_string() || !is_text => json,
+            _ if operator == Operator::Exists && operand.is_empty() => true.into(),
+            _ => operand.into(),
+        };
+        operator.check(&operand).map_err(ConditionError::Operand)?;
+        Ok(Condition { field: field.map(String::from), operator, operand })
+    }
+}
+
+/// Returns the first operator in `text`, with the text before and after it.
+fn split_at_operator(text: &str) -> Option<(&str, Operator, &str)> {
+    text.char_indices().find_map(|(offset, _)| {
+        let (before, rest) = text.split_at(offset);
+        let by_symbol = SYMBOLS.into_iter().find_map(|(symbol, operator)| Some((operator, rest.strip_prefix(symbol)?)));
+        let by_name = || {
+            let (word, after) = rest.split_once(' ').unwrap_or((rest, ""));
+            let operator = Operator::ALL.into_iter().find(|operator| operator.name() == word)?;
+            (before.is_empty() || before.ends_with(' ')).then_some((operator, after))
+        };
+        by_symbol.or_else(by_name).map(|(operator, after)| (before, operator, after))
+    })
+}
+
+impl Found {
+    fn parse(item: &Value) -> Option<Found> {
+        let bytes = |object: &Value, name: &str| match object.get(name) {
+            Some(text) => Some(Bytes::from(text.as_str()?.to_owned())),
+            None => STANDARD.decode(object.get(format!("{name}_b64"))?.as_str()?).ok().map(Bytes::from),
+        };
+        let siblings = item.get("versions").and_then(Value::as_array).into_iter().flatten();
+        let values = match bytes(item, "value") {
+            Some(value) => vec![value],
+            None => siblings.filter_map(|sibling| bytes(sibling, "value")).collect(),
+        };
+        let context = item.get("context").and_then(Value::as_str).map(str::to_owned);
+        Some(Found { key: bytes(item, "key")?, values, context })
+    }
+}

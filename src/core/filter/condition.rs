@@ -1,0 +1,98 @@
+//! Filters and their conditions.
+
+use super::Pointer;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Maximum number of conditions in a filter. Each one parses the value again.
+pub const MAX_CONDITIONS: usize = 32;
+
+/// Conditions that must all hold for one value of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Filter {
+    /// The exact bytes of the value.
+    pub value: Option<Bytes>,
+    /// At most [`MAX_CONDITIONS`] further conditions.
+    pub conditions: Vec<ValueCondition>,
+}
+
+/// A comparison of a value, or of one of its JSON fields, with an operand.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueCondition {
+    /// The field. A value that is not JSON has no fields. With `None`, the whole value is compared as a string.
+    pub field: Option<Pointer>,
+    /// The comparison.
+    pub operator: Operator,
+    /// The right-hand side.
+    pub operand: Value,
+}
+
+/// A comparison. Except for `Exists`, it is false if the field is missing or its type differs from the operand's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Operator {
+    /// Equal. Numbers are compared by their value, also within arrays and objects.
+    Eq,
+    /// Of the same type, and not equal.
+    Ne,
+    /// Less than a number, or than a string in byte order.
+    Lt,
+    /// Less than or equal.
+    Le,
+    /// Greater than.
+    Gt,
+    /// Greater than or equal.
+    Ge,
+    /// A string that starts with the operand.
+    StartsWith,
+    /// A string that has the operand as a substring, or an array that has it as an element.
+    Contains,
+    /// A string in which the regular expression matches anywhere.
+    Matches,
+    /// The field is present if the operand is `true`, and absent if it is `false`.
+    Exists,
+}
+
+impl Filter {
+    /// Returns whether a condition has a regular expression, whose cost is far less predictable than that of the others.
+    pub fn has_pattern(&self) -> bool {
+        self.conditions.iter().any(|condition| condition.operator == Operator::Matches)
+    }
+}
+
+impl Operator {
+    /// All operators.
+    pub const ALL: [Operator; 10] = {
+        use Operator::{Contains, Eq, Exists, Ge, Gt, Le, Lt, Matches, Ne, StartsWith};
+        [Eq, Ne, Lt, Le, Gt, Ge, StartsWith, Contains, Matches, Exists]
+    };
+
+    /// Returns the operator's name in the HTTP API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Operator::Eq => "eq",
+            Operator::Ne => "ne",
+            Operator::Lt => "lt",
+            Operator::Le => "le",
+            Operator::Gt => "gt",
+            Operator::Ge => "ge",
+            Operator::StartsWith => "starts_with",
+            Operator::Contains => "contains",
+            Operator::Matches => "matches",
+            Operator::Exists => "exists",
+        }
+    }
+
+    /// Checks the type of an operand. The error describes the types that the operator accepts.
+    pub fn check(self, operand: &Value) -> Result<(), &'static str> {
+        let (is_valid, expected) = match self {
+            Operator::Eq | Operator::Ne | Operator::Contains => return Ok(()),
+            Operator::Lt | Operator::Le | Operator::Gt | Operator::Ge => {
+                (operand.is_number() || operand.is_string(), "a number or a string")
+            }
+            Operator::StartsWith | Operator::Matches => (operand.is_string(), "a string"),
+            Operator::Exists => (operand.is_boolean(), "true or false"),
+        };
+        if is_valid { Ok(()) } else { Err(expected) }
+    }
+}

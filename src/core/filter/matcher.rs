@@ -1,0 +1,130 @@
+//! Evaluates a filter.
+
+use super::json::{compare_numbers, equal};
+use super::{Filter, Operator, ValueCondition};
+use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::hir::{Hir, HirKind};
+use serde_json::Value;
+use std::cmp::Ordering;
+use std::mem::discriminant;
+use std::sync::Arc;
+
+/// Maximum size of a compiled regular expression. A Unicode class such as `\w` takes about 50 KiB per repetition.
+const MAX_COMPILED_PATTERN_BYTES: usize = 4 << 20;
+
+/// Maximum length of all regular expressions of a filter with their repetitions written out. The worst-case time to
+/// match is proportional to this length times the size of the value.
+const MAX_EXPANDED_LENGTH: usize = 1000;
+
+/// A filter with its regular expressions compiled.
+#[derive(Debug)]
+pub struct Matcher {
+    filter: Arc<Filter>,
+    /// One entry per condition.
+    patterns: Vec<Option<Regex>>,
+}
+
+/// A regular expression is malformed or too large.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid regular expression: {reason}")]
+pub struct PatternError {
+    /// The position of the condition in [`Filter::conditions`].
+    pub condition: usize,
+    /// The problem and its position in the expression.
+    pub reason: String,
+}
+
+impl Matcher {
+    /// Compiles the filter. This takes milliseconds for a large regular expression.
+    pub fn new(filter: Arc<Filter>) -> Result<Matcher, PatternError> {
+        let mut remaining = MAX_EXPANDED_LENGTH;
+        let pattern_of = |(position, condition): (usize, &ValueCondition)| {
+            let pattern = condition.operand.as_str().filter(|_| condition.operator == Operator::Matches);
+            let compiled = pattern.map(|pattern| compile(pattern, &mut remaining)).transpose();
+            compiled.map_err(|reason| PatternError { condition: position, reason })
+        };
+        let patterns = filter.conditions.iter().enumerate().map(pattern_of).collect::<Result<_, _>>()?;
+        Ok(Matcher { filter, patterns })
+    }
+
+    /// Returns whether `value` satisfies all conditions. The time is linear in the size of the value.
+    pub fn matches(&self, value: &[u8]) -> bool {
+        let mut conditions = self.filter.conditions.iter().zip(&self.patterns);
+        self.filter.value.as_ref().is_none_or(|expected| expected == value)
+            && conditions.all(|(condition, pattern)| holds(condition, pattern.as_ref(), value))
+    }
+}
+
+/// Compiles `pattern`, and subtracts its expanded length from `remaining`.
+fn compile(pattern: &str, remaining: &mut usize) -> Result<Regex, String> {
+    let parsed = regex_syntax::ParserBuilder::new().utf8(false).build().parse(pattern);
+    let parsed = parsed.map_err(|error| match error {
+        regex_syntax::Error::Parse(error) => format!("{} at offset {}", error.kind(), error.span().start.offset),
+        regex_syntax::Error::Translate(error) => format!("{} at offset {}", error.kind(), error.span().start.offset),
+        error => error.to_string(),
+    })?;
+    *remaining = remaining.checked_sub(expanded_length(&parsed)).ok_or_else(|| {
+        format!("with repetitions written out, a query's expressions may have at most {MAX_EXPANDED_LENGTH} elements")
+    })?;
+    RegexBuilder::new(pattern).size_limit(MAX_COMPILED_PATTERN_BYTES).build().map_err(|error| error.to_string())
+}
+
+/// The parser limits the nesting depth, and therefore this recursion.
+fn expanded_length(pattern: &Hir) -> usize {
+    match pattern.kind() {
+        HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => 1,
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Capture(capture) => expanded_length(&capture.sub),
+        HirKind::Repetition(repetition) => {
+            expanded_length(&repetition.sub).saturating_mul(repetition.max.unwrap_or(repetition.min).max(1) as usize)
+        }
+        HirKind::Concat(parts) | HirKind::Alternation(parts) => {
+            parts.iter().map(expanded_length).fold(0, usize::saturating_add)
+        }
+    }
+}
+
+fn holds(condition: &ValueCondition, pattern: Option<&Regex>, value: &[u8]) -> bool {
+    let ValueCondition { field, operator, operand } = condition;
+    let Some(field) = field else { return holds_for_text(condition, pattern, value) };
+    let Ok(found) = field.select(value) else { return false };
+    match (found, operator) {
+        (found, Operator::Exists) => operand.as_bool() == Some(found.is_some()),
+        (None, _) => false,
+        (Some(Value::String(text)), _) => holds_for_text(condition, pattern, text.as_bytes()),
+        (Some(found), Operator::Eq) => equal(&found, operand),
+        (Some(found), Operator::Ne) => discriminant(&found) == discriminant(operand) && !equal(&found, operand),
+        (Some(Value::Array(items)), Operator::Contains) => items.iter().any(|item| equal(item, operand)),
+        (Some(Value::Number(number)), _) => {
+            let order = operand.as_number().and_then(|operand| compare_numbers(&number, operand));
+            order.is_some_and(|order| accepts(*operator, order))
+        }
+        (Some(_), _) => false,
+    }
+}
+
+fn holds_for_text(condition: &ValueCondition, pattern: Option<&Regex>, text: &[u8]) -> bool {
+    match (condition.operator, &condition.operand) {
+        (Operator::Exists, operand) => operand.as_bool() == Some(true),
+        (Operator::Matches, _) => pattern.is_some_and(|pattern| pattern.is_match(text)),
+        (Operator::StartsWith, Value::String(prefix)) => text.starts_with(prefix.as_bytes()),
+        // A match is valid UTF-8, so it lies within one valid part of the text.
+        (Operator::Contains, Value::String(part)) => {
+            part.is_empty() || text.utf8_chunks().any(|chunk| chunk.valid().contains(part.as_str()))
+        }
+        (operator, Value::String(operand)) => accepts(operator, text.cmp(operand.as_bytes())),
+        _ => false,
+    }
+}
+
+fn accepts(operator: Operator, order: Ordering) -> bool {
+    match operator {
+        Operator::Eq => order.is_eq(),
+        Operator::Ne => order.is_ne(),
+        Operator::Lt => order.is_lt(),
+        Operator::Le => order.is_le(),
+        Operator::Gt => order.is_gt(),
+        Operator::Ge => order.is_ge(),
+        Operator::StartsWith | Operator::Contains | Operator::Matches | Operator::Exists => false,
+    }
+}

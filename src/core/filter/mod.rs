@@ -1,0 +1,18 @@
+//! Conditions on values, which select the keys of a listing. See docs/internals/find.md.
+//!
+//! A [`Filter`] is plain data that nodes send to each other. A [`Matcher`] is its compiled form. An index stores one
+//! [`Term`] per value, so that an equality condition can be answered without reading other values.
+
+mod condition;
+mod json;
+mod matcher;
+mod pointer;
+mod term;
+#[cfg(test)]
+mod tests;
+
+pub use condition::{Filter, MAX_CONDITIONS, Operator, ValueCondition};
+pub use matcher::{Matcher, PatternError};
+pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};
+pub(crate) use term::TERM_BYTES;
+pub use term::{IndexDefinition, Term};

@@ -1,0 +1,141 @@
+//! Builds pages of the keys whose values match a filter.
+
+use super::indexes::Indexes;
+use super::memory_index::IndexSource;
+use super::page::Merge;
+use super::{IndexStatus, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError};
+use crate::filter::{IndexDefinition, Matcher, Pointer, Term};
+use crate::policy::Namespaces;
+use crate::ring::PartitionId;
+use crate::store::key_file::{KeyFileError, NewestEntry};
+use crate::store::{Body, Disk, Reader, Record};
+use std::sync::Arc;
+
+/// An index also has entries for records that were overwritten since. A lookup with more candidates than this removes
+/// those, which costs a seek in the keys of every segment. Fewer are cheaper to leave to the coordinator's reads.
+const MAX_UNCHECKED_CANDIDATES: usize = 32;
+
+/// Lists and filters keys from any thread, and maintains the indexes. Use one per store.
+pub struct KeyFinder<D: Disk> {
+    disk: Arc<D>,
+    reader: Reader<D>,
+    lister: KeyLister<D>,
+    indexes: Indexes<D>,
+}
+
+/// A request for one page.
+#[derive(Clone, Copy)]
+pub struct Search<'a> {
+    /// The range and the filter.
+    pub query: &'a KeyQuery,
+    /// Selects the partitions.
+    pub wanted: &'a dyn Fn(PartitionId) -> bool,
+    /// The indexes that may be used.
+    pub indexes: &'a [IndexDefinition],
+    /// Called after each key of a filtered page. The page ends when it returns `true`.
+    pub is_due: &'a dyn Fn() -> bool,
+}
+
+/// Returns the indexes that `namespaces` define. Invalid pointers, which the HTTP API refuses, are skipped.
+pub fn indexes_of(namespaces: &Namespaces) -> Vec<IndexDefinition> {
+    let mut definitions = Vec::new();
+    for (prefix, namespace) in namespaces.iter() {
+        let fields = namespace.indexes.iter().flat_map(|fields| fields.iter().cloned());
+        let pointers = fields.filter_map(|field| Pointer::try_from(field).ok());
+        definitions.extend(pointers.map(|pointer| IndexDefinition::new(prefix.clone(), pointer)));
+    }
+    definitions
+}
+
+impl<D: Disk> KeyFinder<D> {
+    /// Creates a finder for the store on `disk`. It keeps at most half as many key files open as `reader` does segments.
+    pub fn new(disk: Arc<D>, reader: Reader<D>) -> Self {
+        let lister = KeyLister::new(disk.clone()).with_max_open_files(reader.max_open_segments() / 2);
+        KeyFinder { indexes: Indexes::new(disk.clone()), disk, reader, lister }
+    }
+
+    /// Returns a page with every key in its range whose newest record has a version that matches the filter. Expiry is
+    /// ignored. The page may also have keys whose record is unreadable, or that matched before they were overwritten.
+    pub fn page(&self, snapshot: &KeySnapshot, search: Search<'_>) -> Result<KeyPage, ListError> {
+        let Search { query, wanted, indexes, .. } = search;
+        let Some(filter) = &query.filter else { return self.lister.page(snapshot, query, wanted) };
+        let matcher = Matcher::new(Arc::clone(filter))?;
+        if let Some((definition, term)) = IndexDefinition::choose(indexes, &query.prefix, filter) {
+            match self.look_up(snapshot, search, &matcher, (definition, term)) {
+                Ok(page) => return Ok(page),
+                // If the error was in a key file instead, the scan reports it.
+                Err(error) => self.indexes.discard_corrupt(definition, &error),
+            }
+        }
+        let scan = |candidates| self.filtered(snapshot, search, &matcher, candidates, None);
+        self.lister.merge(snapshot, query).and_then(scan).map_err(|error| self.lister.failed(error))
+    }
+
+    /// Does one step of bringing the indexes in line with `definitions` and the segments of `snapshot`. Writes at most
+    /// one file, and only if `reserve_bytes` of disk space stay free. Calls must not overlap.
+    pub fn update_indexes(
+        &self,
+        snapshot: &KeySnapshot,
+        definitions: &[IndexDefinition],
+        reserve_bytes: u64,
+    ) -> IndexStatus {
+        self.lister.evict_compacted(snapshot);
+        self.indexes.update(&self.source(snapshot), definitions, reserve_bytes)
+    }
+
+    /// Returns the state of the indexes without changing it.
+    pub fn index_status(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> IndexStatus {
+        self.indexes.status(snapshot, definitions)
+    }
+
+    fn look_up(
+        &self,
+        snapshot: &KeySnapshot,
+        search: Search<'_>,
+        matcher: &Matcher,
+        lookup: (&IndexDefinition, Term),
+    ) -> Result<KeyPage, KeyFileError> {
+        let (source, mut candidates) = (self.source(snapshot), Merge::new());
+        for segment in snapshot.segments() {
+            self.indexes.add_candidates(&mut candidates, &source, segment, search.query, lookup)?;
+        }
+        let are_many = candidates.has_more_than(MAX_UNCHECKED_CANDIDATES, &search.query.prefix)?;
+        let all_keys = are_many.then(|| self.lister.merge(snapshot, search.query)).transpose()?;
+        self.filtered(snapshot, search, matcher, candidates, all_keys)
+    }
+
+    /// Builds a page of the `candidates` that match and are not superseded in `all_keys`.
+    fn filtered(
+        &self,
+        snapshot: &KeySnapshot,
+        search: Search<'_>,
+        matcher: &Matcher,
+        mut candidates: Merge<D>,
+        mut all_keys: Option<Merge<D>>,
+    ) -> Result<KeyPage, KeyFileError> {
+        let selected = |entry: &NewestEntry| {
+            Ok((search.wanted)(entry.partition)
+                && snapshot.keeps(entry)
+                && !all_keys.as_mut().map_or(Ok(false), |all_keys| all_keys.supersedes(entry))?
+                && self.may_match(matcher, entry))
+        };
+        candidates.page(search.query, selected, search.is_due)
+    }
+
+    /// An unreadable record may match. The coordinator's read then gets the key from other replicas, and reports the
+    /// corruption if the record is still current.
+    fn may_match(&self, matcher: &Matcher, entry: &NewestEntry) -> bool {
+        match self.reader.read_untracked(entry.location) {
+            Ok(Record { body: Body::Object { object, .. }, .. }) => object
+                .versions
+                .iter()
+                .filter_map(|version| version.content.inline_value())
+                .any(|value| matcher.matches(value)),
+            _ => true,
+        }
+    }
+
+    fn source<'a>(&'a self, snapshot: &'a KeySnapshot) -> IndexSource<'a, D> {
+        IndexSource { disk: &*self.disk, reader: &self.reader, lister: &self.lister, snapshot }
+    }
+}
