@@ -41,6 +41,11 @@ impl<S: ObjectStore> NamedUpload<S> {
         &self.upload
     }
 
+    /// Returns the number of parts that have been appended.
+    pub fn parts(&self) -> u16 {
+        self.parts
+    }
+
     /// Adds a written part after all earlier ones.
     pub async fn append(&self, part: Part) -> Result<(), UploadError> {
         if self.parts >= MAX_UPLOAD_PARTS {

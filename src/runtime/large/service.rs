@@ -149,7 +149,7 @@ impl LargeValues {
                 let put = prepare(upload.settings().key.clone())?;
                 let mut attributes = upload.settings().attributes.clone();
                 attributes.ttl_ms = ttl.map_or(attributes.ttl_ms, Ttl::millis);
-                self.join_parts(put, &upload, attributes).await
+                self.join_parts(put, &upload, upload.consecutive_parts().await?, attributes).await
             }
             UploadState::Completed(key, result) => {
                 let put = prepare(key)?;
@@ -173,18 +173,26 @@ impl LargeValues {
         Ok(named.upload().id())
     }
 
-    /// Writes the pieces that were appended under `name` as the value of the key.
+    /// Writes the pieces that were appended under `name`, followed by `last`, as the value of the key. `last` is not added
+    /// to the upload, so a request that wrote nothing can be repeated.
     pub async fn finish_appended(
         &self,
         put: PreparedPut<'_>,
         name: &str,
         attributes: ValueAttributes,
+        last: Bytes,
     ) -> Reply<WriteResponse> {
         let reply = async move {
             let key = put.key().clone();
-            let named = NamedUpload::find(self.store.clone(), name.as_bytes(), &key).await?;
-            let (named, attributes) = (named.ok_or(UploadError::NotFound)?, put.empty_content(attributes));
-            self.join_parts(put, named.upload(), attributes).await
+            let Some(named) = NamedUpload::find(self.store.clone(), name.as_bytes(), &key).await? else {
+                return Ok(self.put(put, attributes, last).await);
+            };
+            let (upload, attributes) = (named.upload(), put.empty_content(attributes));
+            let mut parts = upload.consecutive_parts().await?;
+            // A further part belongs to a request that failed, and that its client has not repeated.
+            parts.truncate(named.parts().into());
+            parts.push(self.writer(upload, Quorum::Majority).write_all(last).await?);
+            self.join_parts(put, upload, parts, attributes).await
         };
         reply.await.unwrap_or_else(Reply::from)
     }
@@ -211,9 +219,9 @@ impl LargeValues {
         &self,
         put: PreparedPut<'_>,
         upload: &Upload<ClusterStore>,
+        parts: Vec<Part>,
         attributes: NewContent,
     ) -> Result<Reply<WriteResponse>, ServiceError> {
-        let parts = upload.consecutive_parts().await?;
         self.check_size(Part::total(&parts))?;
         let reply = self.write_value(put, upload, parts, attributes).await;
         if reply.result.is_ok() {

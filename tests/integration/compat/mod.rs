@@ -27,6 +27,7 @@ fn compatibility_routes_read_write_and_check_access() {
     run_examples(include_str!("../../../docs/guide/compatibility-routes.md"), &cluster.urls[0]);
     check_invalid_requests(&cluster);
     check_reads(&cluster);
+    check_parts(&cluster);
     check_users(&cluster);
 }
 
@@ -66,6 +67,29 @@ fn check_reads(cluster: &Cluster) {
     assert_eq!((&all["conflict"], &all["%FF"]), (&json!("new"), &json!({"value_b64": "/g=="})));
 }
 
+fn check_parts(cluster: &Cluster) {
+    let call = |route: &str, user: &str, value: &str, is_last: bool| {
+        let body = json!({"key": "p", "value": value, "finish_value": is_last, "user": {"user_id": user}});
+        cluster.send(with_body(Method::POST, route, &body))
+    };
+    // The three-byte characters cross the end of the first chunk.
+    let long = "€".repeat(360_000);
+    for (user, part) in [("ann", "\"a"), ("bob", "b"), ("ann", ""), ("ann", &long)] {
+        ok(&call("add_value", user, part, false));
+    }
+    assert_eq!(call("get_value", "ann", "", false).status, 404);
+    ok(&call("add_value", "ann", "z", true));
+    let pieces = ok(&call("get_value", "bob", "", false))["value"].take();
+    let joined: String = pieces.as_array().unwrap().iter().map(|piece| piece.as_str().unwrap()).collect();
+    assert!(joined == format!("\"a{long}z") && ok(&cluster.send(get("get?key=p")))["value"] == joined);
+    assert_eq!(ok(&cluster.send(get("kv")))["p"], json!({"size": joined.len(), "truncated": true}));
+    ok(&call("clear_key", "bob", "", false));
+    for user in ["ann", "bob"] {
+        ok(&call("add_value", user, "new", true));
+        assert_eq!(ok(&call("get_value", user, "", false))["value"], json!(["new"]));
+    }
+}
+
 fn check_users(cluster: &Cluster) {
     let send = |request: Request| cluster.send(request.at(0));
     let settings = json!({"password": "secret-hash", "grants": [{"role": "write", "prefix": "n1"}]});
@@ -76,7 +100,7 @@ fn check_users(cluster: &Cluster) {
     assert!(send(administer("root", &admin)).status.is_success());
     let as_root = administer("ann", &settings).header(hyper::header::AUTHORIZATION, "Basic cm9vdDpsb25nLXBhc3N3b3Jk");
     assert!(send(as_root).status.is_success());
-    for route in ["get_value", "clear_key"] {
+    for route in ["add_value", "get_value", "clear_key"] {
         let status = |key: &str, user: Value| {
             send(with_body(Method::POST, route, &json!({"key": key, "value": "x", "user": user}))).status
         };

@@ -3,5 +3,6 @@
 mod faults;
 mod fixture;
 mod guide;
+mod transfers;
 mod uploads;
 mod values;

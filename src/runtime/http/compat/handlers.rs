@@ -1,7 +1,7 @@
 //! The compatibility routes and their handlers.
 
 use super::input::{CompatRequest, Input};
-use super::output::{CompatResponse, Shape, all_pairs};
+use super::output::{CompatResponse, Shape, all_pairs, large_value};
 use crate::base::Key;
 use crate::runtime::auth::Role;
 use crate::runtime::http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
@@ -41,7 +41,7 @@ const fn endpoint(operation: &'static str, role: Role, scope: Scope, parameters:
 
 pub(crate) fn routes() -> Vec<Route> {
     let common = [KEY_ERRORS, &[Code::ParameterInvalid, Code::TooFewReplicas, Code::OutcomeUnknown]].concat();
-    let read = &[Code::NotFound];
+    let read = &[Code::NotFound, Code::ValueIncomplete];
     let write = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked, Code::Siblings, Code::ValueTooLarge];
     let with_body = |endpoint: Endpoint| Endpoint { parameters: &[], ..endpoint };
     let with_user = |endpoint: Endpoint| Endpoint { scope: Scope::CredentialsInBody, ..with_body(endpoint) };
@@ -53,6 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(GET_PAIRS, routes!(compat_get_pairs)).errors(&[read]),
         Route::new(with_body(SET), routes!(compat_put_pair)).errors(&[BODY_ERRORS, write]),
         Route::new(with_body(DELETE), routes!(compat_delete_pair)).errors(&[BODY_ERRORS, write]),
+        Route::new(with_user(SET), routes!(compat_add_value)).errors(&[BODY_ERRORS, write, &[Code::NotFound]]),
         Route::new(with_user(GET), routes!(compat_get_value)).errors(&[BODY_ERRORS, read]),
         Route::new(with_user(DELETE), routes!(compat_clear_key)).errors(&[BODY_ERRORS, write]),
     ];
@@ -124,10 +125,30 @@ async fn compat_delete_pair(request: ApiRequest) -> Result<Response, Problem> {
     delete(&request, &Input::from_body(&request, Role::Write).await?).await
 }
 
+/// Add a part to a value
+///
+/// Parts accumulate per user and key, and appear as one value when `finish_value` is true. Send them one at a time.
+#[utoipa::path(
+    post, path = "/compat/add_value", tag = "compat",
+    request_body(content = CompatRequest, example = json!({"key": "poem", "value": "roses", "finish_value": true})),
+    responses((status = 200, description = "The part or the value was stored", body = CompatResponse)),
+)]
+async fn compat_add_value(request: ApiRequest) -> Result<Response, Problem> {
+    let (input, state) = (Input::from_body(&request, Role::Write).await?, &request.state);
+    let (key, part) = (input.key()?, input.value()?);
+    let put = state.service.prepare_put(&input.caller, write_request(&key, None))?;
+    if input.is_last_part {
+        state.large.finish_appended(put, &input.upload_name(), attributes(&part)?, part).await.result?;
+    } else {
+        state.large.append(&input.caller, &input.upload_name(), &key, part).await?;
+    }
+    Ok(CompatResponse::of_key(&key).into_response())
+}
+
 /// Read a value as an array of strings
 #[utoipa::path(
     post, path = "/compat/get_value", tag = "compat",
-    request_body(content = CompatRequest, example = json!({"key": "0"})),
+    request_body(content = CompatRequest, example = json!({"key": "poem"})),
     responses((status = 200, description = "The concatenation of the strings is the value", body = CompatResponse)),
 )]
 async fn compat_get_value(request: ApiRequest) -> Result<Response, Problem> {
@@ -142,6 +163,7 @@ async fn compat_get_value(request: ApiRequest) -> Result<Response, Problem> {
 )]
 async fn compat_clear_key(request: ApiRequest) -> Result<Response, Problem> {
     let input = Input::from_body(&request, Role::Write).await?;
+    request.state.large.discard_appended(&input.caller, &input.upload_name(), &input.key()?).await?;
     delete(&request, &input).await
 }
 
@@ -150,6 +172,15 @@ async fn get(request: &ApiRequest, input: &Input<'_>, shape: Shape) -> Result<Re
     let newest = GetRequest { key, options, preconditions, selection: Selection::Newest };
     let read = request.state.service.get(&input.caller, newest).await.result?;
     let content = &read.selected().first().ok_or_else(not_found)?.content;
+    if content.is_chunked() {
+        return large_value(
+            &read.key,
+            request.state.large.read(content, 0..content.size()).await?,
+            content.size(),
+            shape,
+        )
+        .await;
+    }
     Ok(CompatResponse::of_key(&read.key).with_value(content, shape).into_response())
 }
 
@@ -157,7 +188,7 @@ async fn put(request: &ApiRequest, input: &Input<'_>, if_match: Option<EntityTag
     let (key, value, state) = (input.key()?, input.value()?, &request.state);
     let attributes = attributes(&value)?;
     let prepared = state.service.prepare_put(&input.caller, write_request(&key, if_match))?;
-    match prepared.execute(attributes, value).await.result {
+    match state.large.put(prepared, attributes, value).await.result {
         Ok(_) => Ok(CompatResponse::of_key(&key).into_response()),
         Err(ServiceError::PreconditionFailed { .. }) => Err(not_found()),
         Err(error) => Err(error.into()),

@@ -39,7 +39,7 @@ pub(super) struct Input<'a> {
     key: Option<Vec<u8>>,
     value: Option<Bytes>,
     /// The `user_id` of the body, or empty.
-    pub(super) user: String,
+    user: String,
     pub(super) is_last_part: bool,
     /// Holds the body's share of the memory budget.
     _body: Option<Received<'a>>,
@@ -82,6 +82,11 @@ impl<'a> Input<'a> {
         let (key, value) = (key.map(String::into_bytes), value.map(Bytes::from));
         let user = user.map(|user| user.user_id).unwrap_or_default();
         Ok(Input { caller, key, value, user, is_last_part: finish_value, _body: Some(body) })
+    }
+
+    /// Returns the name under which the parts of this user accumulate.
+    pub(super) fn upload_name(&self) -> String {
+        format!("{}\n{}", self.caller.name(), self.user)
     }
 
     pub(super) fn has_key(&self) -> bool {

@@ -5,6 +5,7 @@ use crate::causal::Content;
 use crate::runtime::http::json::value::text_or_base64;
 use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response, to_json};
+use crate::runtime::large::ValueReader;
 use crate::runtime::service::{ListItem, Listing, ServiceError};
 use axum::body::Body;
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use hyper::StatusCode;
 use percent_encoding::{CONTROLS, percent_encode};
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::io;
 use utoipa::ToSchema;
 
 /// The number of keys that the listing of all pairs reads at a time.
@@ -31,6 +33,11 @@ pub(super) struct CompatResponse {
     /// Replaces `value` if the bytes are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_b64: Option<Value>,
+    /// The size in bytes of a value that is omitted because it is above 1 MiB and not text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    truncated: Option<bool>,
 }
 
 /// The JSON type of a returned value.
@@ -67,11 +74,53 @@ fn json_response(body: impl Into<Body>) -> Response {
 /// Streams `middle` between two constant parts. An error breaks the connection, so the client never gets valid JSON.
 fn streamed(
     start: Vec<u8>,
-    middle: impl Stream<Item = Result<Vec<u8>, ServiceError>> + Send + 'static,
+    middle: impl Stream<Item = io::Result<Vec<u8>>> + Send + 'static,
     end: &'static str,
 ) -> Response {
     let chunks = stream::iter([Ok(start)]).chain(middle).chain(stream::iter([Ok(end.into())]));
     json_response(Body::from_stream(chunks.map(|chunk| chunk.map(Bytes::from))))
+}
+
+/// Streams a value that is stored in chunks as text. If it does not start as text, returns only its `size`.
+pub(super) async fn large_value(
+    key: &Key,
+    mut reader: ValueReader,
+    size: u64,
+    shape: Shape,
+) -> Result<Response, Problem> {
+    let (mut start, mut pending) = (CompatResponse::of_key(key), Vec::new());
+    let Ok(first) = take_text(&mut pending, &reader.next().await.transpose()?.unwrap_or_default()) else {
+        (start.size, start.truncated) = (Some(size), Some(true));
+        return Ok(start.into_response());
+    };
+    let (open, separator, end) = if shape == Shape::Array { ("[\"", "\",\"", "\"]}") } else { ("\"", "", "\"}") };
+    let mut start = to_json(&start);
+    start.pop();
+    start.extend(format!(",\"value\":{open}{first}").into_bytes());
+    let rest = stream::try_unfold((reader, pending), move |(mut reader, mut pending)| async move {
+        match reader.next().await.transpose().map_err(io::Error::other)? {
+            Some(bytes) => {
+                let text = format!("{separator}{}", take_text(&mut pending, &bytes)?);
+                Ok(Some((text.into_bytes(), (reader, pending))))
+            }
+            None if pending.is_empty() => Ok(None),
+            None => Err(io::Error::other("the value ends within a character")),
+        }
+    });
+    Ok(streamed(start, rest, end))
+}
+
+/// Appends `bytes` to `pending`, and removes and returns its complete characters, escaped for a JSON string.
+fn take_text(pending: &mut Vec<u8>, bytes: &[u8]) -> io::Result<String> {
+    pending.extend_from_slice(bytes);
+    let complete = match std::str::from_utf8(pending) {
+        Ok(text) => text.len(),
+        Err(error) if error.error_len().is_none() => error.valid_up_to(),
+        Err(error) => return Err(io::Error::other(error)),
+    };
+    let incomplete = pending.split_off(complete);
+    let quoted = json!(String::from_utf8_lossy(&std::mem::replace(pending, incomplete))).to_string();
+    Ok(quoted.get(1..quoted.len() - 1).unwrap_or_default().to_owned())
 }
 
 /// Returns one JSON object with all keys of `listing` and their newest values.
@@ -89,7 +138,7 @@ pub(super) async fn all_pairs(mut listing: Listing) -> Result<Response, Problem>
         let page = listing.next_page_with_retries(PAGE_KEYS).await?;
         Ok::<_, ServiceError>(Some((page.items, page.continue_after.map(|_| listing))))
     });
-    Ok(streamed(start, pages.map(move |items| items.map(&mut members)), "}"))
+    Ok(streamed(start, pages.map(move |items| items.map(&mut members).map_err(io::Error::other)), "}"))
 }
 
 /// Formats a key and its value as a member of a JSON object.
@@ -97,6 +146,7 @@ fn member(item: &ListItem) -> String {
     let key = item.key.as_bytes();
     let name = text_or_base64(key).0.unwrap_or_else(|| percent_encode(key, CONTROLS).to_string());
     let newest = item.values.as_ref().and_then(|values| values.siblings.first());
+    let newest = newest.filter(|newest| !newest.content.is_chunked());
     let value = match newest.map(|newest| text_or_base64(&newest.content.value)) {
         Some((Some(text), _)) => json!(text),
         Some((None, encoded)) => json!({"value_b64": encoded}),
