@@ -43,6 +43,18 @@ fn events_carry_items_and_resume_at_another_node(cluster: &Cluster, prefix: &str
     until(&mut summaries, "delete", "lease");
 }
 
+fn large_value_is_reported_without_its_bytes_or_chunks(cluster: &Cluster) {
+    let mut stream = Stream::open(&cluster.urls[0], "values=true", &[]);
+    let size = (1 << 20) + 1;
+    send(cluster, Request::put(b"large", vec![b'x'; size]));
+    let is_known = |key: &str| ["e/", "strong/", "polled", "elsewhere"].iter().any(|known| key.starts_with(known));
+    let event = std::iter::from_fn(|| stream.next())
+        .find(|event| event.name != "synced" && !event.data["key"].as_str().is_some_and(is_known))
+        .unwrap();
+    let fields = ["key", "size", "truncated", "value"].map(|name| event.data[name].clone());
+    assert_eq!(fields, [json!("large"), json!(size), json!(true), json!(null)]);
+}
+
 fn uncommitted_writes_cause_no_event(cluster: &Cluster) {
     let mut stream = Stream::open(&cluster.urls[0], "prefix=strong/t/", &[]);
     let begin = || send(cluster, Request::raw(Method::POST, "/transactions")).json().unwrap()["id"].clone();
@@ -131,6 +143,7 @@ fn watches_and_long_polls_report_changes_to_authorized_clients() {
     events_carry_items_and_resume_at_another_node(&cluster, "e/");
     events_carry_items_and_resume_at_another_node(&cluster, "strong/e/");
     uncommitted_writes_cause_no_event(&cluster);
+    large_value_is_reported_without_its_bytes_or_chunks(&cluster);
     malformed_requests_are_rejected(&cluster);
     command_prints_events(&cluster);
     losing_access_ends_the_stream(&cluster);
