@@ -62,7 +62,7 @@ impl Shard {
         Self {
             coordinator: Coordinator::default(),
             replica: ReplicaService::default(),
-            expiry: Expiry::default(),
+            expiry: Expiry::new(cx.config.max_scheduled_expiries),
             handoff: Handoff::new(&cx),
             anti_entropy: AntiEntropy::default(),
             sessions: SyncSessions::new(&cx),

@@ -4,7 +4,7 @@
 //! *garbage* is the rest of the log. It starts compaction and then delays appends, so overwrites are not refused.
 
 use super::disk::RamDisk;
-use crate::node::DiskSpace;
+use crate::node::{DiskSpace, NodeConfig};
 use crate::runtime::process::log_throttle::LogThrottle;
 use crate::runtime::settings::{Durability, Settings};
 use crate::runtime::telemetry::status::MemoryStatus;
@@ -22,6 +22,10 @@ const MIN_SEGMENT_BYTES: u64 = 256 << 10;
 /// The caches and the hints get at most the limit divided by these numbers.
 const CACHE_DIVISOR: u64 = 16;
 const HINT_DIVISOR: u64 = 4;
+
+/// One expiry is scheduled per this many bytes of the limit, which takes a tenth of it. Every overwrite with a TTL adds
+/// an entry, so their number does not follow the data.
+const BYTES_PER_EXPIRY: u64 = 256;
 
 /// A replica stores other nodes' puts until its data exceeds the limit by the limit divided by this.
 const COPIES_DIVISOR: u64 = 16;
@@ -90,6 +94,12 @@ impl MemoryBudget {
     /// Returns a watch of which puts the node may accept.
     pub(crate) fn space(&self) -> watch::Receiver<DiskSpace> {
         self.space.subscribe()
+    }
+
+    /// Scales the parts of the core's configuration that take memory to the limit.
+    pub(crate) fn fit_config(&self, config: NodeConfig) -> NodeConfig {
+        let per_shard = self.limit / BYTES_PER_EXPIRY / self.stored.len().max(1) as u64;
+        NodeConfig { max_scheduled_expiries: per_shard as usize, ..config }
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {

@@ -80,6 +80,7 @@ impl Drivers {
 
         let (actor_gc, durability) = (settings.cluster.actor_gc, settings.storage.durability);
         let config = NodeConfig { actor_gc, durability, cached_versions: cache.versions, ..settings.repair.timings() };
+        let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
         let options = NodeOptions { node: view.me, boot_id: epoch, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = parts.clock.started();

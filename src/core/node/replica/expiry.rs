@@ -14,9 +14,6 @@ use crate::store::RecordLocation;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Maximum number of scheduled expiries per shard, at about 25 bytes each. The latest ones are left to the sweep.
-const MAX_SCHEDULED: usize = 1 << 20;
-
 /// Time between two passes.
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -53,6 +50,7 @@ const SWEEP_PAUSE: Duration = Duration::from_secs(3600);
 pub(crate) struct Expiry {
     /// Expiry times and key hashes.
     schedule: BTreeSet<(WallTime, u64)>,
+    max_scheduled: usize,
     /// The partitions that the current sweep has not finished, each with the key hash at which it continues.
     unswept: VecDeque<(PartitionId, u64)>,
     /// Whether a sweep has finished since the process started.
@@ -63,6 +61,10 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
+    pub(crate) fn new(max_scheduled: usize) -> Self {
+        Self { max_scheduled, ..Self::default() }
+    }
+
     /// Schedules the committed versions that have a TTL.
     pub(crate) fn on_commit(&mut self, commit: &Commit) {
         if let Change::Stored { key, object } = &commit.change {
@@ -118,7 +120,7 @@ impl Expiry {
 
     fn add(&mut self, expires_at: WallTime, key: &Key) {
         self.schedule.insert((expires_at, key.hash64()));
-        if self.schedule.len() > MAX_SCHEDULED {
+        if self.schedule.len() > self.max_scheduled {
             self.schedule.pop_last();
         }
     }
@@ -201,7 +203,8 @@ mod tests {
 
     #[test]
     fn schedule_yields_due_keys_in_order_and_drops_the_latest_when_full() {
-        let mut expiry = Expiry::default();
+        const MAX_SCHEDULED: usize = 100;
+        let mut expiry = Expiry::new(MAX_SCHEDULED);
         expiry.schedule.extend([(WallTime(5), 50), (WallTime(3), 30), (WallTime(9), 90)]);
         assert_eq!(expiry.take_due(WallTime(5), 1), [30]);
         assert_eq!(expiry.take_due(WallTime(5), 9), [50]);
