@@ -34,11 +34,11 @@ class Response:
 
 
 class Cluster:
-    """The nodes of `dunlin dev`. Requests go to the first one, with its admin token."""
+    """The nodes of `dunlin dev`. Requests go to one of them, with its admin token."""
 
-    def __init__(self, directory: Path, url: str) -> None:
+    def __init__(self, directory: Path, url: str, node: str = "node1") -> None:
         self.directory, self.url = directory, url
-        self.token = (directory / "node1/data/admin-token").read_text().strip()
+        self.token = (directory / node / "data/admin-token").read_text().strip()
 
     def request(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Response:
         headers = {"Authorization": f"Bearer {self.token}", **(headers or {})}

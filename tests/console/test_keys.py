@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from playwright.sync_api import expect
 
 from harness import Cluster, Console
@@ -90,3 +92,61 @@ def test_listing_skips_large_folders_and_loads_more(admin: Console, cluster: Clu
     admin.button("Load more").click()
     expect(admin.region("Key list")).to_contain_text("1 folder, 210 keys")
     expect(admin.button("Load more")).to_have_count(0)
+
+
+def test_list_and_value_follow_changes(admin: Console, cluster: Cluster) -> None:
+    admin.open("keys", prefix="live/", key="live/a")
+    entries = admin.region("Key list").get_by_role("listitem")
+    expect(admin.button("Live")).to_be_visible()
+    expect(admin.region("Key list")).to_contain_text("No keys")
+    for value in ("first", "second"):
+        cluster.put("live/a", value)
+        expect(admin.region("Key").locator("pre")).to_have_text(value)
+    expect(entries).to_have_count(1)
+    cluster.request("DELETE", "/kv/live/a")
+    expect(entries).to_have_count(0)
+    expect(admin.region("Key")).to_contain_text("This key has no value")
+
+
+def test_keys_are_found_by_value(admin: Console, cluster: Cluster) -> None:
+    for name, city, age in (("ada", "London", 36), ("kari", "Oslo", 9), ("ole", "Oslo", 71)):
+        cluster.put(f"people/{name}", {"city": city, "age": age})
+    admin.open("keys", prefix="people/")
+    admin.button("Find by value").click()
+    admin.button("Condition").click()
+    for row, (field, operator, operand) in enumerate((("/city", "eq", "Oslo"), ("age", "ge", "18"))):
+        admin.page.get_by_label("JSON field").nth(row).fill(field)
+        admin.page.get_by_label("Operator").nth(row).select_option(operator)
+        admin.page.get_by_label("Operand").nth(row).fill(operand)
+    admin.button("Find").click()
+    expect(admin.region("Key list")).to_contain_text("found by a scan")
+    expect(admin.region("Key list").get_by_role("listitem")).to_have_text([re.compile("^ole")])
+
+
+def test_large_file_is_uploaded_previewed_downloaded_and_deleted(admin: Console, cluster: Cluster) -> None:
+    content = "".join(f"línea {number}\n" for number in range(120_000)).encode()
+    admin.open("keys", prefix="files/")
+    admin.button("Upload").click()
+    admin.dialog.get_by_label("File").set_input_files({"name": "big.txt", "mimeType": "text/plain", "buffer": content})
+    admin.submit("Save")
+    expect(admin.region("Key")).to_contain_text("text/plain · 1.5 MiB · showing the first 64.0 KiB")
+    expect(admin.region("Key").locator("pre")).to_contain_text("línea 1000")
+    with admin.page.expect_download() as download:
+        admin.button("Download").click()
+    assert (download.value.suggested_filename, download.value.path().read_bytes()) == ("big.txt", content)
+    admin.button("Delete").click()
+    admin.submit("Delete")
+    assert cluster.get("files/big.txt").status == 404
+
+
+def test_conflict_with_large_values_is_resolved(admin: Console, cluster: Cluster) -> None:
+    values = [b"small", b"alpha " * 200_000, b"gamma " * 200_000]
+    for kept in values[:2]:
+        name = kept[:5].decode()
+        cluster.put_siblings(f"large-conflict/{name}", *values)
+        admin.open("keys", prefix="large-conflict/", key=f"large-conflict/{name}")
+        expect(admin.region("Key").get_by_role("heading", level=2)).to_contain_text(name)
+        admin.button("Keep this", admin.page.get_by_role("article").filter(has_text=name)).click()
+        admin.submit("Keep")
+        resolved = cluster.get(f"large-conflict/{name}")
+        assert (resolved.status, resolved.headers["Dunlin-Siblings"], resolved.body == kept) == (200, None, True)

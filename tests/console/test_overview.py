@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+import time
 
 from playwright.sync_api import expect
 
-from harness import Cluster, Console
+from harness import TIMEOUT_SECONDS, Cluster, Console
 
 HEALTHY = "All 3 nodes are up, and every key stays available after the failure of any one node."
 
@@ -33,6 +34,19 @@ def test_killed_node_goes_down_and_its_hints_build_up_and_drain(admin: Console, 
         cluster.restart("node3")
         expect(health).to_have_text(HEALTHY)
     expect(hints).to_have_text("0")
+
+
+def test_charts_show_the_requests_of_other_nodes(admin: Console, cluster: Cluster) -> None:
+    members = cluster.request("GET", "/cluster").json()["members"]
+    address = next(member["addresses"]["http"] for member in members if member["name"] == "node2")
+    other = Cluster(cluster.directory, f"http://{address}", "node2")
+    rate = admin.row("Nodes", "node2").locator("[data-label='Requests/s']").filter(has_text=re.compile("[1-9]"))
+    writes = admin.region("Requests per second").get_by_text(re.compile(r"Writes\s*[\d.]*[1-9]"))
+    latency = admin.region("Latency").get_by_text(re.compile(r"Median\s*[\d.]+ m?s"))
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not all(figure.is_visible() for figure in (rate, writes, latency)):
+        assert time.monotonic() < deadline, admin.page.get_by_role("main").inner_text()
+        other.put("charted", "value")
 
 
 def test_health_sentence_names_the_failure_that_the_cluster_survives(console: Console) -> None:
