@@ -66,3 +66,5 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page, tmp_pa
             expect(console.row("Current layout", "node1")).to_contain_text("east")
             expect(console.row("Current layout", "added").locator("[data-label=Partitions]")).to_have_text("512")
             assert len(cluster.request("GET", "/admin/layout").json()["live"]) == 1
+            console.open("overview")
+            expect(console.row("Nodes", "node1")).to_contain_text("east")

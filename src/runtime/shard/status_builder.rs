@@ -219,6 +219,8 @@ pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport)
 
 fn member_status(member: &Member, view: &View) -> MemberStatus {
     let identity = &member.identity;
+    // A layout change can give a node another zone and capacity than it advertises.
+    let placed = view.layouts.newest().node(identity.node);
     MemberStatus {
         name: identity.name.clone(),
         id: identity.node,
@@ -234,8 +236,8 @@ fn member_status(member: &Member, view: &View) -> MemberStatus {
             membership: identity.membership_address.clone(),
             http: identity.http_address.clone(),
         },
-        zone: identity.zone.clone(),
-        capacity: u64::from(identity.capacity),
+        zone: placed.map_or(&identity.zone, |node| &node.zone).clone(),
+        capacity: u64::from(placed.map_or(identity.capacity, |node| node.capacity)),
         version: identity.version.clone(),
         clock_skew_ms: view.time.skews_ms.get(&identity.node).copied(),
     }
