@@ -62,7 +62,7 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page, tmp_pa
             console.submit("Apply")
             expect(page.get_by_role("row", name="added Copying data")).to_be_visible()
             console.button("Resume transfers").click()
-            expect(page.get_by_role("progressbar")).to_have_count(0)
+            expect(page.get_by_role("heading", name="Changing to layout")).to_have_count(0)
             expect(console.row("Current layout", "node1")).to_contain_text("east")
             expect(console.row("Current layout", "added").locator("[data-label=Partitions]")).to_have_text("512")
             assert len(cluster.request("GET", "/admin/layout").json()["live"]) == 1

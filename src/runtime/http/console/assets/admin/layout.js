@@ -84,18 +84,21 @@ function Progress({
   const isPaused = transfers === 'paused';
   const toggle = reportingErrors(() => send('POST', `admin/layout/${isPaused ? 'resume' : 'pause'}`).then(onChange));
   const actions = html`<${Button} onClick=${toggle}>${isPaused ? 'Resume transfers' : 'Pause transfers'}<//>`;
-  const copied = ({ name, synced }) =>
-    synced >= version ? 100 : (members.find((member) => member.name === name)?.report?.bootstrap_percent ?? 0);
+  // Null or undefined for a node that has nothing to copy.
+  const bootstrapOf = ({ name }) => members.find((member) => member.name === name)?.report?.bootstrap_percent;
   const columns = {
     Node: ({ name }) => html`<b>${name}</b>`,
     Step: (node) => {
       if (node.sync_acknowledged >= version) return html`<${Badge} tone="ok">Done<//>`;
       if (!node.up) return html`<${Badge} tone="danger">Unreachable<//>`;
       if (node.synced >= version) return html`<${Badge}>Waiting for the others<//>`;
-      return html`<${Badge} tone="info">${node.acknowledged >= version ? 'Copying data' : 'Adopting the layout'}<//>`;
+      return html`<${Badge} tone="info">${bootstrapOf(node) == null ? 'Switching over' : 'Copying data'}<//>`;
     },
-    Data: (node) =>
-      html`<progress aria-label="Data of ${node.name}" max="100" value=${copied(node)} /> ${copied(node)}%`,
+    Data: (node) => {
+      const percent = node.synced >= version ? 100 : bootstrapOf(node);
+      if (percent == null) return null;
+      return html`<progress aria-label="Data of ${node.name}" max="100" value=${percent} /> ${percent}%`;
+    },
   };
   return html`
     <${Card} title=${live.length > 1 ? `Changing to layout ${version}` : 'Transfers'} actions=${actions}>

@@ -17,8 +17,8 @@ let clockOffsetMs = 0;
 /** An error response. `status` is 0 if the node did not respond. */
 export class ApiError extends Error {
   constructor({ status = 0, code, detail, title }) {
-    const message = detail ?? title ?? `the server responded with status ${status}`;
-    super(message[0].toUpperCase() + message.slice(1));
+    const message = detail || title || `the server responded with status ${status}`;
+    super(message[0].toUpperCase() + message.slice(1).replace(/\.?$/, '.'));
     Object.assign(this, { status, code });
   }
 }

@@ -79,13 +79,19 @@ function Chart({ title, format, series, history }) {
     <//>`;
 }
 
+/** A sample between two gaps is on no line, so it is drawn as a dot. */
+function isolatedPoints({ data }, series) {
+  const values = data[series];
+  return [...values.keys()].filter((at) => values[at] !== null && values[at - 1] == null && values[at + 1] == null);
+}
+
 function optionsOf(series, format, onHover) {
   const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString('en-GB');
   const lines = series.map(([, , color]) => ({
     stroke: color,
     fill: `${color}1a`,
     width: 1.5,
-    points: { show: false },
+    points: { show: false, filter: isolatedPoints, size: 4, fill: color },
   }));
   return {
     width: 300,
