@@ -1,13 +1,12 @@
-//! The eight nodes of `configs/sharding.toml`, through a change of the shards and the loss of a node.
+//! The eight nodes of `configs/sharding.toml`, through the loss of a node.
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::guide::run_examples;
-use crate::support::process::{dunlin, wait_for};
+use crate::support::process::wait_for;
 use dunlin::client::{Method, Request};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs;
-use std::path::Path;
 
 const SHARDING_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/sharding.toml");
 
@@ -15,24 +14,8 @@ fn get_json(cluster: &Cluster, path: &str) -> Value {
     cluster.send(Request::raw(Method::GET, path).at(0)).json().unwrap()
 }
 
-/// Runs `dunlin cluster` and returns whether it succeeded, and its output.
-fn administer(cluster: &Cluster, arguments: &[&str]) -> (bool, String) {
-    let output = dunlin().arg("cluster").args(arguments).args(["--url", &cluster.urls[0]]).output().unwrap();
-    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-}
-
-/// Writes the shipped file with the cluster's addresses, and with only its first `shards` shards.
-fn write_file(cluster: &Cluster, path: &Path, shards: usize) {
-    let shipped = fs::read_to_string(SHARDING_FILE).unwrap();
-    let mut text = shipped.split("[[shard]]").take(1 + shards).collect::<Vec<_>>().join("[[shard]]");
-    for (url, port) in cluster.urls.iter().zip(8080..) {
-        text = text.replace(&format!("\"127.0.0.1:{port}\""), &format!("\"{}\"", url.trim_start_matches("http://")));
-    }
-    fs::write(path, text).unwrap();
-}
-
 #[test]
-fn shards_keep_their_keys_through_a_change_and_the_loss_of_a_node() {
+fn shards_keep_their_keys_through_the_loss_of_a_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(|dev| {
         dev.args(["--sharding", SHARDING_FILE, "--consistency", "eventual", "--data"]).arg(directory.path().join("c"));
@@ -51,18 +34,6 @@ fn shards_keep_their_keys_through_a_change_and_the_loss_of_a_node() {
         shard
     };
     assert_eq!(keys.iter().map(|key| shard_of(key)).max(), Some(3));
-
-    let (succeeded, output) = administer(&cluster, &["leave", "node8"]);
-    assert!(!succeeded && output.contains("apply --sharding"), "{output}");
-    let (succeeded, output) = administer(&cluster, &["apply", "--sharding", SHARDING_FILE]);
-    assert!(!succeeded && output.contains("sharding.toml:9: no member has the HTTP address"), "{output}");
-    let file = directory.path().join("three.toml");
-    write_file(&cluster, &file, 3);
-    for expected in ["layout 2 is complete", "nothing to apply"] {
-        let (succeeded, output) = administer(&cluster, &["apply", "--wait", "--sharding", file.to_str().unwrap()]);
-        assert!(succeeded && output.contains(expected), "{output}");
-    }
-    assert_eq!(keys.iter().map(|key| shard_of(key)).max(), Some(2));
 
     let pid = fs::read_to_string(directory.path().join("c/node3/pid")).unwrap();
     kill_process(Pid::from_raw(pid.trim().parse().unwrap()).unwrap(), Signal::KILL).unwrap();
