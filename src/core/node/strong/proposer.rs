@@ -45,6 +45,9 @@ const MAX_PHASE_TIMEOUT: Duration = Duration::from_secs(4);
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
+/// Longest random pause after a repeated preemption, which also grows with the duration of the failed round.
+const MAX_PREEMPTED_BACKOFF: Duration = Duration::from_secs(2);
+
 /// A step and the task that waits for its result.
 #[derive(Debug)]
 pub(super) struct Proposal {
@@ -170,6 +173,7 @@ impl Proposer {
                 self.receive(input);
             }
             self.drop_overdue();
+            let began = self.io.now().time;
             if let Err(failure) = self.run_round().await {
                 (self.register, self.maintenance) = (None, Maintenance::None);
                 self.responders.clear();
@@ -179,7 +183,7 @@ impl Proposer {
                     let queued = std::mem::take(&mut self.queue);
                     queued.into_iter().for_each(|proposal| self.reply(&proposal, Err(failure.clone())));
                 }
-                self.io.sleep_until(self.io.jittered(self.scaled(MIN_BACKOFF).min(MAX_BACKOFF))).await;
+                self.io.sleep_until(self.io.jittered(self.backoff(began))).await;
                 self.failures += 1;
             }
         }
@@ -223,6 +227,17 @@ impl Proposer {
 
     fn scaled(&self, duration: Duration) -> Duration {
         duration * (1 << self.failures.min(8))
+    }
+
+    /// Returns the longest pause after a failed round that started at `began`.
+    ///
+    /// A competing proposer needs two round trips. If every pause were shorter, proposers with slow disks or links
+    /// would keep preempting each other.
+    fn backoff(&self, began: Time) -> Duration {
+        let is_preempted = self.highest_ballot.proposer != self.id;
+        let rounds = if is_preempted { 2 * self.failures.min(4) } else { 0 };
+        let for_competitor = (self.io.now().time.since(began) * rounds).min(MAX_PREEMPTED_BACKOFF);
+        self.scaled(MIN_BACKOFF).min(MAX_BACKOFF).max(for_competitor)
     }
 
     fn phase_deadline(&self) -> Time {
