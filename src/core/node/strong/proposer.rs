@@ -34,6 +34,9 @@ const MAX_REGISTER_BYTES: usize = 8 << 20;
 /// A larger register is emptied as soon as its writes are stored, instead of with the next step or by the sweep.
 const MAX_IDLE_REGISTER_BYTES: usize = 64 << 10;
 
+/// The same in in-memory mode, where the idle registers of all partitions must stay small beside the memory limit.
+const MAX_IDLE_REGISTER_BYTES_IN_MEMORY: usize = 2 << 10;
+
 /// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
 const MAX_ANCESTRY: usize = 8;
 
@@ -202,7 +205,11 @@ impl Proposer {
             Input::Stored(dots) => {
                 self.storing = self.storing.difference(&dots);
                 self.stored.union(&dots);
-                if self.register.as_ref().is_some_and(|register| register.bytes() > MAX_IDLE_REGISTER_BYTES) {
+                let max_bytes = match self.durability {
+                    Durability::Memory => MAX_IDLE_REGISTER_BYTES_IN_MEMORY,
+                    Durability::Fsync | Durability::Os => MAX_IDLE_REGISTER_BYTES,
+                };
+                if self.register.as_ref().is_some_and(|register| register.bytes() > max_bytes) {
                     self.maintenance = self.maintenance.max(Maintenance::Flush);
                 }
             }
