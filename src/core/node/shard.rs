@@ -26,7 +26,7 @@ use crate::replication::{
     StrongMessage, StrongResponse,
 };
 use crate::ring::PartitionId;
-use crate::store::{PartitionTable, RecoveredHint, Sequence};
+use crate::store::{Durability, PartitionTable, RecoveredHint, Sequence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -569,12 +569,15 @@ impl Shard {
     }
 
     /// Returns the number of partitions that this node owns in all live layouts without being one of their voters.
+    /// In in-memory mode, any live layout counts, because a restart loses the votes in arriving and leaving partitions too.
     pub(super) fn missing_votes(&self) -> usize {
         let (me, layouts) = (self.cx.me.node, &self.cx.view.layouts);
         if layouts.newest().strong_generation().is_none() {
             return 0;
         }
-        let is_owned = |partition| layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
+        let in_memory = self.cx.config.durability == Durability::Memory;
+        let in_all = |partition| layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
+        let is_owned = |partition| in_all(partition) || (in_memory && layouts.is_replica(partition, me));
         let votes = |partition| {
             self.store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.newest()))
         };
