@@ -8,10 +8,10 @@ use dunlin::register::{Attempt, KeyUpdate, RegisterBallot, RegisterVote};
 use dunlin::replication::{
     AntiEntropyMessage, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command, Condition,
     Eligibility, Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
-    ListMessage, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest, PullResponse,
-    PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
+    ListMessage, LogPosition, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest,
+    PullResponse, PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
     ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongRequest,
-    StrongResponse, TimeMessage, VoterCoverage, Want, WriteId, WriteResult,
+    StrongResponse, TimeMessage, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
@@ -276,5 +276,11 @@ fn anti_entropy_messages() -> Vec<Message> {
         Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
         Message::LatencyQuery { request: 5, period_ms: 100 },
         Message::LatencyResponse { request: 5, load: ClientLoad { per_second: 900, tail_us: 2_000 } },
+        Message::Watch(WatchMessage::Poll { next: LogPosition { log: 1, offset: 2 }, wait: Wait::ForChange }),
+        Message::Watch(WatchMessage::Entries {
+            first: LogPosition { log: 1, offset: 2 },
+            keys: Key::new("changed").into_iter().collect(),
+            end: 3,
+        }),
     ]
 }
