@@ -118,9 +118,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     state.strong = Some(StrongAdmin::new(control.clone(), cluster.clone(), &settings));
     state.layouts = Some(LayoutService::new(control, cluster, drivers.status.clone(), &settings));
     (state.tls, state.reports) = (http_tls, Some(Arc::clone(&drivers.reports)));
-    let state = Arc::new(state);
     log_serving(&settings, identity.node, http_address);
-    serve_unless_refused(shutdown, drivers, http, state, lifecycle, thread).await
+    serve_unless_refused(shutdown, drivers, http, Arc::new(state), lifecycle, thread).await
 }
 
 fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {

@@ -110,7 +110,9 @@ impl Watchers {
         let Some((index, number)) = self.requests.remove(&request) else {
             return cx.fail(Property::SingleResponse, format!("a second response to a watch's request: {outcome:?}"));
         };
-        self.all[index].call.iter().for_each(|call| call.mailbox.deliver(number, outcome.clone()));
+        if let Some(call) = &self.all[index].call {
+            call.mailbox.deliver(number, outcome);
+        }
         self.poll(cx, nodes, index);
     }
 

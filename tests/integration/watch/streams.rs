@@ -7,6 +7,7 @@ use dunlin::client::{Method, Request, Response};
 use hyper::header::{AUTHORIZATION, HeaderName, IF_NONE_MATCH};
 use serde_json::json;
 
+#[expect(clippy::needless_pass_by_value, reason = "callers build the request in place, as for `Cluster::send`")]
 fn send(cluster: &Cluster, request: Request) -> Response {
     succeed(|request| cluster.send(request), &request)
 }

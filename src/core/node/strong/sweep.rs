@@ -57,7 +57,7 @@ enum Subject {
 /// Background work. A failure is not reported, because the next scan finds the same work again.
 #[derive(Debug)]
 pub(super) enum Chore {
-    Step(PartitionId, Step),
+    Step(PartitionId, Box<Step>),
     /// The locks of an attempt by partition and key. A prefix lock has no key.
     Resolve(Attempt, Vec<(PartitionId, Option<Key>)>),
     Finish(Attempt, Branch, Vec<Key>),
@@ -81,7 +81,10 @@ impl Sweep {
         for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
             let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);
             if needs_voter_change(cx, partition, vote) {
-                found.insert(Subject::Voters(partition), (Duration::ZERO, Chore::Step(partition, Step::Enroll)));
+                found.insert(
+                    Subject::Voters(partition),
+                    (Duration::ZERO, Chore::Step(partition, Box::new(Step::Enroll))),
+                );
             }
             vote.accepted.iter().for_each(|register| find_work(cx, partition, register, &mut found));
         }
@@ -130,7 +133,7 @@ fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &
     if let Some(oldest) = register.pending.values().filter_map(|write| write.dots.dots().next()).min() {
         // Later owners wait longer, so that one flush normally suffices.
         let rank = cx.replicas(partition).iter().position(|node| *node == cx.me.node).unwrap_or_default();
-        let chore = Chore::Step(partition, Step::Flush);
+        let chore = Chore::Step(partition, Box::new(Step::Flush));
         found.insert(Subject::Pending(partition, oldest.counter), (GRACE_PERIOD * (1 + rank as u32), chore));
     }
     let key_locks = register.locks.iter().map(|(key, lock)| (lock.attempt, Some(key.clone())));
@@ -142,7 +145,7 @@ fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &
     }
     found.extend(register.records.iter().map(|(attempt, record)| match record {
         TransactionRecord::Open { renewals } => {
-            let abort = Chore::Step(partition, Step::Record(*attempt, RecordStep::Abort));
+            let abort = Chore::Step(partition, Box::new(Step::Record(*attempt, RecordStep::Abort)));
             (Subject::Open(*attempt, *renewals), (TRANSACTION_LEASE, abort))
         }
         TransactionRecord::Decided { branch, keys } => {
@@ -155,7 +158,7 @@ impl Chore {
     pub(super) async fn run(self, io: Io) {
         let request = Request::new(&io, 2 * TIMEOUT);
         match self {
-            Chore::Step(partition, step) => _ = request.step(partition, step).await,
+            Chore::Step(partition, step) => _ = request.step(partition, *step).await,
             Chore::Resolve(attempt, locks) => _ = commit::resolve(&request, attempt, locks).await,
             Chore::Finish(attempt, branch, keys) => commit::finish(io, attempt, Some(branch), keys).await,
         }

@@ -12,24 +12,14 @@ pub(crate) const QUORUM_ERRORS: &[Code] =
 pub(crate) const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked];
 const TRANSACTION_ERRORS: &[Code] =
     &[Code::NotStrong, Code::TransactionNotFound, Code::TransactionTooLarge, Code::TooManyRequests];
+const READ_ERRORS: &[Code] =
+    &[Code::NotFound, Code::NotAcceptable, Code::Siblings, Code::RangeNotSatisfiable, Code::ValueIncomplete];
 const STEP_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TransactionNotFound, Code::OutcomeUnknown];
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::unrouted::<value::GetValue>(GET)
-            .errors(&[
-                KEY_ERRORS,
-                CONDITION_ERRORS,
-                QUORUM_ERRORS,
-                TRANSACTION_ERRORS,
-                &[
-                    Code::NotFound,
-                    Code::NotAcceptable,
-                    Code::Siblings,
-                    Code::RangeNotSatisfiable,
-                    Code::ValueIncomplete,
-                ],
-            ])
+            .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, TRANSACTION_ERRORS, READ_ERRORS])
             .headers(&[
                 CONTEXT,
                 ETAG,

@@ -122,9 +122,10 @@ async fn transfer_in_one_shot(session: &mut Session, group: Group, accounts: [us
     session.end(operation, result)
 }
 
-fn with_transfer(operation: Operation, accounts: [usize; 2], before: [ValueId; 2], after: [u64; 2]) -> Operation {
-    let reads = accounts.into_iter().zip(before).collect();
-    Operation { reads, writes: accounts.into_iter().zip(after.map(Some)).collect(), ..operation }
+fn with_transfer(mut operation: Operation, accounts: [usize; 2], before: [ValueId; 2], after: [u64; 2]) -> Operation {
+    operation.reads = accounts.into_iter().zip(before).collect();
+    operation.writes = accounts.into_iter().zip(after.map(Some)).collect();
+    operation
 }
 
 async fn transfer_interactively(session: &mut Session, group: Group, accounts: [usize; 2]) -> Result<(), Failure> {
