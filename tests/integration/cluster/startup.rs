@@ -127,17 +127,17 @@ fn unknown_files_are_logged_and_locked_directory_is_rejected() {
     fs::write(&pid, "pid of the running node").unwrap();
     let output = node.serve().output().unwrap();
     let message = String::from_utf8(output.stderr).unwrap();
-    let logged: Vec<&str> = message.lines().filter(|line| line.contains("unknown files")).collect();
-    assert!(
-        logged.len() == 1 && logged.iter().all(|line| line.contains("INFO") && line.contains("notes.txt")),
-        "{message}"
-    );
     assert!(
         output.status.code() == Some(2) && message.contains("another process has locked this data directory"),
         "{message}"
     );
-    assert!(node.data().join("notes.txt").exists());
     assert_eq!(fs::read_to_string(pid).unwrap(), "pid of the running node");
+
+    drop(held);
+    let log = node.0.serve("a", &[]).wait_ready().log();
+    let logged: Vec<&str> = log.lines().filter(|line| line.contains("unknown files")).collect();
+    assert!(matches!(logged[..], [line] if line.contains("INFO") && line.contains("notes.txt")), "{log}");
+    assert!(node.data().join("notes.txt").exists());
 }
 
 /// Returns a master key as 64 hexadecimal digits.

@@ -1,6 +1,7 @@
 //! `POST /batch`.
 
 use super::fixture::*;
+use dunlin::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin::client::{Method, Request};
 use dunlin::replication::Quorum;
 use dunlin::runtime::http::{HttpLimits, MAX_BATCH_VALUE_BYTES};
@@ -108,8 +109,8 @@ fn oversized_metadata_fails_only_its_own_operation() {
 #[test]
 fn values_beyond_the_response_limit_get_503() {
     with_limits(HttpLimits { max_value_bytes: VALUE_LIMIT, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
-        api.put("/kv/large", &"x".repeat(VALUE_LIMIT)).await;
-        let fitting = MAX_BATCH_VALUE_BYTES / VALUE_LIMIT;
+        api.put("/kv/large", &"x".repeat(MAX_INLINE_VALUE_BYTES)).await;
+        let fitting = MAX_BATCH_VALUE_BYTES / MAX_INLINE_VALUE_BYTES;
         let ops = vec![json!({"op": "get", "key": "large"}); fitting + 1];
         let response = api.send(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
         let results = response.json().unwrap()["results"].as_array().unwrap().clone();
