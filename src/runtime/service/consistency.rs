@@ -7,7 +7,7 @@ use crate::base::{Key, KeyPrefix, WallTime};
 use crate::causal::{Actor, Dot};
 use crate::control::LiveLayouts;
 use crate::replication::{
-    Command, Failure, InteractiveOperation, InteractiveRequest, ListCommand, Outcome, Quorum, Sloppiness,
+    Command, Failure, InteractiveOperation, InteractiveRequest, ListCommand, Operation, Outcome, Quorum, Sloppiness,
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use crate::runtime::auth::Caller;
@@ -215,6 +215,20 @@ impl StrongCandidates {
     /// Returns the result of reading `key` within the transaction, if the transaction has written it.
     pub(super) fn own_write(&self, key: &Key) -> Option<Outcome> {
         self.own_writes.get(key).cloned()
+    }
+
+    /// Reads `key` within the listing's transaction, and returns whether it has no value. False outside a transaction.
+    pub(super) async fn has_expired_in_transaction(
+        &self,
+        core: &CoreHandle,
+        key: &Key,
+        timeout_ms: u64,
+    ) -> Result<bool, ServiceError> {
+        let Some(session) = &self.session else { return Ok(false) };
+        match session.run(core, InteractiveOperation::Key(key.clone(), Operation::Get), timeout_ms).await {
+            Outcome::Read(read) => Ok(read.state.versions.is_empty()),
+            other => Err(unexpected(other, core)),
+        }
     }
 
     async fn fetch(

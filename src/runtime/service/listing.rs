@@ -188,10 +188,24 @@ impl Listing {
             self.matcher = Some(Arc::new(offload(&permit, || Matcher::new(filter)).await??));
         }
         let mut page = ListPage { items: Vec::new(), continue_after: None };
+        let from = self.from.clone();
         match self.fill(&mut page, limit, &permit).await {
             Err(error) if page.continue_after.is_none() => Err(error),
-            _ => Ok(page),
+            _ => self.validate_expiry(&mut page.items).await.inspect_err(|_| self.from = from).map(|()| page),
         }
+    }
+
+    /// Adds the item that expires first to the read set of the listing's transaction, if it has one. The prefix lock
+    /// does not stop expiry, so the commit must fail once a listed key is gone. Removes items that have just expired.
+    async fn validate_expiry(&self, items: &mut Vec<ListItem>) -> Result<(), ServiceError> {
+        let expiry = |(index, item): (usize, &ListItem)| Some((item.revision.and(item.expires_at)?, index));
+        while let Some((_, index)) = items.iter().enumerate().filter_map(expiry).min()
+            && let Some(item) = items.get(index)
+            && self.strong.has_expired_in_transaction(&self.core, &item.key, self.options.timeout_ms).await?
+        {
+            items.remove(index);
+        }
+        Ok(())
     }
 
     /// Like [`Self::next_page`], for a response that has already started and therefore cannot ask its client to retry.

@@ -15,6 +15,7 @@ fn transactions_are_atomic_isolated_and_usable_through_every_node() {
     check_nesting(&nodes);
     check_conflict_and_expiry(&nodes);
     check_exclusive(&nodes);
+    check_expiry_of_listed_key(&nodes);
     check_access(&nodes[0]);
 }
 
@@ -130,6 +131,24 @@ fn check_exclusive([a, b, c]: &[Node; 3]) {
     assert_eq!(depth(c.send(step(id, "commit"))), 0);
     assert_eq!(listed_keys(b.send(list("bank/"))), ["bank/b", "bank/c"]);
     expect(201, b.send(put("bank/new", "x")));
+}
+
+fn check_expiry_of_listed_key([a, b, _]: &[Node; 3]) {
+    // On a slow machine the key can expire before it is listed, so the attempt is repeated with a longer TTL.
+    let mut ttl_ms = 500;
+    let id = &wait_for("a listing with the expiring key", || {
+        ttl_ms *= 2;
+        expect(201, a.send(put("bank/lease/a", "x").query("ttl", &format!("{ttl_ms}ms"))));
+        let id = begin(a, &json!({"exclusive": "bank/lease/", "ttl": "10m"}));
+        if listed_keys(b.send(within(&id, list("bank/lease/")))).is_empty() {
+            assert_eq!(depth(a.send(step(&id, "rollback"))), 0);
+            return None;
+        }
+        Some(id)
+    });
+    expect(201, b.send(within(id, put("bank/lease/b", "x"))));
+    wait_for("the key to expire", || (b.send(get("bank/lease/a")).status == 404).then_some(()));
+    expect_problem(409, "transaction_conflict", a.send(step(id, "commit")));
 }
 
 fn check_access(node: &Node) {
