@@ -27,6 +27,7 @@ use futures_util::future::{Either, join_all, select};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A value up to this size in bytes is kept with the read set, so that reading it again returns the same value. A
 /// larger one is read again, and the commit fails if it has changed.
@@ -48,6 +49,7 @@ struct Interactive {
     reads: BTreeMap<Key, Read>,
     /// The writes of each level, outermost first.
     levels: Vec<BTreeMap<Key, Option<(NewContent, Version)>>>,
+    /// Numbers the buffered writes. It starts at a hash of the id, so that entity tags differ between transactions.
     writes: u64,
 }
 
@@ -80,7 +82,8 @@ pub(super) async fn begin(
     let (summary, operations) =
         table.add(|id| OpenTransaction { id, user, depth: 1, keys: 0, bytes: 0, exclusive: prefix, expires_at })?;
     let (id, levels) = (summary.id, vec![BTreeMap::new()]);
-    let transaction = Interactive { io, table, summary, ttl, exclusive, reads: BTreeMap::new(), levels, writes: 0 };
+    let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
+    let transaction = Interactive { io, table, summary, ttl, exclusive, reads: BTreeMap::new(), levels, writes };
     request.io().spawn(transaction.run(operations));
     Ok(Outcome::Strong(StrongOutcome::Begun(id)))
 }
