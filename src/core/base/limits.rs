@@ -61,6 +61,9 @@ pub const MAX_TRANSACTION_DEPTH: usize = 64;
 /// Maximum number of open interactive transactions that one node holds.
 pub const MAX_OPEN_TRANSACTIONS: usize = 1024;
 
+/// The part of [`MAX_OPEN_TRANSACTIONS`] that one user may hold, so that one user cannot block all others.
+pub const MAX_OPEN_TRANSACTIONS_PER_USER: usize = 768;
+
 /// Maximum total size in bytes of the writes that the interactive transactions on one node buffer.
 pub const MAX_OPEN_TRANSACTION_BYTES: usize = 256 << 20;
 

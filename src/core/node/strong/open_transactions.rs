@@ -3,7 +3,7 @@
 use super::executor::{Io, lock};
 use super::request::Request;
 use crate::base::NodeId;
-use crate::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS};
+use crate::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS, MAX_OPEN_TRANSACTIONS_PER_USER};
 use crate::node::local::StrongCaller;
 use crate::replication::{
     Failure, InteractiveOperation, InteractiveRequest, OpenTransaction, Outcome, StrongOutcome, StrongRequest,
@@ -103,11 +103,13 @@ impl OpenTransactions {
         summary: impl FnOnce(TransactionId) -> OpenTransaction,
     ) -> Result<(OpenTransaction, Receiver<Waiting>), TransactionError> {
         let mut table = lock(&self.0);
-        if table.open.len() >= MAX_OPEN_TRANSACTIONS {
+        let summary = summary(TransactionId { number: table.last.number + 1, ..table.last });
+        let of_user = table.open.values().filter(|(open, _)| open.user == summary.user).count();
+        if table.open.len() >= MAX_OPEN_TRANSACTIONS || of_user >= MAX_OPEN_TRANSACTIONS_PER_USER {
             return Err(TransactionError::TooManyOpen);
         }
-        table.last.number += 1;
-        let (summary, (sender, receiver)) = (summary(table.last), channel(MAX_WAITING_REQUESTS));
+        table.last = summary.id;
+        let (sender, receiver) = channel(MAX_WAITING_REQUESTS);
         table.open.insert(summary.id.number, (summary.clone(), sender));
         Ok((summary, receiver))
     }
