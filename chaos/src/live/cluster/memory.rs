@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 /// The kernel records the peak, so polling misses only growth just before a process exits.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Memory allowed for a node without data.
-const BASELINE_BYTES: u64 = 64 << 20;
+/// Memory allowed for a node without data: the documented 64 MiB, less 16 MiB for the code of a release binary.
+const BASELINE_BYTES: u64 = 48 << 20;
 
 /// The default of `storage.cache_bytes`. No scenario changes it.
 const CACHE_BYTES: u64 = 24 << 20;
@@ -48,7 +48,7 @@ pub(crate) struct MemoryReport {
     pub(crate) nodes: BTreeMap<String, Usage>,
 }
 
-/// Resident memory of a node, across restarts.
+/// Resident memory of a node without its code, across restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Usage {
     /// The peak.
@@ -90,7 +90,10 @@ impl Usage {
     /// Reads the usage of a process. Returns `None` if the process has exited.
     fn of(process: u32) -> Option<Usage> {
         let process = platform().process(process)?;
-        Some(Usage { most_bytes: process.peak_resident_bytes, last_bytes: process.resident_bytes })
+        // The code of a debug binary is several times larger than that of a release binary, so it is not counted.
+        let code_bytes = process.resident_bytes.saturating_sub(process.anonymous_bytes);
+        let most_bytes = process.peak_resident_bytes.saturating_sub(code_bytes);
+        Some(Usage { most_bytes, last_bytes: process.anonymous_bytes })
     }
 }
 
@@ -101,7 +104,7 @@ mod tests {
     #[test]
     fn usage_is_in_bytes_and_absent_after_exit() {
         let usage = Usage::of(std::process::id()).unwrap();
-        assert!(usage.most_bytes >= usage.last_bytes && usage.last_bytes > 1 << 20, "{usage:?}");
+        assert!(usage.most_bytes >= usage.last_bytes && usage.last_bytes > 1 << 16, "{usage:?}");
 
         let mut child = std::process::Command::new("true").spawn().unwrap();
         // The child stays a zombie until `wait`, so this loop ends only if a zombie has no usage.
