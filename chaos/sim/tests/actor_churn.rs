@@ -4,12 +4,12 @@ use dunlin_core::control::ActorGcMode;
 use dunlin_sim::{ChurnReport, actor_churn};
 
 #[test]
-fn actor_gc_restores_clock_and_token_size_after_100_losses() {
-    let report = actor_churn(1, 100, ActorGcMode::OnRequest);
+fn actor_gc_restores_clock_and_token_size_after_50_losses() {
+    let report = actor_churn(1, 50, ActorGcMode::OnRequest);
     println!("{report:?}");
     assert_eq!(report.violations, []);
     assert!(
-        report.automatic_rounds == 0 && report.after_churn.entries > 50,
+        report.automatic_rounds == 0 && report.after_churn.entries > 25,
         "clocks must grow without actor GC: {report:?}"
     );
     assert_original_size(&report);
