@@ -128,6 +128,8 @@ fn run(
 fn response(read: Result<Record, ReadError>) -> StoreResponse {
     match read {
         Ok(record) => StoreResponse::Read(Arc::new(record)),
+        // Compaction has moved the record since the read was queued. The core reads it again.
+        Err(ReadError::Corrupt { reason: ReadError::NO_SEGMENT, .. }) => StoreResponse::ReadFailed,
         Err(error) => {
             tracing::error!(%error, "cannot read a record");
             StoreResponse::ReadFailed

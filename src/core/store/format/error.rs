@@ -87,3 +87,9 @@ pub enum ReadError {
         reason: &'static str,
     },
 }
+
+impl ReadError {
+    /// The reason in [`ReadError::Corrupt`] if the store has no such segment. After a compaction this is harmless, and
+    /// the caller looks up the record's new location.
+    pub const NO_SEGMENT: &str = "segment does not exist";
+}

@@ -77,7 +77,7 @@ impl MemoryIndex {
         }
         let locations = self.new_records(source, segment, definition.prefix())?;
         let Some(last) = locations.last() else { return Ok(index) };
-        let missing = ReadError::Corrupt { location: *last, reason: "segment does not exist" };
+        let missing = ReadError::Corrupt { location: *last, reason: ReadError::NO_SEGMENT };
         let open = source.reader.file(segment.number())?.ok_or(missing)?;
         let mut window = Window::new(source.disk, &*open.file, u64::from(last.offset) + u64::from(last.length));
         for location in locations {

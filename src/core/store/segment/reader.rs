@@ -151,7 +151,7 @@ impl<D: Disk> Reader<D> {
         if location.length as usize > MAX_FRAME_BYTES {
             return Err(corrupt("length exceeds the maximum frame size"));
         }
-        let OpenSegment { file, generation } = self.file(location.segment)?.ok_or(corrupt("segment does not exist"))?;
+        let OpenSegment { file, generation } = self.file(location.segment)?.ok_or(corrupt(ReadError::NO_SEGMENT))?;
         let bytes = self.frame_bytes(&file, location).map_err(ReadError::Disk)?;
         Ok((generation, bytes))
     }
