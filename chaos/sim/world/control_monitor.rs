@@ -22,7 +22,7 @@ pub(crate) struct ControlMonitor {
 pub(super) enum Removal {
     /// The node was declared dead. Writes that only this node has acknowledged since then are lost.
     DeclaredDead,
-    /// The node was restored from a backup that was taken before it left the cluster.
+    /// The node was restored from a backup or snapshot that was taken before it left the cluster.
     RestoredAfterLeaving,
 }
 
@@ -73,7 +73,7 @@ impl ControlMonitor {
                 cx.count("layout: dead node restarted and was rejected");
                 Some(Removal::DeclaredDead)
             }
-            None if node.metadata.layouts().is_recovering() => {
+            None if node.metadata.layouts().is_recovering() || node.metadata.was_rolled_back() => {
                 cx.count("backup: restored on a node that had left");
                 Some(Removal::RestoredAfterLeaving)
             }
