@@ -7,6 +7,10 @@ use crate::node::local::{LocalStore, Merge, MergeOrigin};
 use crate::replication::{Message, ReadTally, ReplicateRequest};
 use crate::ring::PartitionId;
 
+/// A download can be much faster than the local disk. Beyond this many unsynced chunks, the repair of further ones is
+/// left to anti-entropy.
+const MAX_UNSYNCED_REPAIRS: usize = 8;
+
 /// Sends the merged result of a read to each owner whose live versions differed from it. No acknowledgement is
 /// requested.
 ///
@@ -22,6 +26,9 @@ pub(super) fn repair_stale_replicas(
 ) {
     let mut stale = tally.stale_nodes();
     stale.retain(|node| cx.view.layouts.is_replica(partition, *node));
+    if key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_REPAIRS {
+        stale.retain(|node| *node != cx.me.node);
+    }
     if stale.is_empty() {
         return;
     }

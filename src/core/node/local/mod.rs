@@ -354,6 +354,11 @@ impl LocalStore {
         !self.awaits_rotation && epoch_is_live && ownership_is_known && is_checked && self.accepts_writes(cx, partition)
     }
 
+    /// Returns the number of internal objects, such as chunks, that are held in memory until they are durable.
+    pub(crate) fn unsynced_internal(&self) -> usize {
+        self.appended_keys().flatten().filter(|key| key.is_internal()).count()
+    }
+
     /// Returns whether this node may create a version with `content`. A chunk list needs a complete primary on which
     /// its upload is still open (open-upload rule).
     pub(crate) fn may_create(&self, cx: &Context, partition: PartitionId, content: &NewContent) -> bool {

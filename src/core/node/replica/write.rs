@@ -105,8 +105,7 @@ fn admit(
     if is_obsolete(cx, from, *layout) {
         return Err(Refusal::NotOwner);
     }
-    let unsynced_internal = || store.appended_keys().flatten().filter(|key| key.is_internal()).count();
-    if key.is_internal() && unsynced_internal() >= MAX_UNSYNCED_INTERNAL {
+    if key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_INTERNAL {
         return Err(Refusal::Overloaded);
     }
     if request.is_some() {
