@@ -133,7 +133,7 @@ impl LargeValues {
 
     /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
     pub fn writer(&self, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
-        ChunkWriter::new(upload.writer(w), Arc::clone(&self.chunk_writes), self.metrics.clone())
+        ChunkWriter::new(upload.writer(w), self.store.clone(), Arc::clone(&self.chunk_writes), self.metrics.clone())
     }
 
     /// Joins the parts of an upload and writes the value, or returns the outcome of the request that did. `prepare`

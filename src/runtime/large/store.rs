@@ -26,6 +26,10 @@ impl ClusterStore {
         ClusterStore { timeout_ms, ..self.clone() }
     }
 
+    pub(super) fn key_commands(&self) -> u64 {
+        self.core.key_commands()
+    }
+
     pub(super) fn holds_internal_keys(&self) -> bool {
         self.core.status().holdings.iter().any(|partition| partition.internal_keys > 0)
     }

@@ -9,10 +9,40 @@ use crate::runtime::service::ServiceError;
 use crate::runtime::telemetry::metrics::LargeValueMetrics;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
 /// The size of a chunk in bytes.
 pub const CHUNK_BYTES: usize = MAX_INLINE_VALUE_BYTES;
+
+/// How often a writer checks whether the node serves other requests.
+const TRAFFIC_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The lowest rate of other requests, per second, for which a writer slows down.
+const MIN_TRAFFIC_RATE: f64 = 20.0;
+
+/// Longest pause after a chunk.
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
+/// Tells whether the node serves requests for small values.
+#[derive(Debug)]
+struct OtherTraffic {
+    store: ClusterStore,
+    /// The time of the last check, and the count of commands then.
+    checked: (Instant, u64),
+    is_present: bool,
+}
+
+impl OtherTraffic {
+    fn is_present(&mut self) -> bool {
+        let (elapsed, commands) = (self.checked.0.elapsed(), self.store.key_commands());
+        if elapsed >= TRAFFIC_INTERVAL {
+            self.is_present = (commands - self.checked.1) as f64 >= MIN_TRAFFIC_RATE * elapsed.as_secs_f64();
+            self.checked = (Instant::now(), commands);
+        }
+        self.is_present
+    }
+}
 
 /// Stores the bytes of one request as a part.
 #[derive(Debug)]
@@ -20,6 +50,7 @@ pub struct ChunkWriter {
     writer: PartWriter<ClusterStore>,
     /// One permit for each chunk that the node is writing.
     permits: Arc<Semaphore>,
+    traffic: OtherTraffic,
     metrics: LargeValueMetrics,
 }
 
@@ -28,8 +59,14 @@ pub struct ChunkWriter {
 pub struct StreamedUpload(pub(super) Upload<ClusterStore>);
 
 impl ChunkWriter {
-    pub(super) fn new(writer: PartWriter<ClusterStore>, permits: Arc<Semaphore>, metrics: LargeValueMetrics) -> Self {
-        ChunkWriter { writer, permits, metrics }
+    pub(super) fn new(
+        writer: PartWriter<ClusterStore>,
+        store: ClusterStore,
+        permits: Arc<Semaphore>,
+        metrics: LargeValueMetrics,
+    ) -> Self {
+        let traffic = OtherTraffic { checked: (Instant::now(), store.key_commands()), store, is_present: false };
+        ChunkWriter { writer, permits, traffic, metrics }
     }
 
     /// Starts to write the next chunk. All but the last must have [`CHUNK_BYTES`] bytes.
@@ -39,7 +76,14 @@ impl ChunkWriter {
         }
         let permit = self.writer.alongside(Arc::clone(&self.permits).acquire_owned()).await?;
         self.metrics.received_bytes.inc_by(chunk.len() as u64);
-        Ok(self.writer.write(chunk, permit.map_err(|_| ServiceError::ShuttingDown)?).await?)
+        let started = Instant::now();
+        self.writer.write(chunk, permit.map_err(|_| ServiceError::ShuttingDown)?).await?;
+        // Small writes share the log with chunks, so a saturated disk would delay each of them by the whole backlog.
+        if self.traffic.is_present() {
+            self.writer.flush().await?;
+            tokio::time::sleep(started.elapsed().min(MAX_PAUSE)).await;
+        }
+        Ok(())
     }
 
     /// Awaits `other` while the writes continue. Waiting in any other way would hold up the writes of other requests.

@@ -7,6 +7,7 @@ use crate::replication::{
 };
 use crate::runtime::telemetry::status::ClusterStatus;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -43,6 +44,7 @@ pub struct CoreHandle {
     sharding: Sharding,
     status: watch::Receiver<Arc<ClusterStatus>>,
     consistency: ConsistencyMap,
+    key_commands: Arc<AtomicU64>,
 }
 
 impl CoreHandle {
@@ -57,7 +59,18 @@ impl CoreHandle {
         sharding: Sharding,
         status: watch::Receiver<Arc<ClusterStatus>>,
     ) -> CoreHandle {
-        CoreHandle { commands: commands.into(), sharding, status, consistency: ConsistencyMap::default() }
+        CoreHandle {
+            commands: commands.into(),
+            sharding,
+            status,
+            consistency: ConsistencyMap::default(),
+            key_commands: Arc::default(),
+        }
+    }
+
+    /// Returns the number of commands for clients' keys that this node has submitted.
+    pub(crate) fn key_commands(&self) -> u64 {
+        self.key_commands.load(Ordering::Relaxed)
     }
 
     /// Sets the map of strong keys. Without it, all keys count as eventual.
@@ -107,6 +120,7 @@ impl CoreHandle {
         if impossible(command.options.r) || impossible(command.options.w) {
             return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
         }
+        self.key_commands.fetch_add(u64::from(!command.key.is_internal()), Ordering::Relaxed);
         let lost = match command.operation {
             Operation::Get => Self::read_lost,
             Operation::Write { .. } => Self::write_lost,
