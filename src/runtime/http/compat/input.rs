@@ -102,7 +102,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Ignoring the header would apply a write at once that its sender expects to commit later.
+/// Rejects a request with `Dunlin-Transaction`. Otherwise its write would take effect before the commit.
 fn reject_transaction(request: &ApiRequest) -> Result<(), Problem> {
     if request.head.headers.contains_key(TRANSACTION) {
         return Err(Problem::invalid_parameter("Dunlin-Transaction", "is not supported under /compat", &["/kv"]));
