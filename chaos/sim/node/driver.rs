@@ -84,6 +84,10 @@ impl Driver {
         &mut self.log
     }
 
+    pub(super) fn has_unstored_writes(&self) -> bool {
+        self.log.has_unstored_writes()
+    }
+
     pub(crate) fn tick(&mut self) -> &mut Timer {
         &mut self.tick
     }

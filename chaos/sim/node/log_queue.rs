@@ -5,7 +5,7 @@ use crate::machine::{AppendResult, Process, RotationResult};
 use dunlin_core::base::Random;
 use dunlin_core::causal::Actor;
 use dunlin_core::node::StoreResponse;
-use dunlin_core::store::Record;
+use dunlin_core::store::{Body, Record};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Appends and actor rotations that have not reached the log, in the order in which the core requested them.
@@ -19,6 +19,8 @@ pub(crate) struct LogQueue {
     rejected: Vec<(usize, u64)>,
     /// Whether a flush is scheduled or in progress.
     flushing: bool,
+    /// The number of coordinated writes whose record is queued or has failed.
+    unstored_writes: usize,
 }
 
 enum Entry {
@@ -41,6 +43,7 @@ pub(crate) enum FlushResult {
 impl LogQueue {
     /// Queues an append. Returns `false` if it is rejected because an earlier append of the shard has failed.
     pub(super) fn push_append(&mut self, shard: usize, id: u64, record: Record) -> bool {
+        self.unstored_writes += usize::from(is_coordinated_write(&record));
         let accepted = !self.failed_shards.contains(&shard);
         if accepted {
             self.entries.push_back(Entry::Append { shard, id, record: Box::new(record) });
@@ -48,6 +51,10 @@ impl LogQueue {
             self.rejected.push((shard, id));
         }
         accepted
+    }
+
+    pub(super) fn has_unstored_writes(&self) -> bool {
+        self.unstored_writes > 0
     }
 
     pub(super) fn push_rotation(&mut self, actor: Actor) {
@@ -95,6 +102,7 @@ impl LogQueue {
         let (ids, records): (Vec<_>, Vec<_>) = self.entries.drain(..length).filter_map(Entry::into_append).unzip();
         match process.append(&records) {
             AppendResult::Durable(locations) => {
+                self.unstored_writes -= records.iter().filter(|record| is_coordinated_write(record)).count();
                 let responses = ids
                     .into_iter()
                     .zip(locations)
@@ -115,6 +123,10 @@ impl LogQueue {
         batch.extend(failed.into_iter().filter_map(Entry::into_append).map(|(id, _)| id));
         batch.into_iter().map(|(shard, id)| (shard, id, StoreResponse::AppendFailed)).collect()
     }
+}
+
+fn is_coordinated_write(record: &Record) -> bool {
+    matches!(record.body, Body::Object { allocated: Some(_), .. })
 }
 
 impl Entry {

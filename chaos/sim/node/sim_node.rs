@@ -55,6 +55,8 @@ pub(crate) struct SimNode {
     driver: Option<Driver>,
     paused_until: Time,
     death: Option<Death>,
+    /// Whether an earlier process exited with coordinated writes that were not in its log.
+    lost_writes: bool,
 }
 
 impl SimNode {
@@ -70,6 +72,7 @@ impl SimNode {
             driver: None,
             paused_until: Time(0),
             death: None,
+            lost_writes: false,
         }
     }
 
@@ -108,6 +111,12 @@ impl SimNode {
     /// Returns the view of the node's control plane, if it is running one.
     pub(crate) fn view(&self) -> Option<&View> {
         self.control().map(|control| &**control.view())
+    }
+
+    /// Returns whether a write that this node coordinated has not reached its log. If no peer has it either, its dot
+    /// remains a gap in all clocks.
+    pub(crate) fn has_lost_writes(&self) -> bool {
+        self.lost_writes || self.driver().is_some_and(Driver::has_unstored_writes)
     }
 
     pub(crate) fn paused_until(&self) -> Time {
@@ -153,6 +162,7 @@ impl SimNode {
     /// Drops the process with its queued appends. Returns `false` if none was running.
     pub(crate) fn stop(&mut self, cx: &mut Context) -> bool {
         let Some(driver) = self.driver.take() else { return false };
+        self.lost_writes |= driver.has_unstored_writes();
         driver.unfinished_steps().for_each(|step| cx.count(&format!("{step}, then process exit")));
         cx.record(self.index, "process exit", self.boot, 0);
         self.paused_until = Time(0);

@@ -24,7 +24,10 @@ pub(super) fn check(world: &mut World) -> Vec<Violation> {
     let layout = nodes.newest_layout();
     let partitions: Vec<_> = layout.partitioning.all().map(|partition| replicas(nodes, &layout, partition)).collect();
     // A node that leaves can take the only copy of an unacknowledged write with it.
-    let has_gaps = nodes.disk_losses() > 0 || config.layout_changes.is_some() || world.clients.oracle().has_gaps();
+    let has_gaps = nodes.disk_losses() > 0
+        || config.layout_changes.is_some()
+        || world.clients.oracle().has_gaps()
+        || nodes.iter().any(SimNode::has_lost_writes);
     let residual = if has_gaps { ResidualContexts::Allowed } else { ResidualContexts::Forbidden };
 
     let mut violations = check_converged(&partitions, &hints, residual);

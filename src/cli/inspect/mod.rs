@@ -201,9 +201,6 @@ fn describe_inconsistency(found: &Inconsistency) -> String {
         Inconsistency::Clock { partition, dot } => {
             format!("the clock of partition {} does not contain the live dot {dot}", partition.0)
         }
-        Inconsistency::Counter { partition } => {
-            format!("the counter of partition {} is lower than a dot that this node has already allocated", partition.0)
-        }
         Inconsistency::Hint { sequence } => format!("pending hint {} has no record", sequence.0),
     }
 }

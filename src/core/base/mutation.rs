@@ -30,7 +30,6 @@ macro_rules! mutations {
 }
 
 mutations! {
-    SendBeforeDurable: "send-before-durable", "durable-state rule", Seeds;
     ReadPendingClock: "read-pending-clock", "durable-state rule", Seeds;
     ClockNewerThanObject: "clock-newer-than-object", "durable-state rule", Seeds;
     ReportPendingClock: "report-pending-clock", "durable-state rule", Seeds;
@@ -41,6 +40,7 @@ mutations! {
     IgnoreAbsentKeys: "ignore-absent-keys", "absent-key rule", Seeds;
     ContextCoversSiblings: "context-covers-siblings", "write-context rule", Seeds;
     FailOnlyOneAppend: "fail-only-one-append", "failed-append rule", Seeds;
+    AbortSentDots: "abort-sent-dots", "failed-append rule", Seeds;
     FailedAppendKeepsSessions: "failed-append-keeps-sessions", "failed-append rule", Seeds;
     DropHintUndelivered: "drop-hint-undelivered", "hint-retention rule", Seeds;
     KeepActorAtStart: "keep-actor-at-start", "unique-dot rule", Seeds;

@@ -331,7 +331,7 @@ impl Shard {
         match commit.completion {
             Completion::Vote(caller, phase) => strong::on_vote_durable(cx, store, commit.partition, caller, phase),
             Completion::None => {}
-            Completion::Write(id) => self.coordinator.on_write_durable(cx, store, id),
+            Completion::Write(id) => self.coordinator.on_write_durable(cx, store, id, &self.replica.rebuilt(cx)),
             Completion::Acknowledge(ack) => self.replica.acknowledge(cx, ack),
             Completion::Join(id) => self.sessions.on_joined(cx, store, &self.rebalance, id),
             Completion::HintDelivered => cx.emit(NodeEvent::HintDelivered),
@@ -352,7 +352,7 @@ impl Shard {
         for (record, completion) in failed {
             self.handoff.on_append_failed(store, &record);
             match completion {
-                Completion::Write(id) => self.coordinator.fail_write(cx, id, Failure::DiskFull),
+                Completion::Write(id) => self.coordinator.on_append_failed(cx, store, id),
                 Completion::Vote(caller, _) => strong::on_vote_failed(cx, caller),
                 Completion::Acknowledge(ack) => refuse(cx, ack, Refusal::DiskFull),
                 Completion::None | Completion::Join(_) | Completion::HintDelivered | Completion::HintMerged(_) => {}

@@ -30,8 +30,8 @@ pub struct ReplicaState {
 pub enum ResidualContexts {
     /// No data was lost, so every dot that a client observed still exists.
     Forbidden,
-    /// A dot that a client observed may have been lost. It remains a gap in all clocks until actor GC (actor-GC rule),
-    /// and the replicas that received the client's context keep the key.
+    /// A dot that a client or a peer observed may have been lost. It remains a gap in all clocks until actor GC
+    /// (actor-GC rule), and the replicas that received it in a context keep the key.
     Allowed,
 }
 

@@ -35,6 +35,7 @@ pub(super) struct Copies {
     sloppiness: Sloppiness,
     /// Whether the coordinator stores the write as an owner or as a fallback. Fixed when the write starts.
     role: CopyKind,
+    is_sent: bool,
     tally: WriteTally,
     /// The other owners that have not acknowledged the write.
     missing: NodeMap<HintState>,
@@ -56,6 +57,12 @@ enum HintState {
 }
 
 impl NewVersion {
+    /// Returns whether the chunk collector reads this version. It must then be durable before it is sent, because the
+    /// collector assumes that some primary has every version that is in transit (chunk-collection rule).
+    pub(super) fn is_seen_by_collector(&self) -> bool {
+        self.key.is_internal() || self.state.versions.iter().any(|version| version.content.is_chunked())
+    }
+
     fn message(&self, cx: &Context, request: RequestId, hint_for: Vec<NodeId>) -> Message {
         let (key, state, layout) = (self.key.clone(), self.state.clone(), cx.view.layouts.newest().version);
         Message::Replicate(ReplicateRequest {
@@ -87,6 +94,7 @@ impl Copies {
             started: cx.now.time,
             sloppiness,
             role: if replicas.contains(&cx.me.node) { CopyKind::Primary } else { CopyKind::Hint },
+            is_sent: false,
             tally,
             missing: replicas
                 .into_iter()
@@ -107,6 +115,15 @@ impl Copies {
         &self.tally
     }
 
+    pub(super) fn is_sent(&self) -> bool {
+        self.is_sent
+    }
+
+    /// Returns whether this node is an owner, and another owner that needs the write is up.
+    pub(super) fn has_live_peer(&self, cx: &Context) -> bool {
+        self.role == CopyKind::Primary && self.missing.keys().any(|node| cx.view.is_up(*node))
+    }
+
     /// Returns the other owners that have not acknowledged the write.
     pub(super) fn missing(&self) -> Vec<NodeId> {
         self.missing.keys().copied().collect()
@@ -117,14 +134,14 @@ impl Copies {
         self.role == CopyKind::Hint || self.missing.values().all(|hint| *hint == HintState::Stored)
     }
 
-    /// Counts the coordinator's own durable copy.
-    pub(super) fn count_local(&mut self, cx: &Context) {
+    /// Counts the coordinator's own durable copy. A node in `rebuilt` may have acknowledged the write, lost its disk and
+    /// bootstrapped from this node before that copy was durable (acknowledgement-counting rule).
+    pub(super) fn count_local(&mut self, cx: &Context, rebuilt: &[(NodeId, Actor)]) {
         if self.role == CopyKind::Hint {
             self.tally.add_fallback(cx.me.node, self.missing.keys().copied());
         }
-        // No rebuilt nodes are listed: no peer has acknowledged yet, and a node that bootstraps later receives the
-        // write.
-        self.tally.acknowledge(cx.me.node, cx.me.actor, self.role, &[]);
+        // A node that bootstraps from now on receives the write, so the list matters only if it was sent earlier.
+        self.tally.acknowledge(cx.me.node, cx.me.actor, self.role, if self.is_sent { rebuilt } else { &[] });
     }
 
     /// Stops counting a local copy that was stored under an earlier actor.
@@ -132,8 +149,11 @@ impl Copies {
         self.tally.actor_rotated(cx.me.node, cx.me.actor);
     }
 
-    /// Sends the write to the primaries that are up, and hints for those that are down.
+    /// Sends the write to the primaries that are up, and hints for those that are down. Later calls do nothing.
     pub(super) fn send(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion) {
+        if std::mem::replace(&mut self.is_sent, true) {
+            return;
+        }
         if self.role == CopyKind::Primary {
             let (up, down): (Nodes, Nodes) = self.missing.keys().copied().partition(|node| cx.view.is_up(*node));
             up.iter().for_each(|node| cx.peers.on_request(*node, cx.now.time));

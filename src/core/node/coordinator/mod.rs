@@ -15,6 +15,7 @@ pub(crate) use listing::{ListingContext, Listings};
 
 use crate::base::limits::MAX_OPEN_COMMANDS;
 use crate::base::{Key, Mutation, NodeId, broken};
+use crate::causal::Actor;
 use crate::control::ActorGcMode;
 use crate::node::context::{Context, CoordinatorTimer, DiskSpace, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
@@ -168,7 +169,7 @@ impl Coordinator {
 
     /// Ends a write with a failure. If the cause is local to this node, a client's write is forwarded to another
     /// primary instead.
-    pub(crate) fn fail_write(&mut self, cx: &mut Context, id: WriteId, failure: Failure) {
+    fn fail_write(&mut self, cx: &mut Context, id: WriteId, failure: Failure) {
         let Some(write) = self.remove_write(cx, id) else { return };
         let Some(origin) = write.origin() else { return };
         if matches!(failure, Failure::NotReady | Failure::DiskFull)
@@ -282,12 +283,26 @@ impl Coordinator {
         self.step_write(cx, id, |write, cx, clock| write.append(cx, store, clock, base));
     }
 
-    /// Continues a write whose local copy has become durable.
-    pub(crate) fn on_write_durable(&mut self, cx: &mut Context, store: &mut LocalStore, id: WriteId) {
+    /// Continues a write whose local copy has become durable. `rebuilt` lists the peers that have recently bootstrapped
+    /// from this node, with their new actors.
+    pub(crate) fn on_write_durable(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        id: WriteId,
+        rebuilt: &[(NodeId, Actor)],
+    ) {
         self.step_write(cx, id, |write, cx, _| {
-            write.on_durable(cx, store);
+            write.on_durable(cx, store, rebuilt);
             Ok(())
         });
+        if !rebuilt.is_empty() {
+            self.recheck(cx, id);
+        }
+    }
+
+    pub(crate) fn on_append_failed(&mut self, cx: &mut Context, store: &mut LocalStore, id: WriteId) {
+        self.step_write(cx, id, |write, cx, _| write.on_append_failed(cx, store));
     }
 
     pub(crate) fn on_replicate_response(

@@ -4,8 +4,9 @@
 //! ReadingContexts -> Loading -> Appending -> Replicating -> Finished
 //! ```
 //!
-//! The client gets its response during `Replicating`, once W copies are durable. The write then stays open until every
-//! primary has either a copy or a hint.
+//! Replication usually starts with `Appending`, so that all copies are synced at the same time. The client gets its
+//! response during `Replicating`, once W copies are durable. The write then stays open until every primary has either a
+//! copy or a hint.
 
 use super::context_read::{ContextProgress, ContextRead};
 use super::copies::{Copies, NewVersion};
@@ -50,7 +51,7 @@ enum Phase {
     ReadingContexts(ContextRead),
     /// Waiting for the local store to read the key. Holds the contexts that were received.
     Loading(ReadTally),
-    /// Waiting for the local record to become durable. The version must not leave the node before then.
+    /// Waiting for the local record to become durable. Peers may already be acknowledging their copies.
     Appending(NewVersion, WriteResult),
     /// Waiting for the other copies. The result is `None` once it has been sent.
     Replicating(NewVersion, Option<WriteResult>),
@@ -245,10 +246,11 @@ impl Write {
         context.insert(dot);
         let result = WriteResult { created, context, live, acks: 0, replicas: 0, hinted: 0, written_at, expires_at };
         let version = NewVersion { key: self.key.clone(), dot, state: alone.unwrap_or_else(|| state.clone()) };
-        if broken(Mutation::SendBeforeDurable) {
+        self.append_record(cx, store, state, dot, previous);
+        if self.copies.has_live_peer(cx) && !version.is_seen_by_collector() {
+            store.mark_sent(self.partition);
             self.copies.send(cx, store, &version);
         }
-        self.append_record(cx, store, state, dot, previous);
         self.phase = Phase::Appending(version, result);
         Ok(())
     }
@@ -292,25 +294,42 @@ impl Write {
         store.append(cx, partition, Body::Hint(hint), completion);
     }
 
-    /// Counts the local copy, which is now durable, and sends the version to the other replicas.
-    pub(super) fn on_durable(&mut self, cx: &mut Context, store: &mut LocalStore) {
+    /// Counts the local copy, which is now durable, and sends the version if that has not happened yet. `rebuilt` is
+    /// the list that an acknowledgement of this node would carry.
+    pub(super) fn on_durable(&mut self, cx: &mut Context, store: &mut LocalStore, rebuilt: &[(NodeId, Actor)]) {
+        if let Phase::Appending(version, _) = &self.phase {
+            self.copies.count_local(cx, rebuilt);
+            cx.traces.on_local_write(self.id, cx.now.time);
+            self.copies.send(cx, store, version);
+        }
+        self.end_append(cx);
+    }
+
+    /// Fails the write if its dot was aborted. Otherwise peers may have it, so it continues without a local copy
+    /// (failed-append rule).
+    pub(super) fn on_append_failed(&mut self, cx: &mut Context, store: &mut LocalStore) -> Result<(), Failure> {
+        if let Phase::Appending(version, _) = &self.phase
+            && store.replica(self.partition).is_aborted(version.dot)
+        {
+            return Err(Failure::DiskFull);
+        }
+        self.end_append(cx);
+        Ok(())
+    }
+
+    fn end_append(&mut self, cx: &mut Context) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Finished) {
-            Phase::Appending(version, result) => {
-                self.copies.count_local(cx);
-                cx.traces.on_local_write(self.id, cx.now.time);
-                if !broken(Mutation::SendBeforeDurable) {
-                    self.copies.send(cx, store, &version);
-                }
-                Phase::Replicating(version, Some(result))
-            }
+            Phase::Appending(version, result) => Phase::Replicating(version, Some(result)),
             other => other,
         };
         self.check_quorum(cx);
     }
 
-    /// Runs `step` if the write is being replicated.
+    /// Runs `step` if the version has been sent.
     pub(super) fn with_copies(&mut self, cx: &mut Context, step: impl FnOnce(&mut Copies, &mut Context, &NewVersion)) {
-        if let Phase::Replicating(version, _) = &self.phase {
+        if let Phase::Appending(version, _) | Phase::Replicating(version, _) = &self.phase
+            && self.copies.is_sent()
+        {
             step(&mut self.copies, cx, version);
         }
     }
@@ -372,15 +391,10 @@ impl Write {
 
     /// Rebuilds the command of a failed write for another coordinator, with the remaining timeout.
     ///
-    /// Returns `None` if the value was already moved into a version, or if more than half of the timeout has passed. A
+    /// Returns `None` if the version was already created, or if more than half of the timeout has passed. A
     /// late retry would likely turn a definite failure into an unknown outcome.
     pub(super) fn into_retry(self, now: Time) -> Option<Command> {
-        let is_intact = match &self.phase {
-            Phase::ReadingContexts(_) | Phase::Loading(_) => true,
-            // Only a delete can be repeated. A put without its value would become a delete.
-            Phase::Appending(_, result) => result.live.is_empty(),
-            Phase::Replicating(..) | Phase::Finished => false,
-        };
+        let is_intact = matches!(self.phase, Phase::ReadingContexts(_) | Phase::Loading(_));
         let timeout_ms = self.deadline.since(now).as_millis() as u64;
         let Write { key, content, seen, condition, options, .. } = self;
         let operation = Operation::Write { content, seen, condition };

@@ -379,6 +379,11 @@ impl LocalStore {
         self.replicas.get_or_create(partition).allocate(cx.me.actor)
     }
 
+    /// Records that a peer receives pending state of a partition, which may include any dot allocated so far.
+    pub(crate) fn mark_sent(&mut self, partition: PartitionId) {
+        self.replicas.get_or_create(partition).mark_sent();
+    }
+
     /// Appends a record that does not belong to a key. It is part of the pending state from now on.
     pub(crate) fn append(&mut self, cx: &mut Context, partition: PartitionId, body: Body, completion: Completion) {
         self.append_over(cx, partition, body, PreviousEntry::default(), completion);

@@ -14,8 +14,8 @@ use std::hint::black_box;
 
 /// One partition's durable and pending state (durable-state rule).
 ///
-/// The *durable* state is the table. Every object and clock that leaves the node is taken from it. The *pending* state
-/// also includes the appends in flight. Updates build on it.
+/// The *durable* state is the table. Every response and clock report is taken from it. The *pending* state also
+/// includes the appends in flight. Updates build on it, and a coordinator replicates their result.
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
     table: PartitionTable,
@@ -26,6 +26,8 @@ pub(crate) struct Replica {
     appends: usize,
     /// The highest dot counter allocated, durable or not.
     allocated: u64,
+    /// The value of `allocated` when pending state was last sent to a peer. Only higher dots can be aborted.
+    sent: u64,
     /// Dots of failed appends that are not yet recorded as aborted (failed-append rule).
     aborted: DotSet,
     versions: VersionCache,
@@ -230,11 +232,20 @@ impl Replica {
         Body::Object { key, object, dots, allocated }
     }
 
-    /// Allocates the next dot. After a crash, a dot that never became durable is allocated again. That is safe because
-    /// it never left the node.
+    /// Allocates the next dot. It may reach a peer without becoming durable here, which is safe because the node takes
+    /// a new actor after a crash (unique-dot rule).
     pub(super) fn allocate(&mut self, actor: Actor) -> Dot {
         self.allocated += 1;
         Dot { actor, counter: self.allocated }
+    }
+
+    pub(super) fn mark_sent(&mut self) {
+        self.sent = self.allocated;
+    }
+
+    /// Returns whether `dot` belongs to the appends that have just failed, and cannot have reached a peer.
+    pub(crate) fn is_aborted(&self, dot: Dot) -> bool {
+        self.aborted.contains(dot)
     }
 
     /// Takes the dots of failed appends, which must be recorded before another dot is allocated.
@@ -245,7 +256,7 @@ impl Replica {
     /// Restarts the dot counter for a new actor. The old actor's aborted dots remain gaps in the clock.
     pub(super) fn reset_counter(&mut self) {
         self.table.allocated = 0;
-        self.allocated = 0;
+        (self.allocated, self.sent) = (0, 0);
         self.aborted = DotSet::EMPTY;
     }
 
@@ -314,8 +325,8 @@ impl Replica {
         self.update_readable();
     }
 
-    /// Discards the pending state after a failed append. Its dots are aborted and never allocated again (failed-append
-    /// rule).
+    /// Discards the pending state after a failed append. Its dots are never allocated again, and are aborted unless a
+    /// peer may have them (failed-append rule).
     pub(super) fn roll_back(&mut self, actor: Actor) {
         if self.corruption == Corruption::Resetting {
             self.corruption = Corruption::Found;
@@ -325,7 +336,8 @@ impl Replica {
         self.pending_clock = self.table.clock.clone();
         self.pending_vote = self.table.vote.clone();
         let mut lost = Intervals::default();
-        lost.insert_range(self.table.allocated + 1, self.allocated);
+        let sent = if broken(Mutation::AbortSentDots) { 0 } else { self.sent };
+        lost.insert_range(self.table.allocated.max(sent) + 1, self.allocated);
         self.aborted = DotSet::default();
         self.aborted.insert_all(actor, &lost);
     }

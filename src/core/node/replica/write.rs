@@ -71,13 +71,15 @@ impl ReplicaService {
         if cx.view.layouts.declared_dead(ack.to) {
             return refuse(cx, ack, Refusal::NotOwner);
         }
+        let reply = StoreReply::Durable { actor: ack.actor, rebuilt: self.rebuilt(cx) };
+        cx.send(&[ack.to], Message::ReplicateResponse { request, reply });
+    }
+
+    /// Returns the peers that have recently bootstrapped from this node, with their new actors.
+    pub(crate) fn rebuilt(&mut self, cx: &Context) -> Vec<(NodeId, Actor)> {
         // No write outlives the maximum timeout, so older entries cannot affect any quorum.
         self.rebuilt.retain(|_, (_, at)| cx.now.time.since(*at) <= Duration::from_millis(MAX_TIMEOUT_MS));
-        let rebuilt = self.rebuilt.iter().map(|(node, (actor, _))| (*node, *actor)).collect();
-        cx.send(
-            &[ack.to],
-            Message::ReplicateResponse { request, reply: StoreReply::Durable { actor: ack.actor, rebuilt } },
-        );
+        self.rebuilt.iter().map(|(node, (actor, _))| (*node, *actor)).collect()
     }
 
     /// Records a bootstrapping peer's actor. Must be called before any data is served to that peer.

@@ -250,8 +250,10 @@ fn complete_replica_does_not_get_the_watermark_from_a_full_sync() {
     let scene = &mut gc.scene;
     let [a, b, c] = scene.primaries();
     // An aborted dot belongs to no key, so a replica that lacks it needs a full sync.
-    scene.command(a, put("k", "2").with_context(&DotSet::EMPTY));
+    [b, c].into_iter().for_each(|peer| scene.down(a, peer));
+    scene.command(a, put("k", "2").with_context(&DotSet::EMPTY).with(|own| own.w = Quorum::Count(1)));
     scene.fail_appends(a);
+    [b, c].into_iter().for_each(|peer| scene.up(a, peer));
     scene.command(a, put("k", "3").with_context(&DotSet::EMPTY));
     scene.flush(a);
     scene.isolate(a);

@@ -197,6 +197,30 @@ fn acknowledgement_from_a_lost_disk_does_not_count() {
     scene.assert_idle();
 }
 
+#[test]
+fn acknowledgement_does_not_count_after_a_bootstrap_that_missed_the_pending_write() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    written(scene.run(a, put("l", "0")));
+    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
+    scene.deliver(a, b);
+    scene.flush(b);
+    scene.deliver(b, a);
+    // `b` loses its disk and bootstraps from `a`, on which the write is not durable yet.
+    scene.wipe(b);
+    for _ in 0..4 {
+        scene.deliver(b, a);
+        scene.deliver(a, b);
+        scene.flush(b);
+    }
+    scene.flush(a);
+    assert_eq!(scene.outcome(request), None, "only one disk has the write");
+    scene.deliver(a, b);
+    scene.flush(b);
+    scene.deliver(b, a);
+    assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
+}
+
 /// The source keeps reporting the actor that it bootstrapped, although the node has rotated since.
 #[test]
 fn copy_under_an_actor_newer_than_the_bootstrapped_one_counts() {

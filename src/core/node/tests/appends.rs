@@ -1,13 +1,28 @@
-use super::scene::{CommandExt, Scene, delete, failure, get, put, values, written};
+use super::scene::{CommandExt, Scene, failure, get, put, values, written};
+use crate::base::NodeId;
 use crate::causal::DotSet;
-use crate::replication::{Failure, Message, Refusal, StoreReply};
+use crate::replication::{Command, Failure, Message, Quorum, Refusal, Sloppiness, StoreReply};
 use crate::store::Body;
+
+/// Returns a cluster whose first primary sees the others as down, so that its writes do not leave it.
+fn isolated() -> (Scene, [NodeId; 3]) {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    [b, c].into_iter().for_each(|peer| scene.down(a, peer));
+    (scene, [a, b, c])
+}
+
+/// Returns a put that supersedes nothing and needs one copy.
+fn sibling(value: &'static str) -> Command {
+    put("k", value)
+        .with_context(&DotSet::EMPTY)
+        .with(|own| (own.w, own.sloppiness) = (Quorum::Count(1), Sloppiness::Strict))
+}
 
 #[test]
 fn failed_append_fails_all_later_appends_once() {
-    let mut scene = Scene::of(3);
-    let [a, ..] = scene.primaries();
-    let requests = ["1", "2", "3"].map(|value| scene.command(a, put("k", value).with_context(&DotSet::EMPTY)));
+    let (mut scene, [a, ..]) = isolated();
+    let requests = ["1", "2", "3"].map(|value| scene.command(a, sibling(value)));
     scene.fail_appends(a);
     for request in requests {
         assert_eq!(failure(scene.outcome(request)), Failure::DiskFull);
@@ -17,28 +32,44 @@ fn failed_append_fails_all_later_appends_once() {
 }
 
 #[test]
-fn delete_is_forwarded_if_its_append_fails() {
+fn sent_write_continues_if_its_append_fails() {
     let mut scene = Scene::of(3);
-    let [a, ..] = scene.primaries();
+    let [a, b, _] = scene.primaries();
     let seen = written(scene.run(a, put("k", "1"))).context;
-    scene.run(a, put("k", "2").with_context(&DotSet::EMPTY));
-    let request = scene.command(a, delete("k").with_context(&seen));
+    let request = scene.command(a, put("k", "2").with_context(&seen));
     scene.fail_appends(a);
     scene.settle();
-    written(scene.outcome(request).unwrap());
-    assert_eq!(values(&scene.run(a, get("k"))), ["2"]);
+    assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
+    // An abort record would precede this write, and make the value look deleted.
+    written(scene.run(a, sibling("3")));
+    scene.anti_entropy();
+    assert_eq!(values(&scene.run(a, get("k"))), ["2", "3"]);
+    assert_eq!(scene.report(a).clock, scene.report(b).clock);
+}
+
+#[test]
+fn failed_write_has_an_unknown_outcome_if_a_later_write_has_sent_it() {
+    let (mut scene, [a, b, _]) = isolated();
+    let first = scene.command(a, sibling("1"));
+    scene.up(a, b);
+    scene.command(a, sibling("2"));
+    scene.fail_appends(a);
+    scene.settle();
+    scene.wait(2_000);
+    assert!(matches!(failure(scene.outcome(first)), Failure::OutcomeUnknown { .. }));
+    assert_eq!(values(&scene.run(b, get("k"))), ["1", "2"]);
 }
 
 #[test]
 fn aborted_dots_are_recorded_before_the_next_dot_is_allocated() {
-    let mut scene = Scene::of(3);
-    let [a, b, c] = scene.primaries();
-    scene.run(a, put("k", "1"));
-    scene.command(a, put("k", "2").with_context(&DotSet::EMPTY));
-    scene.command(a, put("k", "3").with_context(&DotSet::EMPTY));
+    let (mut scene, [a, b, c]) = isolated();
+    scene.run(a, sibling("1"));
+    scene.command(a, sibling("2"));
+    scene.command(a, sibling("3"));
     scene.fail_appends(a);
     let actor = scene.actor(a);
-    let next = scene.command(a, put("k", "4").with_context(&DotSet::EMPTY));
+    [b, c].into_iter().for_each(|peer| scene.up(a, peer));
+    let next = scene.command(a, sibling("4"));
     let bodies: Vec<Body> = scene.appended(a).into_iter().map(|record| record.body).collect();
     let [Body::Abort { dots, allocated: 3 }, Body::Object { allocated: Some(4), .. }] = &bodies[..] else {
         panic!("{bodies:?}")
@@ -53,13 +84,12 @@ fn aborted_dots_are_recorded_before_the_next_dot_is_allocated() {
 
 #[test]
 fn failed_abort_record_is_appended_again() {
-    let mut scene = Scene::of(3);
-    let [a, ..] = scene.primaries();
+    let (mut scene, [a, ..]) = isolated();
     for _ in 0..3 {
-        scene.command(a, put("k", "x").with_context(&DotSet::EMPTY));
+        scene.command(a, sibling("x"));
         scene.fail_appends(a);
     }
-    scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
+    scene.command(a, sibling("1"));
     scene.settle();
     assert_eq!(scene.report(a).clock.len(), 4);
     assert!(scene.report(a).clock.iter().all(|(_, counters)| counters.is_contiguous()));
@@ -67,17 +97,13 @@ fn failed_abort_record_is_appended_again() {
 
 #[test]
 fn write_after_a_failed_append_builds_on_the_durable_state() {
-    let mut scene = Scene::of(3);
-    let [a, ..] = scene.primaries();
-    scene.run(a, put("k", "1"));
-    scene.command(a, put("k", "2"));
-    scene.settle_without(&[]);
-    let lost = scene.command(a, put("k", "3").with_context(&DotSet::EMPTY));
+    let (mut scene, [a, ..]) = isolated();
+    scene.run(a, sibling("1"));
+    let lost = scene.command(a, sibling("2"));
     scene.fail_appends(a);
     assert_eq!(failure(scene.outcome(lost)), Failure::DiskFull);
-    assert_eq!(values(&scene.run(a, get("k"))), ["2"]);
-    scene.run(a, put("k", "4").with_context(&DotSet::EMPTY));
-    assert_eq!(values(&scene.run(a, get("k"))), ["2", "4"]);
+    scene.run(a, sibling("3"));
+    assert_eq!(values(&scene.run(a, get("k").with(|own| own.r = Quorum::Count(1)))), ["1", "3"]);
 }
 
 #[test]

@@ -62,11 +62,6 @@ pub enum Inconsistency {
         /// The dot of the live version.
         dot: Dot,
     },
-    /// The clock holds a local dot above the partition's counter, so that dot would be allocated twice.
-    Counter {
-        /// The affected partition.
-        partition: PartitionId,
-    },
     /// A pending hint has no record, or a hint record is missing from the checkpoint.
     Hint {
         /// The sequence number of the hint.
@@ -140,7 +135,6 @@ impl<'a, D: Disk> Audit<'a, D> {
         };
         audit.compare_checkpoint(&meta_state);
         audit.tails.iter().for_each(|tail| meta_state.apply(&tail.delta));
-        audit.check_counters(&meta_state);
         if coverage == KeyCoverage::Full {
             audit.check_current_records(&meta_state)?;
         }
@@ -273,15 +267,6 @@ impl<'a, D: Disk> Audit<'a, D> {
         let hints: Vec<Sequence> =
             replayed.hints.keys().filter(|hint| !checkpoint.hints.contains_key(hint)).copied().collect();
         hints.into_iter().for_each(|sequence| self.report(Inconsistency::Hint { sequence }));
-    }
-
-    fn check_counters(&mut self, meta_state: &MetaState) {
-        for (partition, meta) in &meta_state.partitions {
-            let highest = meta.clock.of(meta_state.actor).map_or(0, |own| own.highest());
-            if highest > meta.allocated {
-                self.report(Inconsistency::Counter { partition: *partition });
-            }
-        }
     }
 
     /// Reads the unsealed segments. Returns whether all of them could be decrypted.
@@ -594,13 +579,6 @@ mod tests {
         change_checkpoint(&disk, |meta_state| meta_state.partitions.get_mut(&PARTITION).unwrap().clock = less);
         let unknown = Inconsistency::Clock { partition: PARTITION, dot: dot(200) };
         assert_eq!(inconsistencies(&disk), [Inconsistency::Checkpoint { partition: PARTITION }, unknown]);
-    }
-
-    #[test]
-    fn detects_counter_below_local_dots() {
-        let disk = store();
-        change_checkpoint(&disk, |meta_state| meta_state.partitions.get_mut(&PARTITION).unwrap().allocated = 100);
-        assert_eq!(inconsistencies(&disk), [Inconsistency::Counter { partition: PARTITION }]);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The replica's part in large values.
 
 use crate::base::{Key, NodeId};
-use crate::causal::{ChunkList, UploadId};
+use crate::causal::{ChunkList, DotSet, UploadId};
 use crate::large::Entry;
-use crate::node::tests::scene::{Scene, delete, failure, get, put, written};
+use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, written};
 use crate::replication::{Command, Operation, Options, Outcome, Quorum, Sloppiness};
 
 fn upload() -> UploadId {
@@ -37,6 +37,18 @@ fn chunk_list_is_written_only_while_its_upload_is_open() {
         assert!(failure(Some(scene.run(node, put_chunk_list()))).nothing_written());
     }
     assert!(matches!(scene.run(node, get("k")), Outcome::Read(read) if read.state.live_dots() == live));
+}
+
+/// Otherwise its coordinator could lose it in a crash, and the collector would miss the copy in transit.
+#[test]
+fn chunk_list_is_sent_only_after_it_is_durable() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    written(scene.run(a, of_open_record(put("k", "open"))));
+    scene.command(a, put_chunk_list().with_context(&DotSet::EMPTY));
+    assert_eq!((scene.appended(a).len(), scene.recipients(a)), (1, vec![]));
+    scene.flush(a);
+    assert!(!scene.recipients(a).is_empty());
 }
 
 #[test]

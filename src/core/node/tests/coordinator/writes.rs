@@ -9,14 +9,18 @@ use crate::replication::{
 use bytes::Bytes;
 
 #[test]
-fn write_is_replicated_only_after_it_is_locally_durable() {
+fn write_is_replicated_while_it_is_appended() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let request = scene.command(a, put("k", "v").with_context(&DotSet::EMPTY));
-    assert_eq!((scene.appended(a).len(), scene.recipients(a)), (1, vec![]));
-    scene.flush(a);
+    assert_eq!((scene.appended(a).len(), scene.packets(a, b).len(), scene.packets(a, c).len()), (1, 1, 1));
+    scene.deliver(a, b);
+    scene.flush(b);
+    scene.deliver(b, a);
     assert_eq!(scene.outcome(request), None, "only one of two required copies exists");
-    assert_eq!(scene.packets(a, b).len() + scene.packets(a, c).len(), 2);
+    scene.flush(a);
+    assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
+    assert_eq!(scene.packets(a, c).len(), 1, "the write is sent only once");
 }
 
 #[test]
