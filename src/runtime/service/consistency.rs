@@ -12,7 +12,7 @@ use crate::replication::{
 };
 use crate::runtime::auth::Caller;
 use crate::runtime::settings::Consistency;
-use crate::store::{KeyPage, PageEnd};
+use crate::store::{KeyPage, KeyQuery, PageEnd};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,7 +180,7 @@ pub(super) struct StrongCandidates {
     session: Option<Session>,
     /// Whether the client asked for one replica. It then accepts that recent writes are missing.
     is_best_effort: bool,
-    /// `None` until the first page is fetched.
+    /// `None` until the first page that may have strong keys.
     keys: Option<BTreeSet<Key>>,
     needs_majority: bool,
     own_writes: BTreeMap<Key, Outcome>,
@@ -196,7 +196,16 @@ impl StrongCandidates {
     /// Like [`CoreHandle::list`], with the additional candidates.
     pub(super) async fn list(&mut self, core: &CoreHandle, mut command: ListCommand) -> Result<KeyPage, ServiceError> {
         if self.keys.is_none() {
-            self.keys = Some(self.fetch(core, &command.query.prefix, command.options.timeout_ms).await?);
+            let strong = overlapping(core.consistency().strong_prefixes(), &command.query);
+            // Fetching the candidates visits every partition, so avoid it while the pages end before the strong keys.
+            let first = strong.iter().map(KeyPrefix::as_bytes).min().filter(|first| command.query.start() < *first);
+            if let Some(first) = first.filter(|_| self.session.is_none() && !self.is_best_effort) {
+                let page = stored_keys(core, command.clone()).await?;
+                if page.reach.through().is_some_and(|last| last.as_bytes() < first) {
+                    return Ok(page);
+                }
+            }
+            self.keys = Some(self.fetch(core, &command.query.prefix, &strong, command.options.timeout_ms).await?);
         }
         if self.needs_majority {
             let (replicas, options) = (core.status().replicas, &mut command.options);
@@ -205,10 +214,7 @@ impl StrongCandidates {
                 (if is_minority { Quorum::Majority } else { options.r }, Sloppiness::Strict);
         }
         let (from, limit) = (command.query.from.clone(), command.query.limit);
-        let page = match core.list(command).await {
-            Outcome::Listed(page) => page,
-            other => return Err(unexpected(other, core)),
-        };
+        let page = stored_keys(core, command).await?;
         Ok(merged(page, self.keys.iter().flatten().filter(|key| key.as_bytes() >= from.as_ref()), limit))
     }
 
@@ -235,6 +241,7 @@ impl StrongCandidates {
         &mut self,
         core: &CoreHandle,
         prefix: &Bytes,
+        strong: &[KeyPrefix],
         timeout_ms: u64,
     ) -> Result<BTreeSet<Key>, ServiceError> {
         if let Some(session) = &self.session {
@@ -243,14 +250,12 @@ impl StrongCandidates {
                 other => return Err(unexpected(other, core)),
             }
         }
-        let strong = core.consistency().strong_prefixes();
-        let overlaps = |other: &&[u8]| other.starts_with(prefix) || prefix.starts_with(other);
-        let overlapping: Vec<&[u8]> = strong.iter().map(KeyPrefix::as_bytes).filter(overlaps).collect();
-        self.needs_majority = !overlapping.is_empty() && !self.is_best_effort;
+        self.needs_majority = !strong.is_empty() && !self.is_best_effort;
         if !self.needs_majority {
             return Ok(BTreeSet::new());
         }
-        let switched = core.consistency().await_switch(&overlapping, timeout_ms).await;
+        let strong: Vec<&[u8]> = strong.iter().map(KeyPrefix::as_bytes).collect();
+        let switched = core.consistency().await_switch(&strong, timeout_ms).await;
         let timeout_ms = switched.map_err(|failure| failed(failure, core, None))?;
         let operation = StrongOperation::ListUnstored { prefix: prefix.clone() };
         match core.execute_strong(StrongCommand { operation, timeout_ms }).await {
@@ -260,6 +265,22 @@ impl StrongCandidates {
             other => Err(unexpected(other, core)),
         }
     }
+}
+
+async fn stored_keys(core: &CoreHandle, command: ListCommand) -> Result<KeyPage, ServiceError> {
+    match core.list(command).await {
+        Outcome::Listed(page) => Ok(page),
+        other => Err(unexpected(other, core)),
+    }
+}
+
+/// Keeps the prefixes that may have keys in the range of `query`.
+fn overlapping(mut prefixes: Vec<KeyPrefix>, query: &KeyQuery) -> Vec<KeyPrefix> {
+    prefixes.retain(|prefix| {
+        let (prefix, start) = (prefix.as_bytes(), query.start());
+        start.starts_with(prefix) || (start < prefix && prefix.starts_with(&query.prefix))
+    });
+    prefixes
 }
 
 /// Adds those of the ascending keys `more` that are within the range of `page`, and shortens it to `limit` keys.
@@ -289,6 +310,22 @@ mod tests {
 
     fn keys(names: &str) -> Vec<Key> {
         names.chars().map(|name| Key::new(name.to_string()).unwrap()).collect()
+    }
+
+    #[test]
+    fn only_prefixes_in_the_remaining_range_overlap() {
+        let overlaps = |prefix: &'static str, from: &'static str| {
+            let query = KeyQuery { prefix: prefix.into(), from: from.into(), ..KeyQuery::default() };
+            !overlapping(vec![KeyPrefix::new("st/").unwrap()], &query).is_empty()
+        };
+        for (prefix, from) in
+            [("", ""), ("", "a"), ("", "st/z"), ("s", ""), ("st/", ""), ("st/a", ""), ("st/a", "st/ab")]
+        {
+            assert!(overlaps(prefix, from), "{prefix:?} from {from:?}");
+        }
+        for (prefix, from) in [("", "st0"), ("a", ""), ("s", "su"), ("t", ""), ("sta", "")] {
+            assert!(!overlaps(prefix, from), "{prefix:?} from {from:?}");
+        }
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub struct KeyQuery {
 
 impl KeyQuery {
     /// Returns the lowest byte string in the range.
-    pub(super) fn start(&self) -> &[u8] {
+    pub fn start(&self) -> &[u8] {
         self.from.as_ref().max(self.prefix.as_ref())
     }
 
