@@ -129,7 +129,8 @@ impl ListingTally {
     }
 
     /// Merges the responses into one sorted page of at most `limit` keys, ending where the shortest response ends. A
-    /// listed key has a version on some replica, but only a read can show that it still exists.
+    /// listed key has a version on some replica, but only a read can show that it still exists. The page
+    /// keeps the entry hashes that a quorum has reported.
     pub fn merged(self, limit: usize) -> KeyPage {
         let end = self.pages.iter().filter_map(|page| page.reach.through()).min().cloned();
         let within = |key: &Key| end.as_ref().is_none_or(|end| key <= end);
@@ -141,7 +142,10 @@ impl ListingTally {
             (false, Some(end)) => PageEnd::Through(end),
             (false, None) => PageEnd::End,
         };
-        KeyPage { keys, reach }
+        let mut entry_hashes: Vec<u64> = self.pages.iter().flat_map(|page| &page.entry_hashes).copied().collect();
+        entry_hashes.sort_unstable();
+        let agreed = entry_hashes.chunk_by(u64::eq).filter(|equal| equal.len() >= self.required);
+        KeyPage { keys, reach, entry_hashes: agreed.filter_map(|equal| equal.first().copied()).collect() }
     }
 
     /// Ignores partitions that do not exist or of which `node` is not a primary.
@@ -191,7 +195,16 @@ mod tests {
     fn page(keys: &[&str], through: Option<&str>) -> KeyPage {
         let key = |text: &str| Key::new(text).unwrap();
         let reach = through.map_or(PageEnd::End, |through| PageEnd::Through(key(through)));
-        KeyPage { keys: keys.iter().map(|text| key(text)).collect(), reach }
+        KeyPage { keys: keys.iter().map(|text| key(text)).collect(), reach, entry_hashes: Vec::new() }
+    }
+
+    #[test]
+    fn merged_page_keeps_only_the_hashes_of_a_quorum() {
+        let mut tally = ListingTally::new(layout(3), 2);
+        for (node, entry_hashes) in [(1, vec![9, 7, 1]), (2, vec![2, 7]), (3, vec![7, 9])] {
+            tally.add_response(NodeId(node), &[], KeyPage { entry_hashes, ..page(&[], None) });
+        }
+        assert_eq!(tally.merged(9).entry_hashes, [7, 9]);
     }
 
     #[test]

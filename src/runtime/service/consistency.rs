@@ -316,7 +316,7 @@ mod tests {
     fn only_prefixes_in_the_remaining_range_overlap() {
         let overlaps = |prefix: &'static str, from: &'static str| {
             let query = KeyQuery { prefix: prefix.into(), from: from.into(), ..KeyQuery::default() };
-            !overlapping(vec![KeyPrefix::new("st/").unwrap()], &query).is_empty()
+            !overlapping(vec![KeyPrefix::new("st/")], &query).is_empty()
         };
         for (prefix, from) in
             [("", ""), ("", "a"), ("", "st/z"), ("s", ""), ("st/", ""), ("st/a", ""), ("st/a", "st/ab")]
@@ -330,8 +330,11 @@ mod tests {
 
     #[test]
     fn merged_page_keeps_its_range_and_its_limit() {
-        let page =
-            |names, last| KeyPage { keys: keys(names), reach: keys(last).pop().map_or(PageEnd::End, PageEnd::Through) };
+        let page = |names, last| KeyPage {
+            keys: keys(names),
+            reach: keys(last).pop().map_or(PageEnd::End, PageEnd::Through),
+            entry_hashes: Vec::new(),
+        };
         let more = keys("abcz");
         assert_eq!(merged(page("bd", "e"), more.iter(), 9), page("abcd", "e"));
         assert_eq!(merged(page("bd", ""), more.iter(), 9), page("abcdz", ""));

@@ -6,17 +6,19 @@ use super::error::ServiceError;
 use super::key_view::{KeyView, Sibling};
 use super::request::{ListDetail, ListRequest};
 use crate::base::{Key, WallTime};
-use crate::causal::{Filled, TokenSecret};
+use crate::causal::{Filled, TokenSecret, entry_hash};
 use crate::filter::{Filter, IndexDefinition, Matcher};
-use crate::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome};
+use crate::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Quorum, ReadRepair};
 use crate::runtime::auth::Authenticator;
 use crate::runtime::cluster::clock::ClusterClock;
+use crate::runtime::settings::Consistency;
 use crate::store::{KeyPage, KeyQuery, PageEnd, indexes_of};
 use bytes::Bytes;
+use futures_util::future::join_all;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinSet;
 
 /// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
 const READ_CONCURRENCY: usize = 32;
@@ -227,8 +229,9 @@ impl Listing {
         let mut bytes = 0;
         loop {
             let candidates = self.candidates(limit - page.items.len()).await?;
+            let agreed: HashSet<u64> = candidates.entry_hashes.into_iter().collect();
             for keys in candidates.keys.chunks(READ_CONCURRENCY) {
-                let mut views = self.read(keys).await?;
+                let mut views = self.read(keys, &agreed).await?;
                 // A stale replica may have listed the key for a value that was overwritten since.
                 if let Some(matcher) = self.matcher.clone() {
                     let confirm = move || views.into_iter().filter(|(_, view)| shows_match(view, &matcher)).collect();
@@ -268,27 +271,30 @@ impl Listing {
     }
 
     /// Reads `keys` concurrently and returns their states in the same order.
-    async fn read(&self, keys: &[Key]) -> Result<Vec<(Key, KeyView)>, ServiceError> {
-        let mut reads = JoinSet::new();
-        for (index, key) in keys.iter().cloned().enumerate() {
-            let (core, options, own_write) = (self.core.clone(), self.options, self.strong.own_write(&key));
-            reads.spawn(async move {
-                let outcome = match own_write {
-                    Some(outcome) => outcome,
-                    None => core.execute(Command { key: key.clone(), operation: Operation::Get, options }).await,
-                };
-                (index, key, outcome)
-            });
+    async fn read(&self, keys: &[Key], agreed: &HashSet<u64>) -> Result<Vec<(Key, KeyView)>, ServiceError> {
+        let outcomes = join_all(keys.iter().map(|key| self.read_key(key, agreed))).await;
+        let view = |(key, outcome): (&Key, Outcome)| match outcome {
+            Outcome::Read(result) => Ok((key.clone(), self.view_of(key, result.state))),
+            other => Err(unexpected(other, &self.core)),
+        };
+        keys.iter().zip(outcomes).map(view).collect()
+    }
+
+    /// One replica suffices for an eventual key if its entry hash is among those on which a quorum has `agreed`.
+    async fn read_key(&self, key: &Key, agreed: &HashSet<u64>) -> Outcome {
+        if let Some(outcome) = self.strong.own_write(key) {
+            return outcome;
         }
-        let mut views = Vec::with_capacity(keys.len());
-        while let Some(read) = reads.join_next().await {
-            let (index, key, outcome) = read.map_err(|_| ServiceError::ShuttingDown)?;
-            let Outcome::Read(result) = outcome else { return Err(unexpected(outcome, &self.core)) };
-            let view = self.view_of(&key, result.state);
-            views.push((index, key, view));
+        let get = |options| self.core.execute(Command { key: key.clone(), operation: Operation::Get, options });
+        let is_eventual = self.core.consistency().of(key.as_bytes()) == Consistency::Eventual;
+        let one = Options { r: Quorum::Count(1), ..self.options };
+        if is_eventual && !agreed.is_empty() && one != self.options && one.read_repair != ReadRepair::Blocking {
+            let outcome = get(one).await;
+            if matches!(&outcome, Outcome::Read(read) if agreed.contains(&entry_hash(key, &read.state.versions))) {
+                return outcome;
+            }
         }
-        views.sort_by_key(|(index, ..)| *index);
-        Ok(views.into_iter().map(|(_, key, view)| (key, view)).collect())
+        get(self.options).await
     }
 
     /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// The wire protocol version. Peers with another version are disconnected.
-pub const PROTOCOL_VERSION: u16 = 7;
+pub const PROTOCOL_VERSION: u16 = 8;
 
 /// The size of a preamble in bytes.
 pub const PREAMBLE_BYTES: usize = 16;

@@ -28,6 +28,8 @@ pub(crate) struct FakeCore {
     pub(crate) listings: usize,
     /// While this is `Some`, listing requests are parked here without a response.
     pub(crate) held: Option<Vec<oneshot::Sender<Outcome>>>,
+    /// The entry hashes of every page.
+    pub(crate) entry_hashes: Vec<u64>,
     writes: u64,
 }
 
@@ -125,6 +127,6 @@ impl FakeCore {
             Some(last) if keys.len() == *limit => PageEnd::Through(last.clone()),
             _ => PageEnd::End,
         };
-        KeyPage { keys, reach }
+        KeyPage { keys, reach, entry_hashes: self.entry_hashes.clone() }
     }
 }

@@ -76,7 +76,7 @@ mod tests {
 
     fn check(oracle: &Oracle, begun: u64, names: &[&'static str], reach: PageEnd) -> usize {
         let query = KeyQuery { prefix: "k".into(), from: "k1".into(), limit: 2, filter: None };
-        let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach };
+        let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach, entry_hashes: Vec::new() };
         let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(begun), ended: Time(begun + 1) };
         check_listing(oracle, &[key("k1"), key("k2")], &listed).len()
     }
@@ -101,7 +101,7 @@ mod tests {
         let violations = |sought| {
             let filter = Filter { value: Some(value_of(sought, 0)), conditions: Vec::new() };
             let query = KeyQuery { limit: 1, filter: Some(filter.into()), ..KeyQuery::default() };
-            let page = KeyPage { keys: Vec::new(), reach: PageEnd::End };
+            let page = KeyPage { keys: Vec::new(), reach: PageEnd::End, entry_hashes: Vec::new() };
             let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(9), ended: Time(10) };
             check_listing(&oracle, &[key("k1")], &listed).len()
         };

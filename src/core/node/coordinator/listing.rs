@@ -243,8 +243,12 @@ impl Listings {
         let Some(PageRequest { listing: id, node, partitions }) = self.requests.remove(&request) else { return };
         let Some(listing) = self.open.get_mut(&id) else { return };
         match page {
-            Some(page) => {
+            Some(mut page) => {
                 self.late.remove(&node);
+                // The page may have keys of the refused partitions, which must not count toward a quorum.
+                if !refused.is_empty() {
+                    page.entry_hashes.clear();
+                }
                 listing.tally.add_response(node, &partitions, page);
                 listing.tally.mark_unavailable(node, refused);
             }

@@ -20,6 +20,8 @@ pub(crate) struct NewestEntry {
     pub(crate) kind: EntryKind,
     /// The location of that object.
     pub(crate) location: RecordLocation,
+    /// The hash of the key and its live dots. It is 0 if there are none, and in an index.
+    pub(crate) entry_hash: u64,
 }
 
 /// Yields each key once, in ascending order.
@@ -34,8 +36,8 @@ pub(crate) struct NewestCursor<D: Disk> {
 impl NewestEntry {
     /// Treats `entry`, which belongs to `segment`, as the only entry of its key.
     pub(crate) fn of(entry: &KeyEntry, segment: u32) -> Self {
-        let KeyEntry { partition, sequence, kind, .. } = *entry;
-        NewestEntry { key: entry.key.clone(), partition, sequence, kind, location: entry.location(segment) }
+        let KeyEntry { partition, sequence, kind, entry_hash, .. } = *entry;
+        NewestEntry { key: entry.key.clone(), partition, sequence, kind, location: entry.location(segment), entry_hash }
     }
 
     /// Converts an entry of an index. Returns `None` if it has another term.
@@ -88,9 +90,9 @@ impl<D: Disk> NewestCursor<D> {
                 let term = self.term.as_ref().map_or(&[][..], Term::as_bytes);
                 let Some(key) = self.cursor.key().strip_prefix(term).map(key_of) else { return Ok(None) };
                 self.cursor.consume();
-                let EntryMeta { partition, sequence, offset, length, kind, .. } = meta;
+                let EntryMeta { partition, sequence, offset, length, kind, entry_hash } = meta;
                 let location = RecordLocation { segment: self.cursor.segment(), offset, length };
-                return Ok(Some(NewestEntry { key, partition, sequence, kind, location }));
+                return Ok(Some(NewestEntry { key, partition, sequence, kind, location, entry_hash }));
             }
             self.cursor.consume();
             skipped += 1;

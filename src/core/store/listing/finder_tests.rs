@@ -128,7 +128,10 @@ fn lookup_reads_only_its_matches_and_skips_overwritten_values() {
     let before = store.fixture.disk.bytes_read();
     assert_eq!(store.candidates(7, 100), ["k3007", "k6007", "k7"]);
     assert!(store.fixture.disk.bytes_read() - before < 50_000, "a scan reads a megabyte");
-    assert_eq!(store.page(u64::MAX, b"", 100), KeyPage { keys: Vec::new(), reach: PageEnd::End });
+    assert_eq!(
+        store.page(u64::MAX, b"", 100),
+        KeyPage { keys: Vec::new(), reach: PageEnd::End, entry_hashes: Vec::new() }
+    );
 }
 
 #[test]

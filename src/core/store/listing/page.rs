@@ -50,6 +50,9 @@ pub struct KeyPage {
     pub keys: Vec<Key>,
     /// The end of the range that this page covers.
     pub reach: PageEnd,
+    /// The [`entry_hash`](crate::causal::entry_hash) of some of the keys, in any order. In a page that is merged from
+    /// several replicas, a hash shows that a read quorum has exactly those versions of its key.
+    pub entry_hashes: Vec<u64>,
 }
 
 /// The end of the key range that a page covers.
@@ -116,23 +119,24 @@ impl<D: Disk> Merge<D> {
         mut selected: impl FnMut(&NewestEntry) -> Result<bool, KeyFileError>,
         is_due: impl Fn() -> bool,
     ) -> Result<KeyPage, KeyFileError> {
-        let mut keys = Vec::new();
+        let (mut keys, mut entry_hashes) = (Vec::new(), Vec::new());
         let mut last = None;
         for _ in 0..MAX_EXAMINED_KEYS {
             if keys.len() >= query.limit || (last.is_some() && is_due()) {
                 break;
             }
             let Some(newest) = self.next_key(&query.prefix)? else {
-                return Ok(KeyPage { keys, reach: PageEnd::End });
+                return Ok(KeyPage { keys, reach: PageEnd::End, entry_hashes });
             };
             if newest.kind.is_live() && selected(&newest)? {
                 keys.push(newest.key.clone());
+                entry_hashes.extend(Some(newest.entry_hash).filter(|hash| *hash != 0));
             }
             last = Some(newest.key);
         }
         // Report the end right away if no key follows, to save the client a request for an empty page.
         let reach = last.filter(|_| self.has_more(&query.prefix)).map_or(PageEnd::End, PageEnd::Through);
-        Ok(KeyPage { keys, reach })
+        Ok(KeyPage { keys, reach, entry_hashes })
     }
 
     /// Returns whether more than `count` keys with `prefix` remain, without consuming them.

@@ -3,9 +3,9 @@
 use super::fixture::{Api, header, with_api};
 use crate::support::fake_core::FakeCore;
 use dunlin::base::{HybridTime, Key, WallTime};
-use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode};
+use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode, entry_hash};
 use dunlin::client::{Method, Request, Response};
-use dunlin::replication::{Failure, Outcome};
+use dunlin::replication::{Failure, Outcome, Quorum};
 use dunlin::store::{KeyPage, PageEnd};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -124,12 +124,28 @@ fn ndjson_streams_all_keys_unless_a_limit_is_given() {
 }
 
 #[test]
+fn key_is_read_from_one_replica_only_if_a_quorum_has_its_versions() {
+    let prepare = |core: &mut FakeCore| {
+        store(core, b"agreed", &[b"v"]);
+        store(core, b"changed", &[b"v"]);
+        core.entry_hashes = core.objects.iter().map(|(key, state)| entry_hash(key, &state.versions)).collect();
+        store(core, b"changed", &[b"v", b"w"]);
+    };
+    with_keys(prepare, async |api| {
+        assert_eq!(keys(&api.get("/kv").await.json().unwrap()), ["agreed", "changed"]);
+        let core = api.core.lock().unwrap();
+        let by_quorum = core.commands.iter().filter(|command| command.options.r == Quorum::Majority);
+        assert_eq!(by_quorum.map(|command| command.key.to_string()).collect::<Vec<_>>(), ["changed"]);
+    });
+}
+
+#[test]
 fn page_may_be_empty_without_being_the_last() {
     let prepare = |core: &mut FakeCore| {
         store(core, b"z", &[b"v"]);
         let keys = vec![Key::new("gone").unwrap()];
         let reach = PageEnd::Through(Key::new("m").unwrap());
-        core.forced_listings.push_back(Outcome::Listed(KeyPage { keys, reach }));
+        core.forced_listings.push_back(Outcome::Listed(KeyPage { keys, reach, entry_hashes: Vec::new() }));
         core.forced_listings.push_back(Outcome::Failed(Failure::Overloaded));
     };
     with_keys(prepare, async |api| {

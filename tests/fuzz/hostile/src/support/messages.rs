@@ -248,7 +248,7 @@ fn anti_entropy_messages() -> Vec<Message> {
         ClockReport { partition, clock: dots(), complete: true, has_residuals: false, resets: 0, keys: 2, bytes: 9 };
     let object = PulledObject { key: key("k"), state: state(), dots: dot(1, 5).into() };
     let query = KeyQuery { prefix: b"a"[..].into(), from: b"ab"[..].into(), limit: 10, filter: None };
-    let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")) };
+    let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")), entry_hashes: vec![7] };
     vec![
         Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks: vec![entry] }),
         Message::AntiEntropy(AntiEntropyMessage::ClockResponse { session, source, clocks: vec![report] }),
