@@ -340,12 +340,23 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let options = OpenOptions { segment_bytes: 1 << 20, ..options(7) };
         let mut log = open(disk(directory.path()), options).unwrap().log;
-        log.append(&(1..=10_000).map(record).collect::<Vec<_>>()).unwrap();
+        (1..=10_000).map(record).collect::<Vec<_>>().chunks(1000).for_each(|batch| drop(log.append(batch).unwrap()));
         log.run_jobs().unwrap();
         for name in ["segment-00000001.log", "segment-00000002.new"] {
             let path = directory.path().join(name);
             assert_eq!(unwritten_from(&path), fs::metadata(&path).unwrap().len(), "{name}");
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn zeroing_is_skipped_after_large_batches() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = OpenOptions { segment_bytes: 1 << 20, ..options(7) };
+        let mut log = open(disk(directory.path()), options).unwrap().log;
+        log.append(&(1..=10_000).map(record).collect::<Vec<_>>()).unwrap();
+        log.run_jobs().unwrap();
+        assert_eq!(unwritten_from(&directory.path().join("segment-00000002.new")), 0);
     }
 
     #[test]
@@ -356,7 +367,8 @@ mod tests {
         let mut log = open(disk(directory.path()), options).unwrap().log;
         let mut counters = (1..).map(record);
         let mut append = |log: &mut crate::store::Log<RealDisk>, count| {
-            log.append(&counters.by_ref().take(count).collect::<Vec<_>>()).unwrap()[0].0.segment
+            let records: Vec<_> = counters.by_ref().take(count).collect();
+            records.chunks(1000).map(|batch| log.append(batch).unwrap()[0].0.segment).max().unwrap()
         };
         append(&mut log, 20_000);
         let mut job = log.next_job().unwrap();

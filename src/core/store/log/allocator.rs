@@ -22,6 +22,9 @@ const ZERO_WRITE_BYTES: usize = 64 << 10;
 /// Zeros written between syncs. Appends queue behind such a sync, for about 10 ms at 100 MiB/s.
 const ZERO_SYNC_BYTES: usize = 1 << 20;
 
+/// From this average batch size, writing zeros takes longer than the updates of extent metadata that it saves.
+const LARGE_BATCH_BYTES: u32 = 128 << 10;
+
 /// Assigns segment numbers and supplies the files of new segments.
 pub(crate) struct SegmentAllocator<F> {
     segment_bytes: u32,
@@ -92,8 +95,10 @@ impl<F> SegmentAllocator<F> {
         self.spare.is_some()
     }
 
-    pub(super) fn begin_preallocation(&mut self) -> Preallocation {
-        let space = if self.lagging { Space::Reserved } else { self.preferred_space() };
+    /// `batch_bytes` is the average size of the recent batches.
+    pub(super) fn begin_preallocation(&mut self, batch_bytes: u32) -> Preallocation {
+        let space =
+            if self.lagging || batch_bytes >= LARGE_BATCH_BYTES { Space::Reserved } else { self.preferred_space() };
         self.expedite = Expedite::default();
         Preallocation {
             segment: self.reserve_number(),

@@ -80,7 +80,7 @@ impl JobScheduler {
         }
         // When appends are waiting for a seal, they should not wait for preallocation as well.
         let work = if writer.finished_count() <= MAX_UNSEALED && writer.needs_preallocation() {
-            Work::Preallocate { task: writer.allocator().begin_preallocation(), result: None }
+            Work::Preallocate { task: writer.begin_preallocation(), result: None }
         } else {
             Work::Seal { task: manifest.seal_task(writer.next_to_seal()?.clone()), result: None }
         };

@@ -1,6 +1,6 @@
 //! Writes batches to the active segment and rolls over to a new segment when it is full.
 
-use super::allocator::{NextSegment, PAGE_BYTES, SegmentAllocator};
+use super::allocator::{NextSegment, PAGE_BYTES, Preallocation, SegmentAllocator};
 use super::directory::{AppendError, LogDirectory};
 use super::manifest::ManifestStore;
 use crate::base::{Mutation, broken};
@@ -42,6 +42,7 @@ struct Active<F> {
     file: Arc<F>,
     /// The file's length.
     bytes: u32,
+    batches: u32,
 }
 
 impl<D: Disk> Writer<D> {
@@ -124,6 +125,11 @@ impl<D: Disk> Writer<D> {
         half_full && !self.allocator.has_spare()
     }
 
+    pub(super) fn begin_preallocation(&mut self) -> Preallocation {
+        let batch_bytes = self.active.as_ref().and_then(|active| active.tail.end.checked_div(active.batches));
+        self.allocator.begin_preallocation(batch_bytes.unwrap_or(0))
+    }
+
     pub(super) fn expedite_preallocation(&self) {
         self.allocator.expedite();
     }
@@ -157,6 +163,7 @@ impl<D: Disk> Writer<D> {
         for (encoded, location) in records.iter().zip(&locations) {
             active.tail.add_record(actor, encoded.sequence, encoded.record, *location);
         }
+        active.batches += 1;
         self.last = self.last.max(last.sequence);
         self.written_bytes += total as u64;
         Ok(locations)
@@ -237,7 +244,8 @@ impl<D: Disk> Writer<D> {
             return Err(directory.poison_unless_full(error));
         }
         directory.reader().register(segment, generation, Some(file.clone()));
-        let next = Active { tail: TailSegment::new(segment, generation, segment_key), file: next.file, bytes };
+        let next =
+            Active { tail: TailSegment::new(segment, generation, segment_key), file: next.file, bytes, batches: 0 };
         self.finished.extend(self.active.replace(next).map(|active| Arc::new(active.tail)));
         Ok(())
     }
