@@ -64,7 +64,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         settings: settings.storage.compression.clone(),
     };
     let store = open_store(&settings, Arc::clone(&disk), Arc::new(compression), &identity)?;
-    let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards as usize);
+    let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards.per_node(1));
     let (transport, received) = bind_transport(&settings, &identity, &tls, epoch, sharding)?;
     let (http, http_address) = listen(settings.node.http_address)?;
 

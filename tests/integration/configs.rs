@@ -115,7 +115,7 @@ fn flags_and_variables_parse_lists_numbers_and_booleans() {
     let settings =
         load("", &flags, &[("DUNLIN_DEFAULTS_TIMEOUT", "250"), ("DUNLIN_CLUSTER_SECRET_FILE", "x,y")]).unwrap();
     assert_eq!(settings.node.seeds.len(), 2);
-    assert_eq!(settings.node.shards, 4);
+    assert_eq!(settings.node.shards.per_node(1), 4);
     assert_eq!(settings.defaults.timeout.as_millis(), 250);
     assert_eq!(settings.cluster.secret_file, [Path::new("x"), Path::new("y")]);
 }

@@ -7,7 +7,7 @@ use crate::cli::cluster::{
 use crate::ring::Partitioning;
 use crate::runtime::auth::ADMIN_TOKEN_FILE;
 use crate::runtime::process::reserved_port::ReservedPort;
-use crate::runtime::settings::{Consistency, Durability, HostPort, Settings, Sources};
+use crate::runtime::settings::{Consistency, Durability, HostPort, Settings, ShardCount, Sources};
 use crate::runtime::storage::disk::RealDisk;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -26,6 +26,8 @@ pub(super) struct DevNode {
     pub(super) name: String,
     pub(super) directory: PathBuf,
     pub(super) http: SocketAddr,
+    /// The setting in the node's configuration file.
+    pub(super) shards: ShardCount,
 }
 
 impl DevNode {
@@ -166,8 +168,7 @@ impl DevDirectory {
     /// Loads a node and writes its current HTTP address to its configuration file, so that a manual restart uses the
     /// same address.
     fn node(&mut self, index: usize, http: SocketAddr) -> Result<DevNode, String> {
-        let node = DevNode { name: node_name(index), directory: self.node_directory(index), http };
-        let file = node.file();
+        let file = self.node_directory(index).join(NODE_FILE);
         let text = fs::read_to_string(&file).map_err(path_error(&file))?;
         let settings = Sources { file: file.clone(), text: text.clone(), ..Sources::default() }.load();
         let settings = settings.map_err(|error| error.to_string())?;
@@ -181,7 +182,12 @@ impl DevDirectory {
             replace_file(&file, &with_http_address(&text, http))?;
         }
         self.reserve_peer_ports(&settings);
-        Ok(node)
+        Ok(DevNode {
+            name: node_name(index),
+            directory: self.node_directory(index),
+            http,
+            shards: settings.node.shards,
+        })
     }
 
     /// Reserves the TCP ports that have the same numbers as the node's UDP ports, so that other development clusters

@@ -9,6 +9,8 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+const SHARDS_VARIABLE: &str = "DUNLIN_NODE_SHARDS";
+
 /// Time allowed for a graceful shutdown, including the final fsync, before a node is killed.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -38,7 +40,7 @@ impl Processes {
         let (report, exits) = mpsc::channel(nodes.len().max(1));
         let mut monitors = JoinSet::new();
         for node in nodes {
-            let child = spawn(node).map_err(|error| format!("cannot start {}: {error}", node.name))?;
+            let child = spawn(node, nodes.len()).map_err(|error| format!("cannot start {}: {error}", node.name))?;
             monitors.spawn(monitor(node.clone(), child, stopped.clone(), report.clone()));
         }
         Ok(Self { exits, stop, monitors })
@@ -60,11 +62,14 @@ impl Processes {
 }
 
 /// Spawns `dunlin serve` in its own process group, so that Ctrl-C reaches only `dev`, which then stops the nodes.
-fn spawn(node: &DevNode) -> std::io::Result<Child> {
+fn spawn(node: &DevNode, nodes: usize) -> std::io::Result<Child> {
+    // The nodes share this machine's cores.
+    let shards = std::env::var(SHARDS_VARIABLE).unwrap_or_else(|_| node.shards.per_node(nodes).to_string());
     let log = OpenOptions::new().create(true).append(true).open(log_of(node))?;
     Command::new(std::env::current_exe()?)
         .args(["serve", "--exit-with-parent", "--config"])
         .arg(node.file())
+        .env(SHARDS_VARIABLE, shards)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(log)

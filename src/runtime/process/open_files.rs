@@ -55,7 +55,7 @@ impl OpenFiles {
 
     /// Divides the descriptors for a node with these settings.
     pub(crate) fn budget(self, settings: &Settings) -> DescriptorBudget {
-        self.divide(settings.limits.max_connections.into(), settings.node.shards.into())
+        self.divide(settings.limits.max_connections.into(), settings.node.shards.per_node(1) as u64)
     }
 
     /// Reserves a third of the descriptors for storage, up to [`STORAGE_FILES`], before connections get theirs. Half of
@@ -75,7 +75,8 @@ impl OpenFiles {
         tracing::info!(soft = show(self.soft), hard = show(self.hard), "open file limit");
         let (connections, configured) = (self.budget(settings).connections, u64::from(settings.limits.max_connections));
         if (connections as u64) < configured {
-            let wanted = configured + STORAGE_FILES + BASE_FILES + SHARD_FILES * u64::from(settings.node.shards);
+            let wanted =
+                configured + STORAGE_FILES + BASE_FILES + SHARD_FILES * settings.node.shards.per_node(1) as u64;
             tracing::warn!(
                 "the open file limit allows only {connections} client connections, fewer than limits.max_connections; \
                  raise it to {wanted} (ulimit -Hn, LimitNOFILE=)"

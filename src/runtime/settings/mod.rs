@@ -32,5 +32,5 @@ pub use table::{
     Cluster, DEFAULT_MAX_BATCH_OPERATIONS, Defaults, Limits, Log, MAX_BATCH_OPERATIONS, Membership, Node, Repair,
     SECTIONS, SETTING_SPECS, Settings, Storage, Tls,
 };
-pub use types::{Consistency, LogFormat, LogLevel};
+pub use types::{Consistency, LogFormat, LogLevel, ShardCount};
 pub use units::{Size, duration_text, parse_duration};

@@ -22,7 +22,7 @@ pub struct SettingSpec {
 /// The TOML syntax of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// A number or boolean.
+    /// A number or boolean. A keyword in its place is quoted.
     Plain,
     /// A quoted string.
     Quoted,
@@ -84,6 +84,7 @@ impl SettingSpec {
     pub fn literal(&self, bare: &str) -> String {
         let quoted = |text: &str| toml::Value::from(text).to_string();
         match self.shape {
+            Shape::Plain if bare == "auto" => quoted(bare),
             // TOML does not allow leading zeros, but flags do.
             Shape::Plain => bare.parse::<u64>().map_or_else(|_| bare.into(), |number| number.to_string()),
             Shape::Quoted => quoted(bare),

@@ -2,7 +2,7 @@
 
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
-use super::{Consistency, HostPattern, HostPort, LogFormat, LogLevel, Size};
+use super::{Consistency, HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
 use crate::base::{ClusterId, NodeId};
 use crate::control::ActorGcMode;
@@ -64,9 +64,10 @@ settings! {
         /// Membership addresses of some other nodes. They are retried until they respond.
         seeds: Vec<HostPort> = "", Bounds::between(0, 64);
         "Set it if all other nodes changed their addresses while this node was down."
-        /// The number of shards. Each shard handles part of the partitions on its own thread.
-        shards: u32 = "1", Bounds::between(1, 64);
-        "Raise it if one core is saturated and a benchmark shows a gain."
+        /// The number of shards. Each shard handles part of the partitions on its own thread. With auto, there is
+        /// one for every two available cores, and at most four.
+        shards: ShardCount = "auto", Bounds::between(1, 64);
+        "Lower it if the node shares its cores, and raise it if a benchmark shows a gain."
         /// The file to write the process id to. It is removed on a clean shutdown. Empty disables it.
         pid_file: Option<PathBuf> = "", Bounds::NONE;
         "Set it if a service manager or script needs it."

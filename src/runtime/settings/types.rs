@@ -11,6 +11,45 @@ use crate::replication::{Quorum, Sloppiness};
 use crate::store::{Compression, CompressionRules, Durability};
 use std::net::SocketAddr;
 
+/// Upper limit for [`ShardCount::Auto`]. All shards share one storage thread and one QUIC endpoint.
+const MAX_AUTO_SHARDS: usize = 4;
+
+/// The number of shards of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShardCount {
+    /// One shard for every two cores. The storage thread, the background jobs and the kernel need the others.
+    Auto,
+    /// This many shards.
+    Fixed(u32),
+}
+
+impl ShardCount {
+    /// Returns the number of shards for each of `nodes` nodes that share the cores available to this process. On Linux
+    /// that respects the CPU affinity and the cgroup quota.
+    pub fn per_node(self, nodes: usize) -> usize {
+        self.for_cores(std::thread::available_parallelism().map_or(1, usize::from) / nodes.max(1))
+    }
+
+    fn for_cores(self, cores: usize) -> usize {
+        match self {
+            ShardCount::Auto => (cores / 2).clamp(1, MAX_AUTO_SHARDS),
+            ShardCount::Fixed(count) => count as usize,
+        }
+    }
+}
+
+impl Setting for ShardCount {
+    const SHAPE: Shape = Shape::Plain;
+
+    fn read(input: &Input) -> Option<Self> {
+        if input.text() == Some("auto") { Some(ShardCount::Auto) } else { u32::read(input).map(ShardCount::Fixed) }
+    }
+
+    fn allowed(bounds: Bounds) -> String {
+        format!("{}, or \"auto\"", u32::allowed(bounds))
+    }
+}
+
 /// The minimum severity of logged events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogLevel {
@@ -213,5 +252,16 @@ impl Setting for HostPattern {
 
     fn allowed(_: Bounds) -> String {
         "a host name without a port (db.example.org), a wildcard (*.example.org) or *".into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn automatic_shard_count_is_half_of_the_cores_within_limits() {
+        assert_eq!([0, 1, 3, 4, 8, 64].map(|cores| ShardCount::Auto.for_cores(cores)), [1, 1, 1, 2, 4, 4]);
+        assert_eq!(ShardCount::Fixed(9).for_cores(2), 9);
     }
 }

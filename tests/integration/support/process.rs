@@ -18,6 +18,8 @@ const LOG_TAIL_LINES: usize = 8;
 pub(crate) fn dunlin() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
     command.env_remove("DUNLIN_JOIN").env_remove("DUNLIN_URL").stdin(Stdio::null());
+    // The default depends on the machine.
+    command.env("DUNLIN_NODE_SHARDS", "1");
     command
 }
 

@@ -106,6 +106,8 @@ impl NodeProcess {
             .map_err(to_message)?
             .args(["serve", "--exit-with-parent", "--node-http-address", &self.http.to_string()])
             .args(self.join_arguments())
+            // The default assumes that a node has the machine to itself.
+            .env("DUNLIN_NODE_SHARDS", std::env::var_os("DUNLIN_NODE_SHARDS").unwrap_or_else(|| "1".into()))
             .envs(self.environment.iter().map(|(variable, value)| (variable, value)))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
