@@ -14,6 +14,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The shortest TTL. A shorter lease would not survive one slow request.
 const MIN_TTL: Duration = Duration::from_secs(1);
@@ -80,6 +81,8 @@ impl LockCommand {
         }
         let mut child = command.spawn()?;
         let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)).ok_or(io::ErrorKind::NotFound)?;
+        // Installed after the spawn, so that the command still ignores SIGHUP under `nohup`.
+        let (mut hangup, mut quit) = (signal(SignalKind::hangup())?, signal(SignalKind::quit())?);
         // This fails only if the command has already exited.
         let send = |signal| _ = if has_own_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
         loop {
@@ -92,6 +95,8 @@ impl LockCommand {
                     return Ok(Some(ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX))));
                 }
                 () = signals.next() => send(Signal::TERM),
+                _ = hangup.recv() => send(Signal::HUP),
+                _ = quit.recv() => send(Signal::QUIT),
             }
         }
         send(Signal::TERM);
