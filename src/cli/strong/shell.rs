@@ -4,57 +4,108 @@ use super::connection::ConnectionArgs;
 use super::session::Session;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
+use crate::cli::process::shutdown::Signals;
 use crate::cli::process::stdout::print;
 use liner::{BasicCompleter, Context, Prompt};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::ops::ControlFlow;
+use std::sync::mpsc;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 
 /// The words that the Tab key completes.
-const COMMANDS: &[&str] = &["get", "put", "delete", "list", "begin", "rollback", "commit", "help", "exit"];
+const COMMANDS: &[&str] = &["get", "put", "delete", "list", "find", "begin", "rollback", "commit", "help", "exit"];
+
+/// A line of input, or `None` at its end.
+type Line = io::Result<Option<String>>;
 
 /// Read and write keys at a prompt, with nested transactions
 ///
-/// The commands are get, put, delete, list, begin, rollback, commit, help and exit. Transactions need strong keys.
+/// The commands are get, put, delete, list, find, begin, rollback, commit, help and exit. Transactions need strong keys.
 ///
 /// If standard input is not a terminal, it is read as a script. The first failed command then ends the script with exit
-/// status 1. A transaction that is open at the end is discarded.
+/// status 1. So does a transaction that is still open at the end, which is discarded.
 #[derive(clap::Args)]
 pub(crate) struct Shell {
     #[command(flatten)]
     connection: ConnectionArgs,
 }
 
+/// Reads standard input on its own thread, so that the shell can handle signals while it waits for a line.
+struct Input {
+    prompts: mpsc::Sender<(String, oneshot::Sender<Line>)>,
+}
+
 impl Shell {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let run = async {
-            let mut session = Session::new(self.connection.connect().await?);
-            let result =
-                if io::stdin().is_terminal() { prompt(&mut session).await } else { script(&mut session).await };
-            if session.abort().await {
-                eprintln!("dunlin: the open transaction was discarded");
+        block_on(self.run_session()).map_err(|error| cannot_start(&error))?
+    }
+
+    async fn run_session(&self) -> Result<(), Failure> {
+        let mut session = Session::new(self.connection.connect().await?);
+        let no_handlers = |error| Failure::new(format!("cannot install signal handlers: {error}"));
+        let mut signals = Signals::new().map_err(no_handlers)?;
+        let result = if io::stdin().is_terminal() {
+            let mut hangup = signal(SignalKind::hangup()).map_err(no_handlers)?;
+            tokio::select! {
+                result = prompt(&mut session) => result,
+                () = signals.next() => Err(Failure::new("interrupted")),
+                _ = hangup.recv() => Err(Failure::new("the terminal was closed")),
             }
-            result
+        } else {
+            tokio::select! {
+                result = script(&mut session) => result,
+                () = signals.next() => Err(Failure::new("interrupted")),
+            }
         };
-        block_on(run).map_err(|error| cannot_start(&error))?
+        if session.abort().await {
+            eprintln!("dunlin: the open transaction was discarded");
+        }
+        result
+    }
+}
+
+impl Input {
+    /// Starts the thread, on which `new_reader` creates the function that turns a prompt into the next line.
+    fn start<R: FnMut(String) -> Line + 'static>(new_reader: fn() -> R) -> Input {
+        let (prompts, requests) = mpsc::channel();
+        let input = Input { prompts };
+        std::thread::spawn(move || {
+            let mut read = new_reader();
+            // The receiver is gone only if the shell is exiting.
+            requests.iter().for_each(|(prompt, line)| _ = line.send(read(prompt)));
+        });
+        input
+    }
+
+    /// Returns the next line, or `None` at the end of the input.
+    async fn line(&self, prompt: String) -> Result<Option<String>, Failure> {
+        let (sender, line) = oneshot::channel();
+        // If the thread has exited, the sender is dropped, and waiting for the line fails.
+        let _ = self.prompts.send((prompt, sender));
+        let line = line.await.map_err(io::Error::other).and_then(|line| line);
+        line.map_err(|error| Failure::new(format!("cannot read the input: {error}")))
+    }
+}
+
+/// Returns a reader with line editing and history. Ctrl-C discards the line.
+fn editor() -> impl FnMut(String) -> Line {
+    let (mut editor, mut completer) = (Context::new(), BasicCompleter::new(COMMANDS.to_vec()));
+    move |prompt| match editor.read_line(Prompt::from(prompt), None, &mut completer) {
+        Ok(line) if line.trim().is_empty() => Ok(Some(line)),
+        Ok(line) => editor.history.push(line.as_str().into()).map(|()| Some(line)),
+        Err(error) if error.kind() == ErrorKind::Interrupted => Ok(Some(String::new())),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
 async fn prompt(session: &mut Session) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::new(format!("cannot read from the terminal: {error}"));
-    let mut editor = Context::new();
-    let mut completer = BasicCompleter::new(COMMANDS.to_vec());
+    let input = Input::start(editor);
     eprintln!("Type `help` for the commands.");
     loop {
         let prompt = if session.depth() == 0 { "dunlin> ".into() } else { format!("dunlin[{}]> ", session.depth()) };
-        let line = match editor.read_line(Prompt::from(prompt), None, &mut completer) {
-            Ok(line) => line,
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
-            Err(error) => return Err(failed(error)),
-        };
-        if !line.trim().is_empty() {
-            editor.history.push(line.as_str().into()).map_err(failed)?;
-        }
+        let Some(line) = input.line(prompt).await? else { return Ok(()) };
         match execute(session, &line).await {
             Ok(ControlFlow::Break(())) => return Ok(()),
             Ok(ControlFlow::Continue(())) => {}
@@ -65,17 +116,19 @@ async fn prompt(session: &mut Session) -> Result<(), Failure> {
 
 /// Stops at the first failure, because the commands after it could commit half of a transaction.
 async fn script(session: &mut Session) -> Result<(), Failure> {
-    for (number, line) in (1..).zip(io::stdin().lines()) {
-        let line = line.map_err(|error| Failure::new(format!("cannot read line {number}: {error}")))?;
-        if execute(session, &line)
-            .await
-            .map_err(|failure| Failure::new(format!("line {number}: {failure}")))?
-            .is_break()
-        {
-            break;
+    let input = Input::start(|| |_| io::stdin().lines().next().transpose());
+    for number in 1_u64.. {
+        let Some(line) = input.line(String::new()).await? else { break };
+        let at_line = |failure| Failure::new(format!("line {number}: {failure}"));
+        if execute(session, &line).await.map_err(at_line)?.is_break() {
+            return Ok(());
         }
     }
-    Ok(())
+    if session.depth() > 0 {
+        Err(Failure::new("the script ended without `commit`, `rollback` or `exit`"))
+    } else {
+        Ok(())
+    }
 }
 
 async fn execute(session: &mut Session, line: &str) -> Result<ControlFlow<()>, Failure> {

@@ -4,7 +4,8 @@ use super::fixture::*;
 use crate::support::manual_cluster::Node;
 use crate::support::process::{Process, dunlin, wait_for};
 use dunlin::client::{Cluster, RequestError, RetryPolicy, Transaction, TransactionOptions};
-use std::io::Write;
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -77,5 +78,16 @@ fn check_shell(node: &Node) {
     let nested = "begin sh/\nput sh/a 'one two'\nbegin\ndelete sh/a\nget sh/a\nrollback\nlist sh/\ncommit\nget sh/a\n";
     assert_eq!(run(nested), (0, "depth 1|ok|depth 2|ok|(not found)|depth 1|sh/a|committed|one two|".into()));
     assert_eq!(run("begin\ndelete sh/a\nmistake\ncommit\n"), (1, "depth 1|ok|".into()));
+    assert_eq!(run("begin\ndelete sh/a\n"), (1, "depth 1|ok|".into()));
     assert_eq!(value(node.send(get("sh/a"))), "one two");
+
+    let mut shell = dunlin();
+    shell.args(["shell", "--url", &node.url()]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut shell = shell.spawn().unwrap();
+    let mut input = shell.stdin.take().unwrap();
+    input.write_all(b"begin sh/\n").unwrap();
+    assert_eq!(BufReader::new(shell.stdout.take().unwrap()).lines().next().unwrap().unwrap(), "depth 1");
+    kill_process(Pid::from_child(&shell), Signal::TERM).unwrap();
+    assert_eq!(shell.wait().unwrap().code(), Some(1));
+    wait_for("the prefix to be writable", || node.send(put("sh/a", "three")).status.is_success().then_some(()));
 }
