@@ -2,13 +2,16 @@
 
 use super::cluster::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE, KEY_FILE, LAYOUT_FILE,
-    member_id, replace_file,
+    NODE_FILE, member_id, replace_file,
 };
 use crate::base::{ClusterId, NodeId};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
+use crate::cli::remote::admin::AdminArgs;
 use crate::cli::remote::login::LoginArgs;
+use crate::client::Method;
 use crate::ring::Layout;
+use crate::runtime::cluster::layout_service::LayoutReport;
 use crate::runtime::settings::{NAME_RULE, is_name};
 use crate::runtime::tls::certificates::{Authority, CertificateError, IssuedCertificate};
 use clap::Subcommand;
@@ -75,7 +78,8 @@ pub(super) struct Issue {
     /// Node name
     #[arg(long, value_name = "NAME")]
     node: String,
-    /// Look up the node's id at this running node; required for nodes that joined after `cluster init`
+    /// Look up the node's id at this running node; required for nodes that joined after `cluster init`. If DIR/NODE has a
+    /// node.toml but no layout.json, also writes the current layout there
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
@@ -111,7 +115,14 @@ impl CertsCommand {
 impl Issue {
     fn run(&self) -> Result<(), Failure> {
         let home = self.dir.join(&self.node);
-        let layout = self.layout(&home).map_err(Failure::new)?;
+        // A lost node needs the current layout to start, because the initial one lacks the nodes that joined later.
+        let current = self
+            .url
+            .as_ref()
+            .filter(|_| home.join(NODE_FILE).exists() && !home.join(LAYOUT_FILE).exists())
+            .map(|url| self.fetch_layout(url));
+        let current = current.transpose()?;
+        let layout = current.clone().map_or_else(|| self.layout(&home), Ok).map_err(Failure::new)?;
         let node = match &self.url {
             Some(url) => member_id(url, &self.login, &self.node)?,
             None => layout.node_named(&self.node).map(|node| node.id),
@@ -128,7 +139,17 @@ impl Issue {
                 }
             })
         })?;
-        self.format.print(&self.issue(&home, layout.cluster, node).map_err(Failure::new)?, "")
+        let issued = self.issue(&home, layout.cluster, node).map_err(Failure::new)?;
+        if let Some(layout) = current {
+            let text = serde_json::to_string(&layout).map_err(|error| error.to_string());
+            text.and_then(|text| replace_file(&home.join(LAYOUT_FILE), &text)).map_err(Failure::new)?;
+        }
+        self.format.print(&issued, "")
+    }
+
+    fn fetch_layout(&self, url: &str) -> Result<Layout, Failure> {
+        let admin = AdminArgs::new(Some(url.into()), self.login.clone(), self.format);
+        admin.request(Method::GET, "/admin/layout", None).map(|report: LayoutReport| report.layout)
     }
 
     /// Reads the initial layout from the cluster directory or, failing that, from the node's directory.

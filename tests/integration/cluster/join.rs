@@ -228,6 +228,14 @@ fn joined_node_can_get_a_new_certificate() {
     };
     assert!(issue(&[]).1.contains("--url"), "{:?}", issue(&[]));
     assert_eq!(issue(&["--url", &a.url()]).0, Some(0));
+    // Only the directory of a node that is being rebuilt needs a layout.
+    let layout = cluster.home().join("d/layout.json");
+    assert!(!layout.exists());
+    fs::write(cluster.home().join("d/node.toml"), "").unwrap();
+    assert_eq!(issue(&["--url", &a.url()]).0, Some(0));
+    assert!(
+        serde_json::from_slice::<dunlin::ring::Layout>(&fs::read(layout).unwrap()).unwrap().node_named("a").is_some()
+    );
     d.stop();
     for name in ["certificate.pem", "key.pem"] {
         let (new, old) = (cluster.home().join("d").join(name), data_dir.join(name));
