@@ -173,7 +173,8 @@ fn link_rows(plan: &ChangePlan) -> String {
 /// Formats the node and zone failures that would make partitions unavailable, and summarizes the harmless ones.
 fn losses(plan: &ChangePlan) -> String {
     let nodes = plan.nodes.iter().filter_map(|node| Some((format!("node {}", node.name), node.loss.as_ref()?)));
-    let zones = plan.zones.iter().map(|zone| (in_zone(&zone.name), &zone.loss));
+    // The failure of the only zone is the failure of the cluster.
+    let zones = plan.zones.iter().filter(|_| plan.zones.len() > 1).map(|zone| (in_zone(&zone.name), &zone.loss));
     let (harmless, harmful): (Vec<_>, Vec<_>) = nodes.chain(zones).partition(|(_, loss)| loss.is_harmless());
     let anyway = if plan.stopped.is_harmless() {
         String::new()
@@ -195,11 +196,8 @@ fn losses(plan: &ChangePlan) -> String {
     for (name, FailureImpact { before, during, after }) in harmful {
         rows.push(vec![name, harm(before), harm(during), harm(after)]);
     }
-    let (table, others) = (columns(&rows), harmless.len());
-    format!(
-        "{anyway}partitions affected by one more failure:\n{table}the other {others} nodes and zones can each \
-         fail without impact\n"
-    )
+    let others = if harmless.is_empty() { "" } else { "no other node or zone failure has an impact\n" };
+    format!("{anyway}partitions affected by one more failure:\n{}{others}", columns(&rows))
 }
 
 fn harm(harm: &Impact) -> String {

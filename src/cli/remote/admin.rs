@@ -94,7 +94,7 @@ impl AdminArgs {
         if !response.status.is_success() {
             let body = response.json().and_then(|problem| problem.get("detail").or(problem.get("reasons")).map(text));
             let body = body.unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());
-            return Err(failed(format!("{} {body}", response.status)));
+            return Err(failed(format!("{}: {body}", response.status)));
         }
         let body = if response.status == StatusCode::NO_CONTENT { &b"null"[..] } else { &response.body };
         serde_json::from_slice(body).map_err(|error| failed(format!("invalid response: {error}")))

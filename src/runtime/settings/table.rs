@@ -44,7 +44,7 @@ settings! {
         "Change it to accept clients from other machines, and set tls.http_certificate."
         /// The address for QUIC (UDP) traffic from other nodes. Both 0.0.0.0 and [::] accept IPv4 and IPv6.
         peer_address: SocketAddr = "127.0.0.1:7400", Bounds::NONE;
-        "Change it to accept peers from other machines. A new port also requires a layout change."
+        "Change it to accept peers from other machines."
         /// The address that other nodes use to reach this node. Its host is also advertised to clients if http_address
         /// is 0.0.0.0 or [::]. Defaults to peer_address.
         advertise_address: Option<HostPort> = "", Bounds::NONE;

@@ -238,8 +238,9 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::TooManyOpen => return Problem::transient(Code::TooManyRequests, detail),
             TransactionError::NotStrong(key) => {
-                let prefix =
-                    KeyPrefix::new(key.as_bytes().split_inclusive(|byte| *byte == b'/').next().unwrap_or_default());
+                // The change is permanent, so suggest a prefix only if the key has an obvious one.
+                let first = key.as_bytes().split_inclusive(|byte| *byte == b'/').next();
+                let prefix = KeyPrefix::new(first.filter(|first| first.ends_with(b"/")).unwrap_or(b"PREFIX"));
                 let remedy = format!("create one with `dunlin namespace set '{prefix}' --consistency strong`");
                 Problem::new(Code::NotStrong, format!("{detail}; {remedy}"))
             }
