@@ -147,7 +147,8 @@ impl Cluster {
         self.send(request).await.map(drop)
     }
 
-    /// Sends a request, trying the key's primaries first and then the other nodes.
+    /// Sends a request, trying the key's primaries first and then the other nodes. A write tries the primaries in
+    /// preference order, and a read in random order.
     ///
     /// For reads, 304, 404 (no value) and 409 (siblings) are returned as responses, not as errors. A write whose
     /// outcome is unknown is retried only under [`InDoubt::Retry`].
@@ -176,7 +177,7 @@ impl Cluster {
         loop {
             let map = self.shared.map();
             let mut last = None;
-            for node in map.attempt_order(request.key.as_deref()) {
+            for node in map.attempt_order(&request) {
                 let sent = attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout);
                 let step = match sent.await {
                     Ok((response, body)) if state.is_result(&response) => return Ok((response, body)),

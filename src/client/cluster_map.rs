@@ -2,8 +2,10 @@
 
 use super::connection::{Client, ClientError};
 use super::placement::Placement;
+use super::request::Request;
 use super::security::Security;
 use futures_util::future::join_all;
+use rand::seq::SliceRandom;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -134,9 +136,13 @@ impl ClusterMap {
     }
 
     /// Returns all node indexes in the order to try: the key's primaries first, recently failed nodes last.
-    pub(super) fn attempt_order(&self, key: Option<&[u8]>) -> Vec<usize> {
-        let owners = self.placement.as_ref().zip(key).into_iter().flat_map(|(placement, key)| placement.primaries(key));
-        let mut order: Vec<usize> = owners.collect();
+    pub(super) fn attempt_order(&self, request: &Request) -> Vec<usize> {
+        let routed = self.placement.as_ref().zip(request.key.as_deref());
+        let mut order: Vec<usize> = routed.into_iter().flat_map(|(placement, key)| placement.primaries(key)).collect();
+        // Any primary can serve a read, but the others forward conditional and strong writes to the first one.
+        if request.method.is_safe() {
+            order.shuffle(&mut rand::rng());
+        }
         let first = self.next.fetch_add(1, Ordering::Relaxed);
         for turn in 0..self.nodes.len() {
             let node = (first.wrapping_add(turn)) % self.nodes.len();

@@ -1,8 +1,11 @@
 //! The high-level Rust client against a real cluster.
 
+use crate::support::dev_cluster;
 use crate::support::manual_cluster::{Node, free_port_pair};
-use dunlin::client::{Cluster, InDoubt, Request, RequestError, RetryPolicy};
+use crate::support::process::wait_for;
+use dunlin::client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy};
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -92,4 +95,35 @@ fn update_merges_concurrent_values() {
             "{refused:?}"
         );
     });
+}
+
+/// Sends the requests, and returns the names of the nodes that responded.
+async fn responders(cluster: &Cluster, requests: impl IntoIterator<Item = Request>) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for request in requests {
+        names.insert(cluster.send(request).await.unwrap().header("dunlin-node").unwrap().to_owned());
+    }
+    names
+}
+
+#[test]
+fn writes_go_to_the_first_primary_and_reads_to_all_primaries() {
+    let dev = dev_cluster::Cluster::start(4, |_| {});
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    for key in ["a", "b", "c"] {
+        let placement = dev.send(Request::raw(Method::GET, format!("/cluster/ring/{key}"))).json().unwrap();
+        let primaries = placement["primaries"].as_array().unwrap().iter();
+        let primaries: Vec<String> = primaries.map(|node| node["name"].as_str().unwrap().to_owned()).collect();
+        assert_eq!(primaries.len(), 3);
+        let expected = (BTreeSet::from([primaries[0].clone()]), BTreeSet::from_iter(primaries));
+        // On a slow machine, a node can miss the discovery timeout or refuse a request just after its start.
+        wait_for("requests to reach exactly the primaries", || {
+            runtime.block_on(async {
+                let cluster = Cluster::connect(&dev.urls).await.unwrap();
+                let writers = responders(&cluster, vec![Request::put(key.as_bytes(), "value"); 8]).await;
+                let readers = responders(&cluster, vec![Request::get(key.as_bytes()); 30]).await;
+                ((writers, readers) == expected).then_some(())
+            })
+        });
+    }
 }
