@@ -64,6 +64,10 @@ mutants *args:
 live scenario duration="60s" seed="1":
     cargo build --release -p dunlin -p chaos && target/release/chaos live --scenario {{scenario}} --duration {{duration}} --seed {{seed}}
 
+# Check that 99.9 % of the requests of 1,000 clients succeed while one node is down for a minute, at 3 and at 5 nodes
+outage seed="1":
+    cargo build --release -p dunlin -p chaos && for nodes in 3 5; do target/release/chaos live --scenario outage --nodes $nodes --connections 1000 --register-clients 64 --cut 60s --seed {{seed}} --report target/outage-$nodes.json || exit; done
+
 # Run the live scenario `register` or `bank`, and check its history with Porcupine
 porcupine scenario="register" duration="60s" seed="1":
     cargo build --release -p dunlin -p chaos && target/release/chaos live --scenario {{scenario}} --duration {{duration}} --rate 500 --seed {{seed}} --strong-history target/strong.ndjson && cargo run --manifest-path chaos/porcupine/Cargo.toml --target-dir target/porcupine -- target/strong.ndjson

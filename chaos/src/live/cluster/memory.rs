@@ -27,7 +27,7 @@ const MAX_BODY_BYTES: u64 = 256 << 20;
 pub(crate) enum BodyMemory {
     /// A few hundred clients with small values.
     Negligible,
-    /// Thousands of clients, which may reach `limits.max_held_body_bytes`.
+    /// A thousand clients or more, which may reach `limits.max_held_body_bytes`.
     AtLimit,
 }
 

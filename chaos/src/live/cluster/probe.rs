@@ -1,6 +1,6 @@
 //! Queries the status endpoints of nodes over HTTP.
 
-use dunlin::client::{Client, Method, ReadResult, Request, key_path};
+use dunlin::client::{Client, Method, ReadResult, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -67,17 +67,6 @@ struct TransactionsView {
 #[derive(Debug, Deserialize)]
 struct RingView {
     partitions: Vec<RowView>,
-}
-
-/// The fields of `GET /cluster/ring/<key>` that the harness uses.
-#[derive(Debug, Deserialize)]
-struct KeyView {
-    primaries: Vec<NameView>,
-}
-
-#[derive(Debug, Deserialize)]
-struct NameView {
-    name: String,
 }
 
 /// The fields of `GET /admin/layout` that the harness uses.
@@ -168,13 +157,6 @@ impl Probe {
     pub(crate) async fn ring(&self, node: usize) -> Result<BTreeMap<u32, Vec<String>>, String> {
         let ring: RingView = self.json(node, "/cluster/ring").await?;
         Ok(ring.partitions.into_iter().map(|row| (row.partition, row.primaries)).collect())
-    }
-
-    /// Returns the names of a key's primaries.
-    pub(crate) async fn primaries(&self, key: &[u8]) -> Result<Vec<String>, String> {
-        let path = key_path(key).replacen("/kv/", "/cluster/ring/", 1);
-        let view: KeyView = self.json(0, &path).await?;
-        Ok(view.primaries.into_iter().map(|primary| primary.name).collect())
     }
 
     /// Returns the layout versions that the node uses.

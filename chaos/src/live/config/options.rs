@@ -1,4 +1,4 @@
-//! The flags of `chaos options`.
+//! The flags of `chaos live`.
 
 use super::scenario::Scenario;
 use crate::live::cluster::directory::Keep;
@@ -78,7 +78,7 @@ pub(crate) struct Options {
     /// Write the history of strong keys to this file, for `just porcupine` [default: strong.ndjson in the run's directory]
     #[arg(long, value_name = "FILE")]
     pub(crate) strong_history: Option<PathBuf>,
-    /// Allow no failed requests except those in flight at a killed node, directly or forwarded
+    /// Allow no failed requests except those that a client sent to a killed or stopping node
     #[arg(long)]
     pub(crate) strict: bool,
     /// Keep the run's directory and, with --url, the keys that the run wrote

@@ -21,6 +21,9 @@ pub enum Scenario {
     /// Kill one node after a third of the load and restart it after two thirds: requests to other nodes succeed, hints
     /// are delivered
     KillOne,
+    /// Kill one node and keep it down for --cut: 99.9 % of the requests to other nodes in that time succeed, with sloppy
+    /// and strict quorums
+    Outage,
     /// Kill a minority of the nodes after a third of the load and restart them after two thirds: the other nodes accept
     /// writes
     KillMinority,
@@ -146,7 +149,7 @@ impl Scenario {
     /// Returns how much memory request bodies may take on a node.
     pub(crate) fn body_memory(self) -> BodyMemory {
         match self {
-            Scenario::Overload => BodyMemory::AtLimit,
+            Scenario::Outage | Scenario::Overload => BodyMemory::AtLimit,
             _ => BodyMemory::Negligible,
         }
     }
@@ -163,7 +166,7 @@ impl Scenario {
             Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallShare,
             Scenario::Lossy | Scenario::BadNetwork => Strictness::SmallShare,
             Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::SmallShare,
-            Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
+            Scenario::Outage | Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
             Scenario::Watch => Strictness::AnyFailures,

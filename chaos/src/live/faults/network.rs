@@ -20,7 +20,6 @@ pub(crate) fn cut_off(harness: &mut Harness, side: &[usize]) -> Result<(), Strin
     } else {
         harness.load.note_fault()
     }
-    harness.load.tracker.mark_cut_off(side);
     change_links(harness, Link::CUT, |one, other| side.contains(&one) != side.contains(&other))?;
     let names = harness.names(side);
     let at_ms = harness.log_event(&format!("partitioned {} from the other nodes", names.join(", ")));

@@ -8,8 +8,7 @@ pub(crate) fn kill(harness: &mut Harness, nodes: &[usize]) -> Result<(), String>
     harness.load.note_kill(nodes);
     let names = harness.names(nodes);
     let at_ms = harness.log_event(&format!("sent SIGKILL to {}", names.join(", ")));
-    harness.report.faults.begin(FaultKind::Killed, at_ms, names.clone());
-    harness.killed.extend(names);
+    harness.report.faults.begin(FaultKind::Killed, at_ms, names);
     harness.cluster.kill(nodes)
 }
 
@@ -29,7 +28,6 @@ pub(crate) fn restart(harness: &mut Harness, nodes: &[usize]) -> Result<u64, Str
         harness.report.faults.end(&[FaultKind::Killed, FaultKind::Stopped, FaultKind::SyncFailed], at_ms, Some(name));
     }
     harness.report.faults.begin(FaultKind::Returning, at_ms, names);
-    nodes.iter().for_each(|node| harness.load.tracker.mark_restarted(*node));
     nodes.iter().try_for_each(|node| harness.cluster.nodes[*node].start())?;
     Ok(at_ms)
 }
@@ -39,8 +37,7 @@ pub(crate) fn pause(harness: &mut Harness, node: usize) -> Result<(), String> {
     harness.load.note_kill(&[node]);
     let names = harness.names(&[node]);
     let at_ms = harness.log_event(&format!("sent SIGSTOP to {}", names.join("")));
-    harness.report.faults.begin(FaultKind::Paused, at_ms, names.clone());
-    harness.killed.extend(names);
+    harness.report.faults.begin(FaultKind::Paused, at_ms, names);
     harness.cluster.nodes[node].pause()
 }
 
@@ -50,7 +47,6 @@ pub(crate) fn resume(harness: &mut Harness, node: usize) -> Result<u64, String> 
     let at_ms = harness.log_event(&format!("sent SIGCONT to {}", names.join("")));
     harness.report.faults.end(&[FaultKind::Paused], at_ms, Some(&names[0]));
     harness.report.faults.begin(FaultKind::Returning, at_ms, names);
-    harness.load.tracker.mark_restarted(node);
     harness.cluster.nodes[node].resume()?;
     Ok(at_ms)
 }

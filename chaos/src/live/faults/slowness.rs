@@ -45,7 +45,6 @@ pub(crate) fn end(harness: &mut Harness) -> u64 {
 pub(crate) async fn fail_sync(harness: &mut Harness, node: usize) -> Result<(), String> {
     harness.load.note_kill(&[node]);
     let names = harness.names(&[node]);
-    harness.killed.extend(names.iter().cloned());
     let injector = SyncInjector::attach(harness.cluster.nodes[node].pid()?, SyncFault::Error).await?;
     let at_ms = harness.log_event(&format!("injecting fsync errors into {}", names.join("")));
     harness.report.faults.begin(FaultKind::SyncFailed, at_ms, names);

@@ -114,6 +114,7 @@ impl ExternalRun<'_> {
         self.registers.halt();
         join_clients(&mut register_clients).await;
         self.load.with_stats(|stats| self.report.set_load(stats, begun.elapsed().as_secs_f64()));
+        self.report.requests = self.load.tracker.tally();
     }
 
     /// Waits until all nodes are ready and agree, then reads everything from all replicas.

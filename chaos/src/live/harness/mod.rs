@@ -46,8 +46,6 @@ pub(crate) struct Harness {
     timeline: Timeline,
     pub(crate) random: Random,
     pub(crate) report: Report,
-    /// Names of all nodes that have been killed or paused so far.
-    pub(crate) killed: BTreeSet<String>,
     scenario: Scenario,
     options: Options,
     probe: Arc<Probe>,
@@ -115,7 +113,6 @@ impl Harness {
             timeline,
             random,
             report,
-            killed: BTreeSet::new(),
             scenario,
             options: options.clone(),
             probe,
@@ -396,19 +393,6 @@ impl Harness {
         Ok(())
     }
 
-    /// Adds the key's primaries to each unexcused failure, and counts the failures that may have been forwarded to a
-    /// killed primary.
-    async fn name_primaries(&mut self) {
-        let failures = &mut self.report.failures;
-        for failure in failures.listed.iter_mut().filter(|failure| !failure.class.is_excused()) {
-            let key = self.load.records.get(failure.record).map(|record| record.key).unwrap_or_default();
-            failure.primaries = self.probe.primaries(&key).await.unwrap_or_default();
-            let forwarded = !failure.primaries.contains(&failure.node);
-            let to_killed = failure.primaries.iter().any(|primary| self.killed.contains(primary));
-            failures.forwarded += u64::from(forwarded && to_killed);
-        }
-    }
-
     /// Records that the cluster, not the harness, caused the error `why`, and returns that error.
     pub(crate) fn fail_cluster(&mut self, why: String) -> String {
         self.cluster_failure.insert(why).clone()
@@ -429,10 +413,8 @@ impl Harness {
     }
 
     /// Collects crashes, panics and memory usage, runs the remaining checks and returns the report.
-    pub(crate) async fn close(mut self) -> Report {
-        if self.cluster_failure.is_none() {
-            self.name_primaries().await;
-        }
+    pub(crate) fn close(mut self) -> Report {
+        self.report.requests = self.load.tracker.tally();
         self.report.timeline = self.load.with_stats(|stats| self.timeline.intervals(stats));
         self.report.memory = self.memory();
         self.report.violations.extend(self.cluster.unexpected_exits());

@@ -42,22 +42,14 @@ fn figures(report: &Report) -> String {
         ("Write latency", format!("p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms", puts.p50_ms, puts.p99_ms, puts.max_ms)),
         ("Latency before the first fault", latencies(|phases| [phases.before, phases.gets_before])),
         ("Latency during the faults", latencies(|phases| [phases.during, phases.gets_during])),
-        (
-            "Failures on killed or leaving nodes",
-            (failures.at_killed + failures.passed_to_killed + failures.at_leaving).to_string(),
-        ),
-        ("Other failures", format!("{} ({:.3} %)", failures.other, failures.other_share * 100.0)),
-        ("Time from a fault to the last such failure", format!("{} ms", failures.window_ms)),
+        ("Failed writes on killed or leaving nodes", (failures.at_killed + failures.at_leaving).to_string()),
+        ("Other failures", escape(&report.requests.to_string())),
+        ("Time from a fault to the last such failure", format!("{} ms", failures.window_ms.max(registers.window_ms))),
         (
             "Registers",
             format!(
-                "{}: {} puts, {} deletes, {} reads; {} elements added to sets; {} requests failed on live nodes",
-                registers.registers,
-                registers.puts,
-                registers.deletes,
-                registers.reads,
-                registers.additions,
-                registers.failed
+                "{}: {} puts, {} deletes, {} reads; {} elements added to sets",
+                registers.registers, registers.puts, registers.deletes, registers.reads, registers.additions
             ),
         ),
         ("Time to deliver all hints after the faults", or_never(hints.none_after_ms)),

@@ -11,6 +11,7 @@ use crate::live::workload::records::Skipped;
 use crate::live::workload::registers::RegisterReport;
 use crate::live::workload::stats::{Failure, LoadStats, RecordState};
 use crate::live::workload::strong::StrongReport;
+use crate::live::workload::tally::Tally;
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
@@ -38,6 +39,10 @@ pub struct Report {
     pub(crate) puts: PutReport,
     /// Latencies before and during the fault. `None` if the scenario measures no baseline.
     pub(crate) disturbance: Option<DisturbanceReport>,
+    /// All requests to running nodes during the load.
+    pub(crate) requests: Tally,
+    /// The requests to running nodes while one node was down. `None` in scenarios other than `outage`.
+    pub(crate) outage: Option<Tally>,
     pub(crate) failures: FailureReport,
     pub(crate) hints: HintReport,
     /// One entry per convergence check.
@@ -109,13 +114,11 @@ pub(crate) struct PutReport {
     pub(crate) max_ms: f64,
 }
 
-/// Counts of failed requests by [`FailureClass`].
+/// Counts of failed record writes by [`FailureClass`].
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct FailureReport {
     /// Requests in flight at a killed node.
     pub(crate) at_killed: u64,
-    /// Requests that were forwarded to a killed node and ended with 504.
-    pub(crate) passed_to_killed: u64,
     /// Requests refused by a node that was shutting down.
     pub(crate) at_leaving: u64,
     pub(crate) not_written: u64,
@@ -125,14 +128,9 @@ pub(crate) struct FailureReport {
     pub(crate) rejected: u64,
     /// Unexcused failures: the sum of `not_written`, `unknown` and `rejected`.
     pub(crate) other: u64,
-    /// Unexcused failures, among those listed in `listed`, of requests that had to be forwarded and whose key has a
-    /// killed primary.
-    pub(crate) forwarded: u64,
-    /// `other` as a fraction of all requests.
-    pub(crate) other_share: f64,
     /// The longest time between a fault and an unexcused failure after it.
     pub(crate) window_ms: u64,
-    /// Details of the first failures.
+    /// Details of the first unexcused failures.
     pub(crate) listed: Vec<Failure>,
 }
 
@@ -253,25 +251,23 @@ impl Report {
 
     /// Returns a one-line summary.
     pub fn summary(&self) -> String {
-        let Report { puts, reads, failures, registers, verdict, .. } = self;
+        let Report { puts, reads, requests, registers, verdict, .. } = self;
         format!(
-            "{}: {verdict}; {} writes acknowledged ({:.0}/s), {} reads ({:.0}/s, {} wrong); {} registers with \
-             {} puts and {} deletes, {} set additions ({} wrong); failed requests: {} at killed nodes, {} \
-             forwarded to killed nodes, {} at running nodes; {}{} violations",
+            "{}: {verdict}; {} writes acknowledged ({:.0}/s), {} reads ({:.0}/s, {} retried, {} wrong); {} registers \
+             with {} puts and {} deletes, {} set additions ({} wrong); {requests}; {}{}{} violations",
             self.scenario,
             puts.acknowledged,
             puts.per_second,
             reads.reads,
             reads.per_second,
+            reads.retried,
             reads.wrong,
             registers.registers,
             registers.puts,
             registers.deletes,
             registers.additions,
             registers.wrong,
-            failures.at_killed,
-            failures.passed_to_killed,
-            failures.other,
+            self.outage.as_ref().map(|outage| format!("during the outage {outage}; ")).unwrap_or_default(),
             self.strong.as_ref().map(|strong| format!("{strong}; ")).unwrap_or_default(),
             self.violations.len()
         )
@@ -332,19 +328,15 @@ impl Report {
             p99_ms,
             max_ms,
         };
-        let other = stats.unexcused_failures();
         self.failures = FailureReport {
             at_killed: stats.failures(FailureClass::AtKilled),
-            passed_to_killed: stats.failures(FailureClass::ForwardedToKilled),
             at_leaving: stats.failures(FailureClass::AtLeaving),
             not_written: stats.failures(FailureClass::NotWritten),
             unknown: stats.failures(FailureClass::Unknown),
             short_timeout: stats.failures(FailureClass::ShortTimeout),
             rejected: stats.failures(FailureClass::Rejected),
-            other,
-            other_share: if stats.attempts == 0 { 0.0 } else { other as f64 / stats.attempts as f64 },
+            other: stats.unexcused_failures(),
             window_ms: stats.window_ms(),
-            forwarded: 0,
             listed: stats.first_failures().to_vec(),
         };
     }
@@ -409,21 +401,18 @@ mod tests {
             stats.record_outcome(latency_us as usize, Ok(Latency { latency_us: latency_us * 1_000, node: 0 }));
         }
         stats.record_outcome(0, Err(WriteEffect::InDoubt));
-        stats.note_fault(100);
-        stats.record_failure(FailureClass::AtKilled, 150, "node1".into(), "reset".into(), 3);
-        stats.record_failure(FailureClass::ForwardedToKilled, 160, "node2".into(), "504".into(), 5);
-        stats.record_failure(FailureClass::Unknown, 900, "node2".into(), "504".into(), 4);
+        for class in [FailureClass::AtKilled, FailureClass::Unknown] {
+            let (node, what) = Default::default();
+            stats.record_failure(Failure { class, at_ms: 900, since_fault_ms: 800, node, what, record: 0 });
+        }
         let mut report = Report::default();
         report.set_load(&stats, 4.0);
         assert_eq!((report.puts.acknowledged, report.puts.in_doubt, report.puts.per_second), (100, 1, 25.0));
         assert_eq!((report.puts.p50_ms, report.puts.p99_ms, report.puts.max_ms), (51.0, 100.0, 100.0));
         let failures = &report.failures;
-        assert_eq!((failures.at_killed, failures.passed_to_killed), (1, 1));
-        assert_eq!((failures.unknown, failures.other), (1, 1));
-        assert!(report.summary().contains("1 forwarded to killed nodes"));
-        assert_eq!((failures.other_share, failures.window_ms), (0.1, 800));
+        assert_eq!((failures.at_killed, failures.unknown, failures.other, failures.window_ms), (1, 1, 1, 800));
         let json = serde_json::to_value(&report).unwrap();
-        assert_eq!(json["failures"]["listed"][0]["class"], "at_killed");
+        assert_eq!(json["failures"]["listed"][0]["class"], "unknown");
     }
 
     #[test]

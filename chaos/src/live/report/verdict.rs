@@ -29,7 +29,7 @@ const MAX_IMPATIENT_SHARE: f64 = 0.01;
 pub(crate) enum Strictness {
     /// Up to [`MAX_FAILED_SHARE`] of requests may fail, within [`MAX_WINDOW_MS`] of a fault.
     ShortWindow,
-    /// No request may fail.
+    /// No request may fail, whatever its quorum.
     NoFailures,
     /// Up to [`MAX_FAILED_SHARE`] of requests may fail at any time.
     SmallShare,
@@ -61,6 +61,7 @@ pub(crate) fn check(report: &Report, strictness: Strictness) -> Vec<String> {
     if strictness.limits_slowdown() {
         violations.extend(slowdown(report));
     }
+    violations.extend(outage(report));
     violations.extend(records(report));
     violations.extend(hints(report));
     violations.extend(convergence(report));
@@ -156,19 +157,22 @@ fn corruption(report: &Report) -> Option<String> {
 fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
     let failures = &report.failures;
     let mut violations: Vec<String> = rejected(report).into_iter().collect();
-    let (puts, registers) = (report.puts.requests, &report.registers);
+    let puts = report.puts.requests.saturating_sub(failures.at_killed + failures.at_leaving);
+    let registers = &report.registers;
     let (counted, requests) = match strictness {
         Strictness::AnyFailures => (0, puts),
         // Register clients do not count refusals separately, so only record writes are considered.
         Strictness::Refusals => (failures.other.saturating_sub(failures.not_written), puts),
-        Strictness::ShortWindow
-        | Strictness::NoFailures
-        | Strictness::SmallShare
-        | Strictness::SteadyLatency
-        | Strictness::SteadyLatencyNoFailures => (failures.other + registers.failed, puts + registers.sloppy),
+        Strictness::NoFailures | Strictness::SteadyLatencyNoFailures => {
+            (report.requests.failed(), report.requests.requests())
+        }
+        Strictness::ShortWindow | Strictness::SmallShare | Strictness::SteadyLatency => {
+            (failures.other + registers.failed, puts + registers.sloppy)
+        }
     };
+    let window_ms = failures.window_ms.max(registers.window_ms);
     let share = counted as f64 / requests.max(1) as f64;
-    let in_time = failures.window_ms <= MAX_WINDOW_MS || strictness != Strictness::ShortWindow;
+    let in_time = window_ms <= MAX_WINDOW_MS || strictness != Strictness::ShortWindow;
     let none_may = matches!(strictness, Strictness::NoFailures | Strictness::SteadyLatencyNoFailures);
     if counted > 0 && (none_may || share > MAX_FAILED_SHARE || !in_time) {
         let allowed = match strictness {
@@ -181,13 +185,18 @@ fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
             }
         };
         violations.push(format!(
-            "availability: {counted} requests ({:.3} %) failed at running nodes, up to {} ms after a fault; \
-             {allowed}",
-            share * 100.0,
-            failures.window_ms
+            "availability: {counted} of {requests} requests ({:.3} %) failed at running nodes, up to {window_ms} ms \
+             after a fault; {allowed}",
+            share * 100.0
         ));
     }
     violations
+}
+
+fn outage(report: &Report) -> Option<String> {
+    let outage = report.outage.as_ref()?;
+    (outage.requests() == 0 || outage.failed() as f64 > MAX_FAILED_SHARE * outage.requests() as f64)
+        .then(|| format!("availability: during the outage {outage}; the limit is {:.1} %", MAX_FAILED_SHARE * 100.0))
 }
 
 fn slowdown(report: &Report) -> Vec<String> {
@@ -261,6 +270,13 @@ mod tests {
         ConvergenceReport, DisturbanceReport, FailureReport, HintReport, InputReport, LayoutReport, OverloadReport,
         PutReport, ReadReport,
     };
+    use crate::live::workload::tally::Tally;
+
+    fn tally(failed: u64, requests: u64) -> Tally {
+        let mut tally = Tally::default();
+        (0..requests).for_each(|request| tally.count((request < failed).then(String::new)));
+        tally
+    }
 
     fn good() -> Report {
         let keys = ConvergenceReport {
@@ -294,11 +310,12 @@ mod tests {
 
     #[test]
     fn each_exceeded_limit_is_a_violation() {
-        let cases: [fn(&mut Report); 14] = [
+        let cases: [fn(&mut Report); 15] = [
             |report| report.failures.rejected = 1,
             |report| report.registers.failed = 4,
             |report| report.failures.other = 4,
             |report| (report.failures.other, report.failures.window_ms) = (1, 2_001),
+            |report| (report.registers.failed, report.registers.window_ms) = (1, 2_001),
             |report| report.puts.given_up = 1,
             |report| report.puts.not_written = 1,
             |report| report.puts.in_doubt = 1,
@@ -338,8 +355,15 @@ mod tests {
     fn short_window_allows_few_failures_and_strict_allows_none() {
         let mut report = good();
         (report.failures.other, report.failures.window_ms) = (3, 2_000);
+        report.requests = tally(3, 3_000);
         assert!(check(&report, Strictness::ShortWindow).is_empty());
         assert_eq!(check(&report, Strictness::NoFailures).len(), 1);
+    }
+
+    #[test]
+    fn outage_allows_one_failure_in_a_thousand_requests() {
+        let checked = |(failed, requests)| violations(|report| report.outage = Some(tally(failed, requests)));
+        assert_eq!([(1, 1_000), (1, 999), (0, 0)].map(checked), [0, 1, 1]);
     }
 
     #[test]
@@ -370,7 +394,7 @@ mod tests {
     #[test]
     fn strict_mode_keeps_the_latency_limit() {
         let mut report = good();
-        report.failures.other = 1;
+        (report.failures.other, report.requests) = (1, tally(1, 3_000));
         let violations = |strictness: Strictness| check(&report, strictness.without_failures()).len();
         assert_eq!((violations(Strictness::SmallShare), violations(Strictness::SteadyLatency)), (1, 2));
     }

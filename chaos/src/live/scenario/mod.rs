@@ -21,10 +21,19 @@ use crate::live::faults::sync_injector::{SyncFault, SyncInjector};
 use crate::live::harness::Harness;
 use crate::live::report::summary::Report;
 use crate::live::workload::strong::StrongWorkload;
+use dunlin::runtime::process::open_files::OpenFiles;
 use std::time::Duration;
+
+/// File descriptors that the harness needs in addition to the connections of its clients.
+const OTHER_FILES: u64 = 256;
 
 /// Runs a scenario. Violated guarantees are listed in the report; an error means that the harness itself failed.
 pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report, RunError> {
+    // Each client may keep a connection to every node. A failure to open one would count against the cluster.
+    let files = (options.connections + options.register_clients) * options.nodes + OTHER_FILES;
+    if let Some(limit) = OpenFiles::current().soft.filter(|limit| *limit < files) {
+        return Err(RunError::Skipped(format!("the run needs {files} open files, but `ulimit -Hn` allows {limit}")));
+    }
     let mut harness = Harness::start(scenario, options).await?;
     if scenario.tampers_with_syncs() {
         // Check that strace can attach before the load starts.
@@ -35,13 +44,14 @@ pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report,
     if let Err(why) = play(scenario, options, &mut harness).await {
         harness.abort(why).await?;
     }
-    Ok(harness.close().await)
+    Ok(harness.close())
 }
 
 async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> Result<(), String> {
     let history = options.strong_history.clone().unwrap_or_else(|| harness.cluster.directory().join("strong.ndjson"));
     match scenario {
         Scenario::KillOne => processes::kill_one(harness).await,
+        Scenario::Outage => processes::outage(harness).await,
         Scenario::KillMinority => processes::kill_minority(harness).await,
         Scenario::KillMajority => processes::kill_majority(harness).await,
         Scenario::KillAll => processes::kill_all(harness).await,

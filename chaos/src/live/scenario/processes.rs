@@ -15,9 +15,30 @@ const HINTS_SEEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay on the links of the hint holder, which makes hinted handoff slow enough to interrupt.
 const HANDOFF_DELAY: Duration = Duration::from_millis(100);
 
+/// Duration of the load before an outage, so that every client has a request in flight when the node is killed.
+const WARM_UP: Duration = Duration::from_secs(5);
+
 pub(super) async fn kill_one(harness: &mut Harness) -> Result<(), String> {
     let victim = harness.any_node();
     kill(harness, &[victim]).await
+}
+
+/// Counts only the requests that end while the node is down, so that the healthy phases do not dilute the failures.
+pub(super) async fn outage(harness: &mut Harness) -> Result<(), String> {
+    let victim = harness.any_node();
+    harness.begin_rounds(Fraction::WHOLE).await;
+    let before = harness.measure(WARM_UP).await;
+    harness.log_event(&format!("before the outage: {before}"));
+    let earlier = harness.load.tracker.tally();
+    process::kill(harness, &[victim])?;
+    let during = harness.measure(harness.fault_duration()).await;
+    harness.load.halt();
+    harness.join_clients().await;
+    let outage = harness.load.tracker.tally().since(&earlier);
+    harness.log_event(&format!("during the outage: {during}; {outage}"));
+    harness.report.outage = Some(outage);
+    let restarted_ms = process::restart(harness, &[victim])?;
+    harness.finish_and_verify(restarted_ms).await
 }
 
 pub(super) async fn kill_minority(harness: &mut Harness) -> Result<(), String> {

@@ -27,7 +27,6 @@ impl History {
     pub(crate) fn log_response(&self, at_ms: u64, request: impl Display, node: usize, seen: Observed) {
         let how = match seen {
             Observed::Status(status) => format!(r#""status":{status}"#),
-            Observed::LostAt(coordinator) => format!(r#""status":504,"coordinator":{}"#, coordinator + 1),
             Observed::Unreachable | Observed::NoResponse => format!(r#""error":"{seen:?}""#),
         };
         self.line(at_ms, format_args!(r#""of":"{request}","node":{},{how}"#, node + 1));
@@ -57,8 +56,8 @@ mod tests {
         let history = History::create(&path).unwrap();
         history.log_request(5, "record 7", 0);
         assert_eq!(last().unwrap(), json!({"at_ms": 5, "send": "record 7", "node": 1}));
-        history.log_response(6, "record 7", 0, Observed::LostAt(2));
-        assert_eq!(last().unwrap(), json!({"at_ms": 6, "of": "record 7", "node": 1, "status": 504, "coordinator": 3}));
+        history.log_response(6, "record 7", 0, Observed::Status(504));
+        assert_eq!(last().unwrap(), json!({"at_ms": 6, "of": "record 7", "node": 1, "status": 504}));
         history.log_event(7, "a \"cut\"");
         assert_eq!(last().unwrap(), json!({"at_ms": 7, "event": "a \"cut\""}));
     }

@@ -3,7 +3,7 @@
 use super::history::History;
 use super::outcome::{FailureClass, Observed, Outcome, WriteEffect};
 use super::records::{Record, Records};
-use super::stats::{Latency, LoadStats, RecordState};
+use super::stats::{Failure, Latency, LoadStats, RecordState};
 use super::tracker::{Attempt, NodeTracker};
 use dunlin::base::Random;
 use dunlin::client::{Client, ClientError, Request, Response};
@@ -186,12 +186,12 @@ impl Load {
     /// Records that `nodes` are being killed. Clients stop choosing them, and failures are timed from now.
     pub(crate) fn note_kill(&self, nodes: &[usize]) {
         nodes.iter().for_each(|node| self.tracker.mark_killed(*node));
-        self.inner().stats.note_fault(self.tracker.now_ms());
+        self.tracker.mark_fault();
     }
 
     /// Records that a fault starts or ends. Failures are timed from now.
     pub(crate) fn note_fault(&self) {
-        self.inner().stats.note_fault(self.tracker.now_ms());
+        self.tracker.mark_fault();
     }
 
     /// Calls a function with the current statistics.
@@ -305,13 +305,19 @@ impl Load {
         let latency_us = begun.elapsed().as_micros() as u32;
         let (seen, at_ms) = (Observed::of(&result), self.tracker.now_ms());
         self.history.log_response(at_ms, &name, attempt.node, seen);
-        match self.tracker.outcome(attempt, seen) {
+        match self.tracker.finish_write(attempt, &result) {
             Outcome::Acknowledged => Ok(latency_us),
             Outcome::Failed(class, doubt) => {
-                let given_up = within.is_some() && matches!(seen, Observed::Status(504) | Observed::LostAt(_));
+                let given_up = within.is_some() && seen == Observed::Status(504);
                 let class = if class == FailureClass::Unknown && given_up { FailureClass::ShortTimeout } else { class };
-                let node = self.tracker.name(attempt.node).to_owned();
-                self.inner().stats.record_failure(class, attempt.at_ms, node, describe(&result), number);
+                self.inner().stats.record_failure(Failure {
+                    class,
+                    at_ms: attempt.at_ms,
+                    since_fault_ms: self.tracker.since_fault_ms(attempt),
+                    node: self.tracker.name(attempt.node).to_owned(),
+                    what: describe(&result),
+                    record: number,
+                });
                 Err((class, doubt))
             }
         }

@@ -9,4 +9,5 @@ pub(crate) mod records;
 pub(crate) mod registers;
 pub(crate) mod stats;
 pub(crate) mod strong;
+pub(crate) mod tally;
 pub(crate) mod tracker;

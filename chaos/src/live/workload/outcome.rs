@@ -1,6 +1,5 @@
 //! Classifies the result of a request: whether a failure is expected, and whether the write may have happened.
 
-use super::tracker::node_of;
 use dunlin::client::{ClientError, Response};
 use serde::Serialize;
 
@@ -9,15 +8,13 @@ use serde::Serialize;
 pub(crate) enum Observed {
     /// A response with this HTTP status.
     Status(u16),
-    /// A 504 response that names the coordinator, by node index, that did not respond to the forwarded write.
-    LostAt(usize),
     /// The connection could not be opened, so nothing was sent.
     Unreachable,
     /// The connection broke or the client timed out.
     NoResponse,
 }
 
-/// What happened to the node that handled a request, which for a forwarded request is its coordinator.
+/// What happened to the node that the client sent a request to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeState {
     /// The node ran throughout the request.
@@ -43,8 +40,6 @@ pub(crate) enum Outcome {
 pub(crate) enum FailureClass {
     /// The request was in flight at a node that was killed.
     AtKilled,
-    /// A running node responded 504 because it had forwarded the request to a node that was killed.
-    ForwardedToKilled,
     /// A node that was shutting down responded 503 or refused the connection. Nothing was written.
     AtLeaving,
     /// A running node responded that nothing was written (429, 503 or 507).
@@ -60,13 +55,7 @@ pub(crate) enum FailureClass {
 impl FailureClass {
     /// Returns whether the failure is explained by a killed node, a stopping node or a short client timeout.
     pub(crate) fn is_excused(self) -> bool {
-        matches!(
-            self,
-            FailureClass::AtKilled
-                | FailureClass::ForwardedToKilled
-                | FailureClass::AtLeaving
-                | FailureClass::ShortTimeout
-        )
+        matches!(self, FailureClass::AtKilled | FailureClass::AtLeaving | FailureClass::ShortTimeout)
     }
 }
 
@@ -83,7 +72,7 @@ impl Observed {
     /// Converts the result of a client call.
     pub(crate) fn of(result: &Result<Response, ClientError>) -> Observed {
         match result {
-            Ok(response) => lost_at(response).map_or(Observed::Status(response.status.as_u16()), Observed::LostAt),
+            Ok(response) => Observed::Status(response.status.as_u16()),
             Err(
                 ClientError::Unreachable { .. }
                 | ClientError::Url(_)
@@ -93,14 +82,6 @@ impl Observed {
             Err(ClientError::Broken { .. } | ClientError::TimedOut { .. }) => Observed::NoResponse,
         }
     }
-}
-
-/// Returns the unresponsive coordinator named in a 504 `outcome_unknown` response.
-fn lost_at(response: &Response) -> Option<usize> {
-    if response.status.as_u16() != 504 || response.code().as_deref() != Some("outcome_unknown") {
-        return None;
-    }
-    node_of(response.json()?.get("coordinator")?.as_str()?)
 }
 
 /// Classifies the result of a write. A response counts even if the node was killed right after sending it.
@@ -114,12 +95,6 @@ pub(crate) fn classify(seen: Observed, node_state: NodeState) -> Outcome {
             Outcome::Failed(FailureClass::NotWritten, WriteEffect::NothingWritten)
         }
         (Observed::Status(504), _) => Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt),
-        (Observed::LostAt(_), NodeState::Killed) => {
-            Outcome::Failed(FailureClass::ForwardedToKilled, WriteEffect::InDoubt)
-        }
-        (Observed::LostAt(_), NodeState::Alive | NodeState::Stopped) => {
-            Outcome::Failed(FailureClass::Unknown, WriteEffect::InDoubt)
-        }
         // A 4xx status implies that nothing was written. Other statuses, such as 500, do not.
         (Observed::Status(400..=499), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::NothingWritten),
         (Observed::Status(_), _) => Outcome::Failed(FailureClass::Rejected, WriteEffect::InDoubt),
@@ -140,7 +115,6 @@ pub(crate) fn classify(seen: Observed, node_state: NodeState) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin::client::StatusCode;
 
     #[test]
     fn only_failures_at_killed_or_stopping_nodes_are_excused() {
@@ -155,14 +129,11 @@ mod tests {
         assert_eq!(class(Observed::NoResponse, NodeState::Alive), Some(FailureClass::Unknown));
         assert_eq!(class(Observed::Unreachable, NodeState::Alive), Some(FailureClass::Unknown));
         assert_eq!(class(Observed::Status(504), NodeState::Killed), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::LostAt(1), NodeState::Killed), Some(FailureClass::ForwardedToKilled));
-        assert_eq!(class(Observed::LostAt(1), NodeState::Alive), Some(FailureClass::Unknown));
         assert_eq!(class(Observed::Status(503), NodeState::Killed), Some(FailureClass::NotWritten));
         assert_eq!(class(Observed::Status(507), NodeState::Alive), Some(FailureClass::NotWritten));
         assert_eq!(class(Observed::Status(503), NodeState::Stopped), Some(FailureClass::AtLeaving));
         assert_eq!(class(Observed::Unreachable, NodeState::Stopped), Some(FailureClass::AtLeaving));
         assert_eq!(class(Observed::NoResponse, NodeState::Stopped), Some(FailureClass::Unknown));
-        assert_eq!(class(Observed::LostAt(1), NodeState::Stopped), Some(FailureClass::Unknown));
         assert_eq!(class(Observed::Status(504), NodeState::Stopped), Some(FailureClass::Unknown));
         assert_eq!(class(Observed::Status(500), NodeState::Killed), Some(FailureClass::Rejected));
         assert_eq!(class(Observed::Status(200), NodeState::Alive), Some(FailureClass::Rejected));
@@ -179,22 +150,8 @@ mod tests {
             assert_eq!(doubt(Observed::Status(507), node_state), Some(WriteEffect::NothingWritten));
             assert_eq!(doubt(Observed::Unreachable, node_state), Some(WriteEffect::NothingWritten));
             assert_eq!(doubt(Observed::Status(504), node_state), Some(WriteEffect::InDoubt));
-            assert_eq!(doubt(Observed::LostAt(1), node_state), Some(WriteEffect::InDoubt));
             assert_eq!(doubt(Observed::Status(500), node_state), Some(WriteEffect::InDoubt));
             assert_eq!(doubt(Observed::NoResponse, node_state), Some(WriteEffect::InDoubt));
         }
-    }
-
-    #[test]
-    fn coordinator_is_read_only_from_504_outcome_unknown() {
-        let seen = |status: u16, body: &'static str| {
-            let status = StatusCode::from_u16(status).unwrap();
-            Observed::of(&Ok(Response { status, headers: Default::default(), body: body.into() }))
-        };
-        assert_eq!(seen(504, r#"{"code":"outcome_unknown","coordinator":"node3"}"#), Observed::LostAt(2));
-        assert_eq!(seen(504, r#"{"code":"outcome_unknown"}"#), Observed::Status(504));
-        assert_eq!(seen(504, r#"{"code":"other","coordinator":"node3"}"#), Observed::Status(504));
-        assert_eq!(seen(504, r#"{"code":"outcome_unknown","coordinator":"else"}"#), Observed::Status(504));
-        assert_eq!(seen(503, r#"{"code":"outcome_unknown","coordinator":"node3"}"#), Observed::Status(503));
     }
 }

@@ -5,7 +5,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Number of failures that are reported in detail. Further failures are only counted.
+/// Number of unexcused failures that are reported in detail. Further failures are only counted.
 const MAX_REPORTED_FAILURES: usize = 200;
 
 /// The state of a record, derived from the responses to its writes.
@@ -33,14 +33,12 @@ pub(crate) struct Failure {
     pub(crate) class: FailureClass,
     /// When the request was sent, in milliseconds since the start of the run.
     pub(crate) at_ms: u64,
-    /// Milliseconds between the last fault and the request. `None` if no fault came before it.
-    pub(crate) after_kill_ms: Option<u64>,
+    /// Milliseconds from the last fault, or else from the start of the run, until the request was sent.
+    pub(crate) since_fault_ms: u64,
     pub(crate) node: String,
     /// The HTTP status and response body, or the transport error.
     pub(crate) what: String,
     pub(crate) record: usize,
-    /// The primaries of the key. Any other node forwards the request to one of them.
-    pub(crate) primaries: Vec<String>,
 }
 
 /// Statistics of one load, shared by its clients.
@@ -61,43 +59,20 @@ pub(crate) struct LoadStats {
     latency_nodes: Vec<usize>,
     counts: BTreeMap<FailureClass, u64>,
     first_failures: Vec<Failure>,
-    /// When the scenario last started or ended a fault.
-    last_fault_ms: Option<u64>,
     /// The longest time between a fault and an unexcused failure after it.
     window_ms: u64,
 }
 
 impl LoadStats {
-    /// Records that a fault starts or ends. Later failures are timed from this moment.
-    pub(crate) fn note_fault(&mut self, at_ms: u64) {
-        self.last_fault_ms = Some(at_ms);
-    }
-
-    /// Records the failure of a request that was sent at `at_ms`.
-    pub(crate) fn record_failure(
-        &mut self,
-        class: FailureClass,
-        at_ms: u64,
-        node: String,
-        what: String,
-        record: usize,
-    ) {
-        let after_kill_ms = self.last_fault_ms.map(|kill_ms| at_ms.saturating_sub(kill_ms));
-        *self.counts.entry(class).or_default() += 1;
-        if !class.is_excused() {
-            // A failure before the first fault is timed from the start of the run.
-            self.window_ms = self.window_ms.max(after_kill_ms.unwrap_or(at_ms));
+    /// Records a failed request.
+    pub(crate) fn record_failure(&mut self, failure: Failure) {
+        *self.counts.entry(failure.class).or_default() += 1;
+        if failure.class.is_excused() {
+            return;
         }
+        self.window_ms = self.window_ms.max(failure.since_fault_ms);
         if self.first_failures.len() < MAX_REPORTED_FAILURES {
-            self.first_failures.push(Failure {
-                class,
-                at_ms,
-                after_kill_ms,
-                node,
-                what,
-                record,
-                primaries: Vec::new(),
-            });
+            self.first_failures.push(failure);
         }
     }
 
@@ -156,7 +131,7 @@ impl LoadStats {
         self.window_ms
     }
 
-    /// Returns the first [`MAX_REPORTED_FAILURES`] failures.
+    /// Returns the first [`MAX_REPORTED_FAILURES`] unexcused failures.
     pub(crate) fn first_failures(&self) -> &[Failure] {
         &self.first_failures
     }
@@ -192,26 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn unexcused_failures_are_timed_from_last_fault() {
+    fn only_unexcused_failures_are_timed_and_listed() {
         let mut stats = LoadStats::default();
-        let fail =
-            |stats: &mut LoadStats, class, at_ms| stats.record_failure(class, at_ms, "n".into(), String::new(), 0);
-        stats.note_fault(1_000);
-        fail(&mut stats, FailureClass::AtKilled, 9_000);
-        fail(&mut stats, FailureClass::ForwardedToKilled, 9_000);
-        assert_eq!((stats.unexcused_failures(), stats.window_ms()), (0, 0));
-        fail(&mut stats, FailureClass::Unknown, 1_700);
-        stats.note_fault(5_000);
-        fail(&mut stats, FailureClass::NotWritten, 5_100);
-        assert_eq!((stats.unexcused_failures(), stats.window_ms()), (2, 700));
+        for (class, since_fault_ms) in
+            [(FailureClass::AtKilled, 8_000), (FailureClass::Unknown, 700), (FailureClass::NotWritten, 100)]
+        {
+            let (node, what) = Default::default();
+            stats.record_failure(Failure { class, at_ms: 0, since_fault_ms, node, what, record: 0 });
+        }
+        assert_eq!((stats.unexcused_failures(), stats.window_ms(), stats.first_failures().len()), (2, 700, 2));
         assert_eq!((stats.failures(FailureClass::AtKilled), stats.failures(FailureClass::Rejected)), (1, 0));
-        assert_eq!(stats.first_failures().last().and_then(|failure| failure.after_kill_ms), Some(100));
-    }
-
-    #[test]
-    fn failure_before_first_fault_is_timed_from_start() {
-        let mut stats = LoadStats::default();
-        stats.record_failure(FailureClass::Unknown, 30_000, "n".into(), String::new(), 0);
-        assert_eq!(stats.window_ms(), 30_000);
     }
 }

@@ -1,8 +1,10 @@
-//! Tracks which nodes are up and when they were killed, so that clients can pick a node and classify failures.
+//! Tracks which nodes are up and when the last fault was, so that clients can pick a node and classify results.
 
 use super::outcome::{NodeState, Observed, Outcome, classify};
+use super::tally::{Tally, cause_of};
 use dunlin::base::Random;
-use std::sync::{Mutex, PoisonError};
+use dunlin::client::{ClientError, Response};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
 /// The state of all nodes, shared by the scenario and the clients.
@@ -11,25 +13,15 @@ pub(crate) struct NodeTracker {
     started: Instant,
     names: Vec<String>,
     nodes: Mutex<Vec<NodeRecord>>,
-    cut: Mutex<Option<Cut>>,
-}
-
-/// The most recent network partition.
-#[derive(Debug)]
-struct Cut {
-    at_ms: u64,
-    /// The nodes on one side of the partition.
-    side: Vec<usize>,
+    /// When the scenario last started or ended a fault.
+    last_fault_ms: Mutex<Option<u64>>,
+    tally: Mutex<Tally>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct NodeRecord {
     up: bool,
     kills: u32,
-    /// Time of the last kill.
-    killed_ms: Option<u64>,
-    /// Time of the restart after the last kill.
-    restarted_ms: Option<u64>,
     /// The node received SIGTERM and is not ready again yet.
     stopping: bool,
 }
@@ -43,15 +35,6 @@ pub(crate) struct Attempt {
     kills: u32,
 }
 
-/// Time that the availability guarantee allows for detecting a failed node. A request that starts later should not be
-/// forwarded to that node.
-const DETECTION_WINDOW_MS: u64 = 2_000;
-
-/// Returns the zero-based index of the node named `node<n>`.
-pub(crate) fn node_of(name: &str) -> Option<usize> {
-    name.strip_prefix("node")?.parse::<usize>().ok()?.checked_sub(1)
-}
-
 impl NodeTracker {
     /// Creates a tracker for `nodes` running nodes and `more` nodes that join later. The run time starts now.
     pub(crate) fn new(nodes: usize, more: usize) -> NodeTracker {
@@ -60,10 +43,11 @@ impl NodeTracker {
 
     /// Creates a tracker for the nodes in `names`, of which the first `up` are running.
     pub(crate) fn named(names: Vec<String>, up: usize) -> NodeTracker {
-        let record = NodeRecord { up: true, kills: 0, killed_ms: None, restarted_ms: None, stopping: false };
+        let record = NodeRecord { up: true, kills: 0, stopping: false };
         let mut records = vec![record; up];
         records.resize(names.len(), NodeRecord { up: false, ..record });
-        NodeTracker { started: Instant::now(), names, nodes: Mutex::new(records), cut: Mutex::new(None) }
+        let (last_fault_ms, tally) = Default::default();
+        NodeTracker { started: Instant::now(), names, nodes: Mutex::new(records), last_fault_ms, tally }
     }
 
     /// Returns the run time: milliseconds since the start of the run.
@@ -89,13 +73,42 @@ impl NodeTracker {
         random.pick(&up).map(|node| Attempt { node: *node, at_ms, kills: nodes[*node].kills })
     }
 
-    /// Classifies the result of a request by the response and by the state of the node that handled it.
-    pub(crate) fn outcome(&self, attempt: Attempt, seen: Observed) -> Outcome {
-        let node_state = match seen {
-            Observed::LostAt(node) => self.forwarded_node_state(attempt, node),
-            Observed::Status(_) | Observed::Unreachable | Observed::NoResponse => self.node_state(attempt),
+    /// Classifies the result of a write and adds it to the tally.
+    pub(crate) fn finish_write(&self, attempt: Attempt, result: &Result<Response, ClientError>) -> Outcome {
+        self.tallied("write", classify(Observed::of(result), self.node_state(attempt)), result)
+    }
+
+    /// Classifies the result of a read and adds it to the tally.
+    pub(crate) fn finish_read(&self, attempt: Attempt, result: &Result<Response, ClientError>) -> Outcome {
+        let outcome = match Observed::of(result) {
+            Observed::Status(200 | 404 | 409) => Outcome::Acknowledged,
+            seen => classify(seen, self.node_state(attempt)),
         };
-        classify(seen, node_state)
+        self.tallied("read", outcome, result)
+    }
+
+    fn tallied(&self, operation: &str, outcome: Outcome, result: &Result<Response, ClientError>) -> Outcome {
+        match outcome {
+            Outcome::Acknowledged => lock(&self.tally).count(None),
+            Outcome::Failed(class, _) if class.is_excused() => {}
+            Outcome::Failed(..) => lock(&self.tally).count(Some(format!("{operation}: {}", cause_of(result)))),
+        }
+        outcome
+    }
+
+    /// Returns the tally of the requests to running nodes so far.
+    pub(crate) fn tally(&self) -> Tally {
+        lock(&self.tally).clone()
+    }
+
+    /// Records that a fault starts or ends.
+    pub(crate) fn mark_fault(&self) {
+        *lock(&self.last_fault_ms) = Some(self.now_ms());
+    }
+
+    /// Returns the milliseconds from the last fault, or else from the start of the run, until the request was sent.
+    pub(crate) fn since_fault_ms(&self, attempt: Attempt) -> u64 {
+        attempt.at_ms.saturating_sub(lock(&self.last_fault_ms).unwrap_or(0))
     }
 
     /// Returns what happened to the chosen node since the request was sent.
@@ -108,34 +121,6 @@ impl NodeTracker {
         }
     }
 
-    /// Returns the state of `node`, to which the request was forwarded and which did not respond.
-    ///
-    /// The node counts as alive if it was restarted before the request began. It counts as killed if a recent partition
-    /// separates it from the forwarding node.
-    fn forwarded_node_state(&self, attempt: Attempt, node: usize) -> NodeState {
-        if self.crosses_cut(attempt, node) {
-            return NodeState::Killed;
-        }
-        let Some(record) = self.nodes().get(node).copied() else { return NodeState::Alive };
-        let lately = record.killed_ms.is_some_and(|killed_ms| attempt.at_ms <= killed_ms + DETECTION_WINDOW_MS);
-        let was_back = record.restarted_ms.is_some_and(|restarted_ms| restarted_ms <= attempt.at_ms);
-        if lately && !was_back { NodeState::Killed } else { NodeState::Alive }
-    }
-
-    fn crosses_cut(&self, attempt: Attempt, node: usize) -> bool {
-        let cut = self.cut.lock().unwrap_or_else(PoisonError::into_inner);
-        cut.as_ref().is_some_and(|cut| {
-            cut.side.contains(&attempt.node) != cut.side.contains(&node)
-                && attempt.at_ms <= cut.at_ms + DETECTION_WINDOW_MS
-        })
-    }
-
-    /// Records that `side` is being partitioned from the other nodes.
-    pub(crate) fn mark_cut_off(&self, side: &[usize]) {
-        let cut = Cut { at_ms: self.now_ms(), side: side.into() };
-        *self.cut.lock().unwrap_or_else(PoisonError::into_inner) = Some(cut);
-    }
-
     /// Returns the nodes that are up.
     pub(crate) fn up(&self) -> Vec<usize> {
         let nodes = self.nodes();
@@ -144,21 +129,13 @@ impl NodeTracker {
 
     /// Records that a node is being killed. Clients stop choosing it.
     pub(crate) fn mark_killed(&self, node: usize) {
-        let now_ms = self.now_ms();
         let record = &mut self.nodes()[node];
-        let kills = record.kills + 1;
-        *record = NodeRecord { up: false, kills, killed_ms: Some(now_ms), restarted_ms: None, stopping: false };
+        *record = NodeRecord { up: false, kills: record.kills + 1, stopping: false };
     }
 
     /// Records that a node is receiving SIGTERM. Clients keep choosing it, as real clients would.
     pub(crate) fn mark_stopping(&self, node: usize) {
         self.nodes()[node].stopping = true;
-    }
-
-    /// Records that a node is being restarted.
-    pub(crate) fn mark_restarted(&self, node: usize) {
-        let now_ms = self.now_ms();
-        self.nodes()[node].restarted_ms = Some(now_ms);
     }
 
     /// Records that a node is ready again.
@@ -167,14 +144,19 @@ impl NodeTracker {
         (record.up, record.stopping) = (true, false);
     }
 
-    fn nodes(&self) -> std::sync::MutexGuard<'_, Vec<NodeRecord>> {
-        self.nodes.lock().expect("no code panics while holding this lock")
+    fn nodes(&self) -> MutexGuard<'_, Vec<NodeRecord>> {
+        lock(&self.nodes)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no code panics while holding this lock")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin::client::StatusCode;
 
     #[test]
     fn request_spanning_a_kill_counts_as_killed_after_restart() {
@@ -201,40 +183,29 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_request_is_excused_only_near_the_kill() {
-        let (tracker, mut random) = (NodeTracker::new(2, 0), Random::from_seed(1));
-        let attempt = tracker.choose(&mut random).unwrap();
-        assert_eq!(tracker.forwarded_node_state(attempt, 1), NodeState::Alive, "no node was killed");
+    fn write_forwarded_to_killed_node_counts_as_failure_of_running_node() {
+        let response = |status, body: &'static str| {
+            let status = StatusCode::from_u16(status).unwrap();
+            Ok(Response { status, headers: Default::default(), body: body.into() })
+        };
+        let tracker = NodeTracker::new(2, 0);
+        let [running, killed] = [0, 1].map(|node| Attempt { node, at_ms: 0, kills: 0 });
         tracker.mark_killed(1);
-        let killed_ms = tracker.nodes()[1].killed_ms.unwrap();
-        let node_state = |at_ms| tracker.forwarded_node_state(Attempt { at_ms, ..attempt }, 1);
-        assert_eq!(node_state(0), NodeState::Killed, "sent before the kill");
-        assert_eq!(node_state(killed_ms + 2_000), NodeState::Killed, "within the detection window");
-        assert_eq!(node_state(killed_ms + 2_001), NodeState::Alive, "after the detection window");
-        assert_eq!(tracker.forwarded_node_state(attempt, 0), NodeState::Alive, "a node that was not killed");
-        assert_eq!(tracker.forwarded_node_state(attempt, 7), NodeState::Alive, "an unknown node");
-        tracker.nodes()[1].restarted_ms = Some(50);
-        assert_eq!(node_state(49), NodeState::Killed);
-        assert_eq!(node_state(50), NodeState::Alive, "sent after the restart");
-    }
-
-    #[test]
-    fn forwarded_request_is_excused_only_across_a_recent_partition() {
-        let (tracker, mut random) = (NodeTracker::new(3, 0), Random::from_seed(1));
-        let attempt = Attempt { node: 0, ..tracker.choose(&mut random).unwrap() };
-        assert_eq!(tracker.forwarded_node_state(attempt, 2), NodeState::Alive);
-        tracker.mark_cut_off(&[0, 1]);
+        tracker.finish_write(running, &response(504, r#"{"code":"outcome_unknown","coordinator":"node2"}"#));
+        tracker.finish_read(running, &response(404, ""));
+        tracker.finish_write(killed, &Err(ClientError::Url("node2".into())));
         assert_eq!(
-            (tracker.forwarded_node_state(attempt, 2), tracker.forwarded_node_state(attempt, 1)),
-            (NodeState::Killed, NodeState::Alive)
+            tracker.tally().to_string(),
+            "1 of 2 requests to running nodes failed (50.0000 %) [1 x write: 504 outcome_unknown, forwarded to node2]"
         );
-        let late = Attempt { at_ms: tracker.now_ms() + DETECTION_WINDOW_MS + 1_000, ..attempt };
-        assert_eq!(tracker.forwarded_node_state(late, 2), NodeState::Alive, "after the detection window");
     }
 
     #[test]
-    fn node_names_are_numbered_from_one() {
-        assert_eq!((node_of("node1"), node_of("node12")), (Some(0), Some(11)));
-        assert_eq!((node_of("node0"), node_of("n1"), node_of("")), (None, None, None));
+    fn request_is_timed_from_last_fault_or_from_start() {
+        let tracker = NodeTracker::new(1, 0);
+        let since = |at_ms| tracker.since_fault_ms(Attempt { node: 0, at_ms, kills: 0 });
+        assert_eq!(since(30_000), 30_000);
+        *lock(&tracker.last_fault_ms) = Some(1_000);
+        assert_eq!((since(900), since(1_700)), (0, 700));
     }
 }

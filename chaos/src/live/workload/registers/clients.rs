@@ -247,9 +247,9 @@ impl Registers {
         }
         let name = format!("{kind:?} {id:?} of register {register}, {quorum:?}");
         let result = self.send(&name, with_quorum(request, "w", quorum), attempt.node).await.result;
-        let outcome = self.tracker.outcome(attempt, Observed::of(&result));
+        let outcome = self.tracker.finish_write(attempt, &result);
         self.end(register, id, outcome, &result);
-        self.inner().count(quorum, outcome);
+        self.inner().count(quorum, outcome, self.tracker.since_fault_ms(attempt));
         let answered = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Response::context);
         let sent = context.and_then(|context| self.open(register, &context.token));
         let opened = answered.and_then(|token| self.open(register, token));
@@ -279,10 +279,8 @@ impl Registers {
 
     /// Counts the result of a read during the load.
     fn count_read(&self, attempt: Attempt, quorum: Quorum, result: &Result<Response, ClientError>) {
-        let answered = matches!(result, Ok(response) if matches!(response.status.as_u16(), 200 | 404 | 409));
-        let outcome =
-            if answered { Outcome::Acknowledged } else { self.tracker.outcome(attempt, Observed::of(result)) };
-        self.inner().count(quorum, outcome);
+        let outcome = self.tracker.finish_read(attempt, result);
+        self.inner().count(quorum, outcome, self.tracker.since_fault_ms(attempt));
     }
 
     fn begin(&self, register: usize, kind: Kind, over: Supersedes, quorum: Quorum) -> (WriteId, usize) {
@@ -453,14 +451,14 @@ impl Registers {
         let attempt = self.tracker.choose(&mut self.inner().random).unwrap_or(attempt);
         let request = Request::put(&self.set_key(number), set::value_of(number, &elements)).context(&token);
         let name = format!("Add {element} to set {number}, {quorum:?}");
-        let seen = Observed::of(&self.send(&name, with_quorum(request, "w", quorum), attempt.node).await.result);
-        let outcome = self.tracker.outcome(attempt, seen);
+        let result = self.send(&name, with_quorum(request, "w", quorum), attempt.node).await.result;
+        let outcome = self.tracker.finish_write(attempt, &result);
         let inner = &mut *self.inner();
         inner.sets[number].additions[element] = WriteStatus::of(outcome, inner.tick());
-        inner.count(quorum, outcome);
+        inner.count(quorum, outcome, self.tracker.since_fault_ms(attempt));
         inner.report.additions += u64::from(outcome == Outcome::Acknowledged);
         if let Outcome::Failed(FailureClass::Rejected, _) = outcome {
-            inner.violations.push(format!("{name}: unexpected response {seen:?}"));
+            inner.violations.push(format!("{name}: unexpected response {:?}", Observed::of(&result)));
         }
         (outcome == Outcome::Acknowledged).then_some(())
     }
@@ -525,12 +523,16 @@ impl Registers {
 }
 
 impl Inner {
-    /// Counts the outcome of a request during the load. Only sloppy requests count toward availability.
-    fn count(&mut self, quorum: Quorum, outcome: Outcome) {
-        let failed = matches!(outcome, Outcome::Failed(class, _) if !class.is_excused());
-        if quorum == Quorum::Sloppy {
-            self.report.sloppy += 1;
-            self.report.failed += u64::from(failed);
+    /// Counts the outcome of a sloppy request to a running node. Strict requests are only in the tracker's tally,
+    /// because they must fail whenever a fault affects a majority of the key's primaries.
+    fn count(&mut self, quorum: Quorum, outcome: Outcome, since_fault_ms: u64) {
+        if quorum != Quorum::Sloppy || matches!(outcome, Outcome::Failed(class, _) if class.is_excused()) {
+            return;
+        }
+        self.report.sloppy += 1;
+        if outcome != Outcome::Acknowledged {
+            self.report.failed += 1;
+            self.report.window_ms = self.report.window_ms.max(since_fault_ms);
         }
     }
 

@@ -19,10 +19,12 @@ pub(crate) struct RegisterReport {
     pub(crate) in_doubt: u64,
     /// Reads that failed.
     pub(crate) unread: u64,
-    /// Requests with a sloppy quorum during the load.
+    /// Requests with a sloppy quorum to running nodes during the load.
     pub(crate) sloppy: u64,
-    /// Sloppy requests that failed at a running node without an excuse.
+    /// Sloppy requests that failed at a running node.
     pub(crate) failed: u64,
+    /// The longest time between a fault and such a failure after it.
+    pub(crate) window_ms: u64,
     /// Values whose dots the dot checker examined. Zero without the cluster's secret.
     pub(crate) dots: usize,
     /// The largest number of siblings in one read.
