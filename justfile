@@ -52,6 +52,10 @@ placement histories="30" seed="1":
 detector nodes="100" hours="0.1" *args:
     nice -n 10 cargo run --release -p chaos --no-default-features -- detector --table --nodes {{nodes}} --hours {{hours}} {{args}}
 
+# Measure messages and bytes per request and per idle node in simulated clusters of 3 to 100 nodes
+scaling *args:
+    cargo run --release -p chaos --no-default-features -- scaling {{args}}
+
 # Replay one simulator seed
 replay seed:
     cargo run --release -p chaos -- sim --seed {{seed}}

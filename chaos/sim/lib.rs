@@ -54,7 +54,7 @@ pub use machine::{
 };
 pub use oracle::{WriteId, WriteSet, value_of, write_of};
 pub use run::{
-    ChurnReport, ClockSize, Report, RestartReport, Shrunk, actor_churn, memory_restarts, missing_coverage, run,
-    run_reduced, shrink,
+    ChurnReport, ClockSize, Cost, Report, RestartReport, ScalingReport, Shrunk, actor_churn, memory_restarts,
+    missing_coverage, run, run_reduced, scaling, shrink,
 };
 pub use scenario::{Scenario, ScenarioError, example_steps};

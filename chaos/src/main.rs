@@ -14,7 +14,7 @@ use dunlin_sim::checkers::Property;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
 use dunlin_sim::detector::DetectorCommand;
 use dunlin_sim::placement::{SIZE_CLASSES, measure};
-use dunlin_sim::{Part, example_steps};
+use dunlin_sim::{Part, ScalingReport, example_steps, scaling};
 use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -69,6 +69,16 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Simulate clusters of several sizes and print messages / bytes per request, and per idle node and second
+    Scaling {
+        /// Cluster sizes
+        #[arg(long, value_delimiter = ',', default_value = "3,5,10,30,100")]
+        #[arg(value_parser = clap::value_parser!(u16).range(3..=200))]
+        nodes: Vec<u16>,
+        /// Seed of each cluster
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
     /// Create a golden data directory in the current storage format
     Golden {
         /// Directory to create; it must not exist
@@ -94,6 +104,7 @@ fn main() -> ExitCode {
         Command::Crash { states, seed } => crash(seed, states),
         Command::Flips { seed, all_bits_every } => flips(seed, all_bits_every),
         Command::Placement { histories, changes, partitions, seed } => placement(histories, changes, partitions, seed),
+        Command::Scaling { nodes, seed } => scaling_table(&nodes, seed),
         Command::Golden { dir } => match write_golden(&dir) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
@@ -171,6 +182,21 @@ fn placement(histories: u64, changes: u64, partitions: u32, seed: u64) -> ExitCo
         }
     }
     exit
+}
+
+/// Prints a Markdown table with one row per cluster size.
+fn scaling_table(sizes: &[u16], seed: u64) -> ExitCode {
+    println!("{}", ScalingReport::HEADER);
+    for nodes in sizes {
+        match scaling(seed, usize::from(*nodes), Partitioning::DEFAULT_COUNT) {
+            Ok(row) => println!("{row}"),
+            Err(error) => {
+                eprintln!("chaos: {nodes} nodes: {error}");
+                return ExitCode::FAILURE;
+            }
+        }
+    }
+    ExitCode::SUCCESS
 }
 
 /// Writes a golden data directory, including the expected result of opening it.

@@ -29,6 +29,14 @@ impl Packet {
         }
     }
 
+    /// Returns the encoded size in bytes, or 0 if the message is not encoded.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Packet::Direct(_) => 0,
+            Packet::Encoded(bytes) => bytes.len(),
+        }
+    }
+
     /// Returns a copy of the message.
     pub(crate) fn unpack(&self) -> Result<Message, String> {
         match self {

@@ -6,6 +6,7 @@ mod coverage;
 mod final_reads;
 mod memory_restarts;
 mod report;
+mod scaling;
 mod shrink;
 mod simulation;
 #[cfg(test)]
@@ -15,6 +16,7 @@ pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
 pub use coverage::missing_coverage;
 pub use memory_restarts::{RestartReport, memory_restarts};
 pub use report::Report;
+pub use scaling::{Cost, ScalingReport, scaling};
 pub use shrink::{Shrunk, shrink};
 pub(crate) use simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
 pub use simulation::{run, run_reduced};

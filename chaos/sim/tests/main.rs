@@ -6,5 +6,6 @@ mod actor_churn;
 mod crash;
 mod golden;
 mod memory;
+mod scaling;
 mod scenarios;
 mod simulation;

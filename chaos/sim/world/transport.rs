@@ -6,6 +6,7 @@ use crate::engine::{Context, Event, Gossip, Packet, fingerprint};
 use crate::node::Nodes;
 use dunlin_core::base::{NodeId, Time};
 use dunlin_core::replication::Message;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,15 +17,27 @@ const DETECTED_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) struct Transport {
     network: Network,
     last_late_write: Time,
+    sent: BTreeMap<&'static str, (usize, usize)>,
 }
 
 impl Transport {
     pub(super) fn new(network: Network) -> Self {
-        Self { network, last_late_write: Time(0) }
+        Self { network, last_late_write: Time(0), sent: BTreeMap::new() }
     }
 
     pub(crate) fn network(&mut self) -> &mut Network {
         &mut self.network
+    }
+
+    /// Returns the number of messages and bytes of each kind that were sent since the last call.
+    pub(crate) fn take_sent(&mut self) -> BTreeMap<&'static str, (usize, usize)> {
+        std::mem::take(&mut self.sent)
+    }
+
+    fn count_sent(&mut self, kind: &'static str, size: usize) {
+        let (messages, bytes) = self.sent.entry(kind).or_default();
+        *messages += 1;
+        *bytes += size;
     }
 
     /// Returns the arrival time of the last message that may carry a write that no running node has: a forwarded
@@ -59,6 +72,7 @@ impl Transport {
                 continue;
             };
             cx.record(from, kind, to as u64, content);
+            self.count_sent(kind, packet.size());
             let (arrivals, anomaly) = self.network.route(cx.now(), (from, to), kind);
             if let Some(anomaly) = anomaly {
                 cx.count(&format!("message: {anomaly:?}"));
@@ -82,6 +96,7 @@ impl Transport {
             Gossip::FullSync(bytes) => ("gossip sync", bytes),
         };
         cx.record(from, kind, to as u64, xxh3_64(bytes));
+        self.count_sent(kind, bytes.len());
         for at in self.network.route(cx.now(), (from, to), kind).0 {
             cx.schedule(at, Event::Gossip { to, from, gossip: gossip.clone() });
         }
