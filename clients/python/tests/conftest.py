@@ -73,9 +73,9 @@ def binary() -> Path:
     return max(built, key=lambda path: path.stat().st_mtime)
 
 
-def run_cluster() -> Iterator[Cluster]:
+def run_cluster(nodes: int = 3) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory() as directory, open(f"{directory}/log", "w") as log:
-        command = [str(binary()), "dev", "--nodes", "3", "--http-port", "0", "--data", f"{directory}/data"]
+        command = [str(binary()), "dev", "--nodes", str(nodes), "--http-port", "0", "--data", f"{directory}/data"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as process:
             assert process.stdout
             ready = process.stdout.readline().split()

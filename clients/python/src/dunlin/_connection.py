@@ -60,7 +60,7 @@ class Connection:
     ) -> None:
         """Creates a client.
 
-        urls: one or more nodes, as `http://host:port` or `https://host:port`. List several for failover.
+        urls: one or more nodes, as `http://host:port` or `https://host:port`. List several for failover and routing.
         token: a bearer token.
         user: a name and password, instead of a token.
         ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.

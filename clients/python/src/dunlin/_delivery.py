@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeAlias, TypeVar
 
 from . import errors
+from ._placement import Placement
 
 T = TypeVar("T")
 
@@ -25,6 +26,9 @@ INITIAL_BACKOFF_SECONDS = 0.05
 
 MAX_BACKOFF_SECONDS = 1.0
 """Maximum backoff."""
+
+RING_SECONDS = 1.0
+"""Timeout for fetching the ring. The request that triggered the refresh waits for it."""
 
 
 @dataclass(frozen=True)
@@ -59,6 +63,8 @@ class Request:
     """The statuses that count as success."""
     writes: bool = False
     """Whether the request can modify data."""
+    key: bytes | None = None
+    """The key to route by, for single-key requests."""
 
 
 @dataclass(frozen=True)
@@ -101,7 +107,10 @@ Steps: TypeAlias = Generator[Attempt, Outcome, T]
 
 
 class Nodes:
-    """Round-robin selection of nodes. Nodes that failed recently come last."""
+    """Selects among the user's URLs: a key's primaries first, then round-robin. Nodes that failed recently come last.
+
+    The `Dunlin-Node` header of each response shows which node a URL leads to, so no other address is ever used.
+    """
 
     def __init__(self, urls: Iterable[str]) -> None:
         self._urls = [url.rstrip("/") for url in urls]
@@ -109,16 +118,42 @@ class Nodes:
             raise ValueError("a client needs the URL of at least one node")
         self._counter = itertools.count(random.randrange(len(self._urls)))
         self._failed: dict[str, float] = {}
+        self._names: dict[str, str] = {}
+        self._placement = Placement()
 
-    def ordered(self) -> list[str]:
+    def ordered(self, request: Request | None = None) -> list[str]:
         """Returns all node URLs in the order in which to try them."""
         first = next(self._counter) % len(self._urls)
+        urls = self._urls[first:] + self._urls[:first]
+        # A URL that has never responded keeps its turn, because otherwise its name would remain unknown.
+        if request is not None and request.key is not None and urls[0] in self._names:
+            primaries = self._placement.primaries(request.key)
+            # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
+            if not request.writes:
+                primaries = random.sample(primaries, len(primaries))
+            ranks = {name: rank for rank, name in enumerate(primaries)}
+            urls.sort(key=lambda url: ranks.get(self._names.get(url, ""), len(ranks)))
         since = time.monotonic() - DEPRIORITIZE_SECONDS
-        return sorted(self._urls[first:] + self._urls[:first], key=lambda url: self._failed.get(url, since) > since)
+        return sorted(urls, key=lambda url: self._failed.get(url, since) > since)
+
+    def responded(self, url: str, response: Response) -> None:
+        """Records which node a URL leads to."""
+        self._names[url] = response.headers.get("dunlin-node", "")
 
     def failed(self, url: str) -> None:
         """Moves a node to the end of the order temporarily."""
         self._failed[url] = time.monotonic()
+
+    def refresh_placement(self) -> Steps[None]:
+        """Fetches the ring if that is due. A failure is not an error, because any node can serve any request."""
+        if len(self._urls) == 1 or not self._placement.count_request():
+            return
+        url = self.ordered()[0]
+        outcome = yield Attempt(url, Request("GET", "/cluster/ring", RING_SECONDS), 0.0)
+        if isinstance(outcome, Response):
+            self._placement.update(outcome.json())
+        else:
+            self.failed(url)
 
 
 def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0) -> Steps[Response]:
@@ -127,20 +162,25 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
     A write is retried only if it certainly had no effect, or if `repeat_writes` is set. The first attempt starts
     after `after` seconds.
     """
+    if request.key is not None:
+        yield from nodes.refresh_placement()
     last_start = time.monotonic() + options.retry_for
     backoff, in_doubt = INITIAL_BACKOFF_SECONDS, False
     while True:
         retry_after = 0.0
-        for url in nodes.ordered():
+        for url in nodes.ordered(request):
             outcome = yield Attempt(url, request, after)
             after = 0.0
             if isinstance(outcome, Response) and outcome.status in request.results:
+                nodes.responded(url, outcome)
                 return outcome
             failure = _failure(outcome, url)
             in_doubt |= request.writes and isinstance(failure, errors.OutcomeUnknown)
+            # A final failure counts too. Otherwise the caller's next write of the key would go to the same node.
+            if isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull):
+                nodes.failed(url)
             if not _is_retryable(failure, request, options) or time.monotonic() >= last_start:
                 raise _final_error(failure, in_doubt)
-            nodes.failed(url)
             retry_after = max(retry_after, _retry_after(outcome))
         if isinstance(failure, errors.DiskFull):
             raise _final_error(failure, in_doubt)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
 from ._delivery import Nodes, Options, Request, Response, Steps, deliver
@@ -199,6 +199,7 @@ class Operations:
             body=body,
             results=results,
             writes=method not in ("GET", "HEAD") if writes is None else writes,
+            key=unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else None,
         )
         response = yield from deliver(request, self.nodes, self.options, self.delay)
         # The 404 of a key without a value has a context. The response to a HEAD has no error code to check.

@@ -1,0 +1,52 @@
+"""A cached copy of the ring, which maps each key to the names of its primary replicas."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Mapping
+from typing import Any
+
+try:
+    from xxhash import xxh3_64_intdigest
+
+    HAS_KEY_HASH = True
+except ImportError:
+    HAS_KEY_HASH = False
+
+REFRESH_SECONDS = 30.0
+"""Minimum time between two requests for the ring."""
+
+REFRESH_REQUESTS = 100
+"""Single-key requests before each request for the ring. A client that sends fewer would not recover the cost."""
+
+
+class Placement:
+    """The primaries of each partition. A race between threads causes at most an extra or a later refresh."""
+
+    def __init__(self) -> None:
+        self._partitions: list[list[str]] = []
+        self._requests = 0
+        self._refreshed = -math.inf
+
+    def primaries(self, key: bytes) -> list[str]:
+        """Returns the names of a key's primaries in preference order, or no names if the ring is unknown."""
+        partitions = self._partitions
+        # The top bits of the hash select the partition. The number of partitions is a power of two.
+        return partitions[(xxh3_64_intdigest(key) * len(partitions)) >> 64] if partitions else []
+
+    def count_request(self) -> bool:
+        """Counts a single-key request. Returns whether its sender should fetch the ring and call `update`."""
+        self._requests += 1
+        now = time.monotonic()
+        if not HAS_KEY_HASH or self._requests <= REFRESH_REQUESTS or now < self._refreshed + REFRESH_SECONDS:
+            return False
+        self._requests, self._refreshed = 0, now
+        return True
+
+    def update(self, ring: Mapping[str, Any]) -> None:
+        """Takes the body of `GET /cluster/ring`. Any other body, such as an error, leaves the placement unchanged."""
+        try:
+            self._partitions = [[str(name) for name in row["primaries"]] for row in ring["partitions"]]
+        except (KeyError, TypeError):
+            return
