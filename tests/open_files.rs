@@ -5,9 +5,7 @@ use dunlin::causal::{Actor, Dot, DotSet};
 use dunlin::ring::PartitionId;
 use dunlin::runtime::process::open_files::OpenFiles;
 use dunlin::runtime::storage::disk::RealDisk;
-use dunlin::store::{
-    AppendError, Body, CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Record, open,
-};
+use dunlin::store::{AppendError, Body, InitialState, OpenOptions, OpenOutcome, Record, open};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -33,14 +31,7 @@ fn soft_limit_is_raised_to_the_hard_limit() {
 }
 
 fn options(actor: u64) -> OpenOptions {
-    OpenOptions {
-        fresh_actor: Actor(actor),
-        segment_bytes: 8192,
-        durability: Durability::Fsync,
-        boot: 1,
-        initial_state: InitialState::Bootstrapping,
-        codec: CodecOptions::default(),
-    }
+    OpenOptions { initial_state: InitialState::Bootstrapping, ..OpenOptions::new(Actor(actor), 8192) }
 }
 
 #[test]

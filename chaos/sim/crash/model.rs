@@ -5,8 +5,8 @@ use dunlin_core::base::{HybridTime, Key, NodeId};
 use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
-    Body, CodecOptions, Durability, Encryption, HintBody, InitialState, OpenOptions, Opened, PartitionTable, Record,
-    RecordLocation, Recovered, RecoveredHint, ResidualContext, SecretKey, Sequence,
+    Body, CodecOptions, Encryption, HintBody, OpenOptions, Opened, PartitionTable, Record, RecordLocation, Recovered,
+    RecoveredHint, ResidualContext, SecretKey, Sequence,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +15,7 @@ pub const ACTOR: u64 = 7;
 
 /// Returns the options for crash tests. Segments are small so that they roll over often.
 pub fn options(actor: u64) -> OpenOptions {
-    OpenOptions {
-        fresh_actor: Actor(actor),
-        segment_bytes: 4096,
-        durability: Durability::Fsync,
-        boot: 1,
-        initial_state: InitialState::Complete,
-        codec: CodecOptions::default(),
-    }
+    OpenOptions::new(Actor(actor), 4096)
 }
 
 /// Adds encryption to `options`, with the current master key first and `fresh` as the new data key. Encryption stays

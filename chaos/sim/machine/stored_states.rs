@@ -43,19 +43,12 @@ mod tests {
     use super::*;
     use dunlin_core::base::NodeId;
     use dunlin_core::causal::{Actor, Dot, Filled};
-    use dunlin_core::store::{CodecOptions, Durability, HintBody, InitialState, Record};
+    use dunlin_core::store::{HintBody, Record};
 
     const PARTITION: PartitionId = PartitionId(0);
 
     fn options() -> OpenOptions {
-        OpenOptions {
-            fresh_actor: Actor(7),
-            segment_bytes: 8192,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        }
+        OpenOptions::new(Actor(7), 8192)
     }
 
     fn dots(counters: &[u64]) -> DotSet {

@@ -210,19 +210,12 @@ mod tests {
     use super::*;
     use crate::causal::{Actor, Dot, DotSet};
     use crate::ring::PartitionId;
-    use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
+    use crate::store::{Body, OpenOptions, Record, open};
 
     #[test]
     fn report_shows_contents_and_next_start_behavior() {
         let directory = tempfile::tempdir().unwrap();
-        let options = OpenOptions {
-            fresh_actor: Actor(7),
-            segment_bytes: 4096,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        };
+        let options = OpenOptions::new(Actor(7), 4096);
         let text = || inspect(directory.path(), None, InspectDepth::Records).unwrap().to_string();
         assert!(text().contains("a new store is created"));
         let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;

@@ -331,22 +331,15 @@ mod tests {
     use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, Versions, WriteMode};
     use crate::ring::PartitionId;
     use crate::store::{
-        Body, CodecOptions, CompactionOptions, Durability, InitialState, Log, MemoryDisk, OpenOptions, OpenOutcome,
-        Opened, PartitionTable, Progress, Record, RotationReason, open,
+        Body, CompactionOptions, Log, MemoryDisk, OpenOptions, OpenOutcome, Opened, PartitionTable, Progress, Record,
+        RotationReason, open,
     };
     use std::sync::Arc;
 
     const PARTITION: PartitionId = PartitionId(3);
 
     fn options(actor: u64) -> OpenOptions {
-        OpenOptions {
-            fresh_actor: Actor(actor),
-            segment_bytes: 4096,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        }
+        OpenOptions::new(Actor(actor), 4096)
     }
 
     fn opened(disk: &Arc<MemoryDisk>, actor: u64) -> Opened<MemoryDisk> {

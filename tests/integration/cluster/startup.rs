@@ -5,9 +5,7 @@ use crate::support::process::{dunlin, status_and_last_line};
 use dunlin::causal::{Actor, DotSet};
 use dunlin::ring::PartitionId;
 use dunlin::runtime::storage::disk::RealDisk;
-use dunlin::store::{
-    Body, CodecOptions, Disk, Durability, Encryption, InitialState, OpenOptions, Record, SecretKey, open,
-};
+use dunlin::store::{Body, CodecOptions, Disk, Encryption, OpenOptions, Record, SecretKey, open};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -148,11 +146,6 @@ fn digits(byte: u8) -> String {
 /// Creates an encrypted store with one record in the node's data directory.
 fn encrypt(node: &Node, master: u8) {
     let options = OpenOptions {
-        fresh_actor: Actor(7),
-        segment_bytes: 1 << 20,
-        durability: Durability::Fsync,
-        boot: 1,
-        initial_state: InitialState::Complete,
         codec: CodecOptions {
             encryption: Some(Encryption {
                 master_keys: vec![SecretKey::new([master; 32])],
@@ -160,6 +153,7 @@ fn encrypt(node: &Node, master: u8) {
             }),
             ..CodecOptions::default()
         },
+        ..OpenOptions::new(Actor(7), 1 << 20)
     };
     let mut log = open(Arc::new(RealDisk::open(node.data()).unwrap()), options).unwrap().log;
     log.append(&[Record { partition: PartitionId(1), body: Body::Join { dots: DotSet::EMPTY } }]).unwrap();

@@ -11,9 +11,8 @@ use crate::replication::{
 };
 use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{
-    Body, CodecOptions, Durability, InitialState, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome,
-    Opened, PageEnd, PartitionTable, PreviousEntry, Reader, Record, RecordLocation, RecordOwner, Recovered, Relocation,
-    RotationReason, Sequence, open,
+    Body, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome, Opened, PageEnd, PartitionTable,
+    PreviousEntry, Reader, Record, RecordLocation, RecordOwner, Recovered, Relocation, RotationReason, Sequence, open,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -200,14 +199,7 @@ impl Scene {
     /// Restarts a node cleanly through a real store, keeping its actor.
     pub(super) fn restart(&mut self, id: NodeId) {
         let disk = Arc::new(MemoryDisk::default());
-        let options = OpenOptions {
-            fresh_actor: self.actor(id),
-            segment_bytes: 1 << 16,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        };
+        let options = OpenOptions::new(self.actor(id), 1 << 16);
         let mut log = open(disk.clone(), options.clone()).unwrap().log;
         log.append(&std::mem::take(&mut self.test_node(id).log)).unwrap();
         log.close().unwrap();

@@ -6,9 +6,9 @@ use crate::store::format::names::{keys_name, segment_name};
 use crate::store::segment::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::store::segment::scan::Scan;
 use crate::store::{
-    Body, CodecOptions, CompactionOptions, Disk, Durability, FileName, FindingKind, HintBody, InitialState,
-    InspectDepth, Linked, LockedFiles, MemoryDisk, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record,
-    RecordCounts, RotationReason, back_up, inspect, inspect_encrypted, open,
+    Body, CodecOptions, CompactionOptions, Disk, FileName, FindingKind, HintBody, InspectDepth, Linked, LockedFiles,
+    MemoryDisk, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record, RecordCounts, RotationReason, back_up,
+    inspect, inspect_encrypted, open,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,12 +27,8 @@ fn under(masters: &[u8]) -> Option<Encryption> {
 
 fn options(actor: u64, masters: &[u8]) -> OpenOptions {
     OpenOptions {
-        fresh_actor: Actor(actor),
-        segment_bytes: 4096,
-        durability: Durability::Fsync,
-        boot: 1,
-        initial_state: InitialState::Complete,
         codec: CodecOptions { encryption: under(masters), ..CodecOptions::default() },
+        ..OpenOptions::new(Actor(actor), 4096)
     }
 }
 

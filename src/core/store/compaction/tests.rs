@@ -5,8 +5,8 @@ use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteM
 use crate::ring::PartitionId;
 use crate::store::format::names::{key_file_name, segment_name, unfinished_name};
 use crate::store::{
-    Body, CodecOptions, Compression, Disk, Durability, HintBody, InitialState, InspectDepth, MemoryDisk, OpenOptions,
-    OpenOutcome, Opened, Record, RecordOwner, Relocation, Sequence, inspect, open,
+    Body, CodecOptions, Compression, Disk, HintBody, InspectDepth, MemoryDisk, OpenOptions, OpenOutcome, Opened,
+    Record, RecordOwner, Relocation, Sequence, inspect, open,
 };
 use std::sync::Arc;
 
@@ -14,14 +14,7 @@ use std::sync::Arc;
 const ALL: CompactionOptions = CompactionOptions { seed: 1, lowest_live_share: 2.0 };
 
 fn options(actor: u64) -> OpenOptions {
-    OpenOptions {
-        fresh_actor: Actor(actor),
-        segment_bytes: 4096,
-        durability: Durability::Fsync,
-        boot: 1,
-        initial_state: InitialState::Complete,
-        codec: CodecOptions::default(),
-    }
+    OpenOptions::new(Actor(actor), 4096)
 }
 
 fn dot(counter: u64) -> Dot {

@@ -151,9 +151,7 @@ pub(crate) fn is_evidence_of_log(name: &FileName) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{
-        CodecOptions, Disk, Durability, Encryption, InitialState, MemoryDisk, OpenOptions, SecretKey, open,
-    };
+    use crate::store::{CodecOptions, Disk, Encryption, MemoryDisk, OpenOptions, SecretKey, open};
     use std::sync::Arc;
 
     #[test]
@@ -162,12 +160,8 @@ mod tests {
         let secret = SecretKey::new([1; 32]);
         let encryption = Encryption { master_keys: vec![secret.clone()], fresh_data_key: secret };
         let options = OpenOptions {
-            fresh_actor: crate::causal::Actor(7),
-            segment_bytes: 4096,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
             codec: CodecOptions { encryption: Some(encryption), ..CodecOptions::default() },
+            ..OpenOptions::new(crate::causal::Actor(7), 4096)
         };
         let mut log = open(disk.clone(), options).unwrap().log;
         let body = crate::store::Body::Join { dots: crate::causal::DotSet::EMPTY };

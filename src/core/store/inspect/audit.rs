@@ -408,9 +408,7 @@ mod tests {
     use crate::store::format::manifest::{Manifest, ManifestState};
     use crate::store::format::names::quarantine_name;
     use crate::store::key_file::write_key_file;
-    use crate::store::{
-        CodecOptions, Durability, HintBody, InspectDepth, Inspection, MemoryDisk, OpenOptions, Record, inspect, open,
-    };
+    use crate::store::{HintBody, InspectDepth, Inspection, MemoryDisk, OpenOptions, Record, inspect, open};
 
     const PARTITION: PartitionId = PartitionId(3);
 
@@ -449,14 +447,7 @@ mod tests {
     /// Builds a cleanly closed store with several sealed segments.
     fn store() -> Arc<MemoryDisk> {
         let disk = Arc::new(MemoryDisk::default());
-        let options = OpenOptions {
-            fresh_actor: Actor(7),
-            segment_bytes: 4096,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        };
+        let options = OpenOptions::new(Actor(7), 4096);
         let mut log = open(disk.clone(), options).unwrap().log;
         (1..=200).for_each(|counter| drop(log.append(&[record(counter)]).unwrap()));
         log.close().unwrap();

@@ -5,21 +5,13 @@ use crate::ring::PartitionId;
 use crate::store::Disk;
 use crate::store::MemoryDisk;
 use crate::store::format::names::key_file_name;
-use crate::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, Record, open};
+use crate::store::{Body, OpenOptions, OpenOutcome, Opened, Record, open};
 use std::sync::Arc;
 
 const PARTITION: PartitionId = PartitionId(3);
 
 fn opened(disk: &Arc<MemoryDisk>, actor: u64) -> Opened<MemoryDisk> {
-    let options = OpenOptions {
-        fresh_actor: Actor(actor),
-        segment_bytes: 4096,
-        durability: Durability::Fsync,
-        boot: 1,
-        initial_state: InitialState::Complete,
-        codec: CodecOptions::default(),
-    };
-    open(disk.clone(), options).unwrap()
+    open(disk.clone(), OpenOptions::new(Actor(actor), 4096)).unwrap()
 }
 
 /// Builds a record that advances the local counter.

@@ -35,6 +35,15 @@ pub struct OpenOptions {
     pub codec: CodecOptions,
 }
 
+impl OpenOptions {
+    /// Returns the options of a store that syncs every append, starts with complete partitions, and neither compresses
+    /// nor encrypts. The boot id is a constant, so set it if the store can outlive a reboot.
+    pub fn new(fresh_actor: Actor, segment_bytes: u32) -> Self {
+        let (durability, initial_state) = (Durability::Fsync, InitialState::Complete);
+        Self { fresh_actor, segment_bytes, durability, boot: 1, initial_state, codec: CodecOptions::default() }
+    }
+}
+
 /// An open store.
 pub struct Opened<D: Disk> {
     /// The single writer.
@@ -162,14 +171,7 @@ mod tests {
     use crate::store::{FileName, InspectDepth, Linked, back_up, inspect};
 
     fn options(actor: u64) -> OpenOptions {
-        OpenOptions {
-            fresh_actor: Actor(actor),
-            segment_bytes: 1 << 16,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        }
+        OpenOptions::new(Actor(actor), 1 << 16)
     }
 
     fn put(key: &str, counter: u64, superseded: u64) -> Record {

@@ -259,8 +259,7 @@ mod tests {
     use crate::ring::PartitionId;
     use crate::store::format::names::{key_file_name, verify_marker_name};
     use crate::store::{
-        Body, CodecOptions, Compaction, CompactionOptions, Durability, InitialState, MemoryDisk, OpenOptions,
-        OpenOutcome, Opened, Progress, Record, open,
+        Body, Compaction, CompactionOptions, MemoryDisk, OpenOptions, OpenOutcome, Opened, Progress, Record, open,
     };
 
     const PARTITION: PartitionId = PartitionId(0);
@@ -271,15 +270,7 @@ mod tests {
     }
 
     fn opened(disk: &Arc<MemoryDisk>, actor: u64) -> Opened<MemoryDisk> {
-        let options = OpenOptions {
-            fresh_actor: Actor(actor),
-            segment_bytes: 4096,
-            durability: Durability::Fsync,
-            boot: 1,
-            initial_state: InitialState::Complete,
-            codec: CodecOptions::default(),
-        };
-        open(disk.clone(), options).unwrap()
+        open(disk.clone(), OpenOptions::new(Actor(actor), 4096)).unwrap()
     }
 
     /// Builds a put, or a tombstone if `value` is `None`.

@@ -8,8 +8,8 @@ use dunlin::causal::{Dot, DotSet};
 use dunlin::ring::PartitionId;
 use dunlin::runtime::storage::disk::RealDisk;
 use dunlin::store::{
-    Body, CodecOptions, DEFAULT_SEGMENT_BYTES, Durability, Index, InitialState, OpenOptions, Opened, PartitionTable,
-    PreviousEntry, Record, RecordLocation, open,
+    Body, DEFAULT_SEGMENT_BYTES, Durability, Index, OpenOptions, Opened, PartitionTable, PreviousEntry, Record,
+    RecordLocation, open,
 };
 use std::hint::black_box;
 use std::sync::Arc;
@@ -39,14 +39,7 @@ const fn case(name: &'static str, rounds: u32, prepare: fn() -> Operation) -> Ca
 /// Opens a store with the settings of `dunlin serve`, but without fsync.
 fn store() -> (TempDir, Opened<RealDisk>) {
     let directory = tempfile::tempdir().expect("cannot create a temporary directory");
-    let options = OpenOptions {
-        fresh_actor: actor(0),
-        segment_bytes: DEFAULT_SEGMENT_BYTES,
-        durability: Durability::Os,
-        boot: 1,
-        initial_state: InitialState::Complete,
-        codec: CodecOptions::default(),
-    };
+    let options = OpenOptions { durability: Durability::Os, ..OpenOptions::new(actor(0), DEFAULT_SEGMENT_BYTES) };
     let disk = RealDisk::open(directory.path()).expect("cannot open the directory");
     (directory, open(Arc::new(disk), options).expect("cannot open the store"))
 }
