@@ -39,8 +39,8 @@ pub enum LayoutInput {
     /// The last [`super::LayoutEffect::Persist`] is durable.
     Persisted,
     /// All shards have finished the requests that started under older revisions, and have durably dropped the
-    /// partitions selected by [`super::LiveLayouts::must_drop`]. The driver reports this for every revision that the
-    /// shards use, including the first. The shards may skip revisions.
+    /// partitions that this node owned in an ended version and owns in no live one. The driver reports this for every
+    /// revision that the shards use, including the first. The shards may skip revisions.
     Drained {
         /// A published revision.
         revision: u64,

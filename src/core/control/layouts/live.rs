@@ -141,11 +141,6 @@ impl LiveLayouts {
         owned.contains(&true) && owned.last() == Some(&false)
     }
 
-    /// Returns whether `node` owned the partition in an ended version and owns it in no live one.
-    pub fn must_drop(&self, partition: PartitionId, node: NodeId) -> bool {
-        self.ending.iter().any(|layout| layout.is_primary(partition, node)) && !self.is_replica(partition, node)
-    }
-
     /// Returns whether `node` was declared dead. Its requests are rejected, and layout changes do not wait for it.
     pub fn declared_dead(&self, node: NodeId) -> bool {
         declared_dead(&self.versions, node)

@@ -65,12 +65,6 @@ pub struct Counters {
     pub foreign_cluster: u64,
     /// Messages whose header named a sender other than the authenticated one.
     pub false_sender: u64,
-    /// Brief records that referred to an unknown identity. The full record is requested from the member.
-    pub unresolved: u64,
-    /// New members ignored because the table holds [`crate::membership::MAX_MEMBERS`].
-    pub members_refused: u64,
-    /// Indirect ping requests ignored because too many were in flight.
-    pub relays_refused: u64,
     /// Records about this node that it refuted by raising its incarnation.
     pub refutations: u64,
 }

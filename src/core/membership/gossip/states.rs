@@ -87,7 +87,6 @@ impl MemberStates {
         match record.resolve(held) {
             Some(member) => self.merge(cx, &member, record.accuser),
             None => {
-                cx.counters.unresolved += 1;
                 if let Some(contact) = self.roster.contact(node) {
                     contact.lacks = Lacks::Identity;
                 }
@@ -121,7 +120,7 @@ impl MemberStates {
         cx.events.extend(self.roster.conflict(member));
         match self.roster.merge(member) {
             Merged::Known => self.confirm_suspicion(cx, member.node(), member.incarnation, accuser),
-            Merged::Full => cx.counters.members_refused += 1,
+            Merged::Full => {}
             Merged::Changed(before) => {
                 cx.events.extend(events(before.as_deref(), member));
                 cx.change = cx.change.max(Change::Received);

@@ -152,7 +152,6 @@ impl Prober {
         let relay = Relay { requester: request.sender, address, sequence: request.sequence, target };
         let sequence = gossip.next_sequence();
         if !self.relays.insert(sequence, relay, cx.now, cx.config.ping_timeout * RELAY_TIMEOUTS) {
-            cx.counters.relays_refused += 1;
             return;
         }
         gossip.send_to_member(cx, target, MessageKind::Ping, sequence);

@@ -144,7 +144,6 @@ pub enum NodeEvent {
     /// resolves the siblings.
     ObjectTooLarge,
     AppendFailed,
-    StaleAcknowledgementDropped,
     DataHashesDiffer,
     /// A context contains a dot of this node's actor that is above its counter, so the store was rolled back. Such
     /// writes are refused until the node has a new actor (unique-dot rule).

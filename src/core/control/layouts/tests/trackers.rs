@@ -101,10 +101,6 @@ fn ended_version_is_removed_after_its_partitions_are_dropped() {
     assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::Ended { version: 1 })));
     let live = fixture.live();
     assert_eq!((fixture.versions(), &live.ending[..]), (vec![2], &[Arc::clone(&one)][..]));
-    let owned: Vec<_> = one.partitions_of(NodeId(1)).collect();
-    assert!(!owned.is_empty() && owned.iter().all(|partition| live.must_drop(*partition, NodeId(1))));
-    let lasting: Vec<_> = two.partitions_of(NodeId(2)).collect();
-    assert!(!lasting.iter().any(|partition| live.must_drop(*partition, NodeId(2))));
 
     fixture.settle(LayoutInput::Drained { revision: live.revision });
     assert!(fixture.live().ending.is_empty());
