@@ -82,12 +82,10 @@ struct Faults {
     failing_syncs: BTreeSet<u64>,
     failing_writes: BTreeSet<u64>,
     failing_directory_calls: BTreeSet<u64>,
-    full_allocations: BTreeSet<u64>,
     unreadable: BTreeSet<(u64, usize)>,
     syncs: u64,
     writes: u64,
     directory_calls: u64,
-    allocations: u64,
 }
 
 impl Operation {
@@ -248,13 +246,6 @@ impl SimDisk {
         let mut state = self.lock_state();
         let at = state.faults.writes + nth;
         state.faults.failing_writes.insert(at);
-    }
-
-    /// Fails the `nth` allocation from now with a disk-full error.
-    pub fn fail_allocation(&self, nth: u64) {
-        let mut state = self.lock_state();
-        let at = state.faults.allocations + nth;
-        state.faults.full_allocations.insert(at);
     }
 
     /// Sets the size of the file system. Writes and allocations that exceed it fail.
@@ -465,11 +456,6 @@ impl Disk for SimDisk {
         let mut state = self.lock_state();
         let name = state.name_of(file);
         state.begin_call(Operation::Allocate(name, length))?;
-        let number = state.faults.allocations;
-        state.faults.allocations += 1;
-        if state.faults.full_allocations.remove(&number) {
-            return Err(failure(DiskErrorKind::Full, "allocate", &file.name, "no space left on device"));
-        }
         let length = length as usize;
         state.fits(file, length, "allocate")?;
         let inode = state.inode(file, "allocate")?;
