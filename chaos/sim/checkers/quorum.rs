@@ -5,14 +5,14 @@ use dunlin_core::replication::{Outcome, Quorum, Sloppiness};
 
 /// Checks the counts in a successful response against the requested W and R, using the N in the response.
 pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness) -> Vec<Violation> {
-    let (got, asked, hinted, replicas) = match outcome {
+    let (got, requested, hinted, replicas) = match outcome {
         Outcome::Read(read) => (read.responses, r, read.hinted, read.replicas),
         Outcome::Written(written) => (written.acks, w, written.hinted, written.replicas),
         _ => return Vec::new(),
     };
-    let wanted = match asked {
+    let wanted = match requested {
         Quorum::Count(count) => usize::from(count),
-        Quorum::Majority | Quorum::All => asked.of(replicas).unwrap_or(replicas),
+        Quorum::Majority | Quorum::All => requested.of(replicas).unwrap_or(replicas),
     };
     let strict = sloppiness == Sloppiness::Strict;
     let faults = [
@@ -53,9 +53,8 @@ mod tests {
 
     #[test]
     fn missed_quorum_and_hints_in_a_strict_response_are_reported() {
-        let read = |answers, hinted| {
-            Outcome::Read(ReadResult { state: Filled::default(), responses: answers, replicas: 3, hinted })
-        };
+        let read =
+            |responses, hinted| Outcome::Read(ReadResult { state: Filled::default(), responses, replicas: 3, hinted });
         assert_eq!(check_quorum(&read(2, 0), [Quorum::Majority; 2], Sloppiness::Strict), []);
         assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict).len(), 1);
         assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Strict).len(), 1);

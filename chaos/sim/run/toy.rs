@@ -327,13 +327,9 @@ impl Toy {
             return;
         }
         let Operation::Write { content, seen, condition } = job.command.operation.clone() else {
-            let answers = if alone { needed } else { job.from.len() };
+            let responses = if alone { needed } else { job.from.len() };
             let state = job.state.clone();
-            return self.finish(
-                number,
-                Outcome::Read(ReadResult { state, responses: answers, replicas, hinted: 0 }),
-                effects,
-            );
+            return self.finish(number, Outcome::Read(ReadResult { state, responses, replicas, hinted: 0 }), effects);
         };
         let pending = self.pending.get(&job.command.key).cloned().unwrap_or_default();
         let live_hash = pending.merge(&job.state).live_hash();

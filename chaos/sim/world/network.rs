@@ -118,7 +118,7 @@ impl Network {
         let in_ring = nodes >= MIN_RING_NODES && self.extra_random.chance(EXTRA_SHARE);
         let random = &mut self.random;
         let (name, cut): (_, Vec<(usize, usize)>) = match shape {
-            _ if in_ring => ("ring", everyone.filter(|(a, b)| !are_neighbours(&order, *a, *b)).collect()),
+            _ if in_ring => ("ring", everyone.filter(|(a, b)| !are_neighbors(&order, *a, *b)).collect()),
             0 => ("one", everyone.filter(|(a, b)| *a == first || *b == first).collect()),
             1 => ("halves", everyone.filter(|(a, b)| sides(*a, *b)).collect()),
             2 => ("bridge", everyone.filter(|(a, b)| sides(*a, *b) && *a != first && *b != first).collect()),
@@ -167,7 +167,7 @@ impl Network {
 }
 
 /// Returns whether `a` and `b` are connected in a ring partition, where every node sees a different majority.
-fn are_neighbours(order: &[usize], a: usize, b: usize) -> bool {
+fn are_neighbors(order: &[usize], a: usize, b: usize) -> bool {
     let place = |node| order.iter().position(|other| *other == node).unwrap_or_default();
     let steps = place(a).abs_diff(place(b));
     steps.min(order.len() - steps) <= (order.len() / 2).div_ceil(2)
@@ -271,7 +271,7 @@ mod tests {
         for nodes in MIN_RING_NODES..10 {
             let order: Vec<usize> = (0..nodes).rev().collect();
             for a in 0..nodes {
-                let seen = (0..nodes).filter(|b| are_neighbours(&order, a, *b)).count();
+                let seen = (0..nodes).filter(|b| are_neighbors(&order, a, *b)).count();
                 assert!(seen > nodes / 2 && seen < nodes, "{seen} of {nodes}");
             }
         }

@@ -9,7 +9,8 @@ use std::num::NonZeroU32;
 /// One object of an upload. All of them are in the partition of the upload's key, and they sort in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry {
-    /// Holds the [`UploadSettings`] and the start time. It is written once, before all others. Deleting it closes the upload for good.
+    /// Holds the [`UploadSettings`] and the start time. It is written once, before all others. Deleting it
+    /// closes the upload permanently.
     Open,
     /// Holds the time at which the upload last received data.
     Activity,

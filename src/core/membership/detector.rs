@@ -197,8 +197,8 @@ impl Components {
             }
         }
         if cx.circle_changed {
-            gossip.choose_neighbours();
-            prober.set_neighbours(cx, gossip.neighbours());
+            gossip.choose_neighbors();
+            prober.set_neighbors(cx, gossip.neighbors());
         }
         prober.run_due(cx, gossip);
         gossip.push_changes(cx);

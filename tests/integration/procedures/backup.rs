@@ -40,11 +40,11 @@ fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
 }
 
 #[test]
-fn damaged_backup_or_occupied_cluster_is_refused_before_any_write() {
+fn altered_backup_or_occupied_cluster_is_refused_before_any_write() {
     let (source, from) = single_node(&[]);
     write_samples(&from, "");
     set_namespace(&from, "logs/", "{}");
-    let [file, damaged, key, other_key] = ["backup", "damaged", "key", "other-key"].map(|name| path(&source, name));
+    let [file, altered, key, other_key] = ["backup", "altered", "key", "other-key"].map(|name| path(&source, name));
     fs::write(&key, "0f".repeat(32)).unwrap();
     fs::write(&other_key, "1e".repeat(32)).unwrap();
     succeeds(&["backup", "--to", &file, "--encryption-key-file", &key, "--url", &from.url()]);
@@ -58,8 +58,8 @@ fn damaged_backup_or_occupied_cluster_is_refused_before_any_write() {
     let mut flipped = bytes.clone();
     flipped[bytes.len() / 2] ^= 1;
     for (bytes, reason) in [(&bytes[..bytes.len() - 1], "truncated"), (&flipped, "corrupt")] {
-        fs::write(&damaged, bytes).unwrap();
-        fails(&restore(&damaged), reason);
+        fs::write(&altered, bytes).unwrap();
+        fails(&restore(&altered), reason);
     }
     send(&node, Request::put(b"plain", "newer"));
     send(&node, Request::put(b"extra", "kept"));
@@ -99,20 +99,20 @@ fn incomplete_restore_continues_after_a_restart_and_keeps_the_operators_password
 #[test]
 fn node_backup_is_verified_and_never_silently_replaces_data() {
     let (cluster, node) = single_node(&[]);
-    let [data, backup, damaged] = ["cluster/a/data", "backup", "damaged"].map(|name| path(&cluster, name));
+    let [data, backup, altered] = ["cluster/a/data", "backup", "altered"].map(|name| path(&cluster, name));
     send(&node, Request::put(b"key", "before"));
     succeeds(&["backup", &data, "--to", &backup]);
-    succeeds(&["backup", &data, "--to", &damaged]);
+    succeeds(&["backup", &data, "--to", &altered]);
     send(&node, Request::put(b"key", "after"));
     fails(&["restore", &backup, "--to", &data, "--force"], "a node is running");
     drop(node);
 
-    let mut files = fs::read_dir(&damaged).unwrap().map(|entry| entry.unwrap().path());
+    let mut files = fs::read_dir(&altered).unwrap().map(|entry| entry.unwrap().path());
     let segment = files.find(|path| path.extension().is_some_and(|extension| extension == "log")).unwrap();
     let bytes = fs::read(&segment).unwrap();
     fs::remove_file(&segment).unwrap();
     fs::write(&segment, &bytes[..bytes.len() - 16]).unwrap();
-    fails(&["restore", &damaged, "--to", &data, "--force"], "corrupt");
+    fails(&["restore", &altered, "--to", &data, "--force"], "corrupt");
     fails(&["restore", &backup], "pass --to");
     fails(&["restore", &backup, "--to", &data], "not empty");
     assert!(succeeds(&["restore", &backup, "--to", &data, "--force"]).contains("the previous files are in"));

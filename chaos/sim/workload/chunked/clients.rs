@@ -144,10 +144,10 @@ impl ChunkedClients {
                 Output::Call(call, reply) => self.send(cx, node, id, *call, reply),
                 Output::Count(name) => cx.count(name),
                 Output::Violation(violation) => cx.report([violation]),
-                Output::Damaged(_) if self.disk_losses > cx.config().replicas / 2 => {
+                Output::Corrupt(_) if self.disk_losses > cx.config().replicas / 2 => {
                     cx.count("chunked: lost with disks")
                 }
-                Output::Damaged(detail) => cx.fail(Property::WholeValues, detail),
+                Output::Corrupt(detail) => cx.fail(Property::WholeValues, detail),
                 Output::Audited(finding) => {
                     cx.count(if finding.is_none() { "chunked: audit passed" } else { "chunked: audit repeated" });
                     self.finding = finding;

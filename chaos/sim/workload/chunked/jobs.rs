@@ -103,7 +103,7 @@ async fn complete_twice(store: &SimStore, upload: &Upload<SimStore>) -> Result<(
         (Ok(Outcome::Written(one)), Ok(Outcome::Written(other)))
             if one != other && store.now().wall.0.abs_diff(started.0) < RETENTION_MS =>
         {
-            store.output(Output::Damaged(format!("upload {} was written twice: {one:?}, {other:?}", upload.id())));
+            store.output(Output::Corrupt(format!("upload {} was written twice: {one:?}, {other:?}", upload.id())));
         }
         (Ok(Outcome::Written(_)), _) | (_, Ok(Outcome::Written(_))) => {
             store.output(Output::Count("chunked: value written"));
@@ -147,7 +147,7 @@ async fn read(store: &SimStore, key: &Key) -> Option<Vec<Version>> {
             Err(UploadError::Incomplete) => {
                 // The value may have been superseded meanwhile, but then no replica may return it any more.
                 if get(store, key, Quorum::Count(1)).await?.has(*dot) {
-                    store.output(Output::Damaged(format!("{key} lacks a chunk of {content:?}")));
+                    store.output(Output::Corrupt(format!("{key} lacks a chunk of {content:?}")));
                 }
             }
             Err(_) => return None,

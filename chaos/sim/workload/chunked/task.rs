@@ -25,7 +25,7 @@ pub(super) enum Output {
     Count(&'static str),
     Violation(Violation),
     /// A visible value lacks a chunk, or an upload was written twice. That is a violation unless too many disks were lost.
-    Damaged(String),
+    Corrupt(String),
     /// An audit has ended. Holds the first leak that it found, or the reason why it could not finish.
     Audited(Option<String>),
 }

@@ -35,7 +35,7 @@ impl FullSync {
     /// Runs the periodic sync, with a random neighbor because a connection to it already exists.
     pub(crate) fn on_timer(cx: &mut Context<'_>, gossip: &mut Gossip) {
         cx.set_timer(Timer::FullSync, cx.now + cx.config.full_sync_interval);
-        if let Some((node, _)) = cx.random.pick(gossip.neighbours()).copied() {
+        if let Some((node, _)) = cx.random.pick(gossip.neighbors()).copied() {
             Self::request(cx, gossip, node);
         }
     }

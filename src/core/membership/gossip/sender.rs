@@ -30,7 +30,7 @@ const FORWARD_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Gossip {
     states: MemberStates,
-    neighbours: Vec<(NodeId, Proximity)>,
+    neighbors: Vec<(NodeId, Proximity)>,
     /// The last sequence number used.
     sequence: u64,
     /// When a received change was last pushed to neighbors.
@@ -40,7 +40,7 @@ pub(crate) struct Gossip {
 impl Gossip {
     /// `sequence` should be random, so that responses to an earlier run of this node match no request.
     pub(crate) fn new(own: Member, sequence: u64) -> Self {
-        Self { states: MemberStates::new(own), neighbours: Vec::new(), sequence, last_forwarded: None }
+        Self { states: MemberStates::new(own), neighbors: Vec::new(), sequence, last_forwarded: None }
     }
 
     pub(crate) fn states(&self) -> &MemberStates {
@@ -55,18 +55,18 @@ impl Gossip {
         self.states.roster()
     }
 
-    pub(crate) fn neighbours(&self) -> &[(NodeId, Proximity)] {
-        &self.neighbours
+    pub(crate) fn neighbors(&self) -> &[(NodeId, Proximity)] {
+        &self.neighbors
     }
 
     /// Recomputes the neighbors from the reachable members.
-    pub(crate) fn choose_neighbours(&mut self) {
-        self.neighbours = self.roster().circle().neighbours(self.states.me());
+    pub(crate) fn choose_neighbors(&mut self) {
+        self.neighbors = self.roster().circle().neighbors(self.states.me());
     }
 
     /// Returns whether `node` is a current neighbor or a reachable member.
     pub(crate) fn is_in_contact(&self, node: NodeId) -> bool {
-        self.neighbours.iter().any(|(neighbour, _)| *neighbour == node) || self.roster().is_reachable(node)
+        self.neighbors.iter().any(|(neighbor, _)| *neighbor == node) || self.roster().is_reachable(node)
     }
 
     pub(crate) fn next_sequence(&mut self) -> u64 {
@@ -109,7 +109,7 @@ impl Gossip {
             }
             self.last_forwarded = Some(cx.now);
         }
-        let mut targets = self.neighbours.clone();
+        let mut targets = self.neighbors.clone();
         cx.random.shuffle(&mut targets);
         // Far neighbors come first because they are less likely to have the change.
         targets.sort_by_key(|(_, proximity)| *proximity == Proximity::Near);
@@ -123,10 +123,10 @@ impl Gossip {
     }
 
     fn send_limits(&self, now: Time) -> SendLimits {
-        let (members, neighbours) = (self.roster().circle().len(), self.neighbours.len());
-        let inbound = if neighbours + 1 < members { MAX_INBOUND_LINKS } else { 0 };
+        let (members, neighbors) = (self.roster().circle().len(), self.neighbors.len());
+        let inbound = if neighbors + 1 < members { MAX_INBOUND_LINKS } else { 0 };
         let sends = SENDS_PER_DOUBLING * doublings(members);
-        SendLimits { now, sends: sends.min(MAX_SENDS), recipients: neighbours + inbound }
+        SendLimits { now, sends: sends.min(MAX_SENDS), recipients: neighbors + inbound }
     }
 
     pub(super) fn header(&self, addressee: Option<NodeId>, kind: MessageKind, sequence: u64) -> Header {

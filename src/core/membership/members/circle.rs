@@ -63,7 +63,7 @@ impl Circle {
     }
 
     /// Returns a member's near and far neighbors.
-    pub(crate) fn neighbours(&self, node: NodeId) -> Vec<(NodeId, Proximity)> {
+    pub(crate) fn neighbors(&self, node: NodeId) -> Vec<(NodeId, Proximity)> {
         let mut found: Vec<(NodeId, Proximity)> = self.near(node).map(|near| (near, Proximity::Near)).collect();
         for link in 0..FAR as u64 {
             let (Ok(at) | Err(at)) = self.find(xxh3_64(&[node.0.to_le_bytes(), link.to_le_bytes()].concat()));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn near_neighbours_are_symmetric_and_at_most_six() {
+    fn near_neighbors_are_symmetric_and_at_most_six() {
         for members in 1..=50 {
             let circle = circle(members);
             for node in 0..members {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn near_neighbours_share_at_least_two_others() {
+    fn near_neighbors_share_at_least_two_others() {
         for members in 4..=50 {
             let circle = circle(members);
             let watched = near(&circle, 1);
@@ -124,10 +124,10 @@ mod tests {
     }
 
     #[test]
-    fn removing_a_member_changes_few_neighbour_sets() {
+    fn removing_a_member_changes_few_neighbor_sets() {
         let (before, mut after) = (circle(1000), circle(1000));
         assert!(after.remove(NodeId(5)) && !after.remove(NodeId(5)));
-        let moved = (0..1000).filter(|node| before.neighbours(NodeId(*node)) != after.neighbours(NodeId(*node)));
+        let moved = (0..1000).filter(|node| before.neighbors(NodeId(*node)) != after.neighbors(NodeId(*node)));
         assert!(moved.count() <= 25);
         assert!(after.insert(NodeId(5)) && !after.insert(NodeId(5)));
         assert_eq!(before, after);
@@ -140,7 +140,7 @@ mod tests {
         let mut steps = 0;
         while reached.len() < circle.len() {
             let next: Vec<NodeId> =
-                reached.iter().flat_map(|node| circle.neighbours(*node)).map(|(neighbour, _)| neighbour).collect();
+                reached.iter().flat_map(|node| circle.neighbors(*node)).map(|(neighbor, _)| neighbor).collect();
             reached.extend(next);
             steps += 1;
         }

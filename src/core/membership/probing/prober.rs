@@ -29,8 +29,8 @@ impl Prober {
         self.watch.postpone(by);
     }
 
-    pub(crate) fn set_neighbours(&mut self, cx: &mut Context<'_>, neighbours: &[(NodeId, Proximity)]) {
-        self.watch.set(neighbours, cx.now, silence_limit(cx.config, neighbours.len()), cx.random);
+    pub(crate) fn set_neighbors(&mut self, cx: &mut Context<'_>, neighbors: &[(NodeId, Proximity)]) {
+        self.watch.set(neighbors, cx.now, silence_limit(cx.config, neighbors.len()), cx.random);
     }
 
     /// Records that `node` is alive, which completes its probe and defers the next one.
@@ -39,11 +39,11 @@ impl Prober {
     /// late. A node with poor local health keeps its own schedule, because only successful probes improve the score.
     pub(crate) fn on_alive(&mut self, cx: &mut Context<'_>, me: NodeId, node: NodeId) {
         let limit = silence_limit(cx.config, self.watch.len());
-        let Some(neighbour) = self.watch.get_mut(node) else { return };
-        let was_probed = neighbour.probe.take().is_some();
+        let Some(neighbor) = self.watch.get_mut(node) else { return };
+        let was_probed = neighbor.probe.take().is_some();
         if was_probed || cx.health.score() == 0 {
             let grace = if me < node { Duration::ZERO } else { cx.config.ping_timeout / 2 };
-            neighbour.wait_until(cx.now + limit + grace);
+            neighbor.wait_until(cx.now + limit + grace);
         }
         if was_probed {
             cx.health.improve();
@@ -74,10 +74,10 @@ impl Prober {
             return;
         }
         let step = cx.health.scale(cx.config.ping_timeout) / 2;
-        while let Some(neighbour) = self.watch.due(cx.now) {
-            let (node, proximity) = (neighbour.node, neighbour.proximity);
-            neighbour.wait_until(cx.now + step);
-            let (next, sequence) = match &mut neighbour.probe {
+        while let Some(neighbor) = self.watch.due(cx.now) {
+            let (node, proximity) = (neighbor.node, neighbor.proximity);
+            neighbor.wait_until(cx.now + step);
+            let (next, sequence) = match &mut neighbor.probe {
                 Some(probe) => (probe.next(), probe.sequence()),
                 none => (Next::Ping, none.insert(Probe::new(gossip.next_sequence())).sequence()),
             };
@@ -110,9 +110,9 @@ impl Prober {
     /// Suspects a near neighbor and pings it at once so that it can refute. A far neighbor is never suspected.
     fn fail_probe(&mut self, cx: &mut Context<'_>, gossip: &mut Gossip, node: NodeId, proximity: Proximity) {
         let limit = silence_limit(cx.config, self.watch.len());
-        let Some(neighbour) = self.watch.get_mut(node) else { return };
-        neighbour.wait_until(cx.now + limit);
-        let penalty = neighbour.probe.take().map_or(0, |probe| probe.health_penalty());
+        let Some(neighbor) = self.watch.get_mut(node) else { return };
+        neighbor.wait_until(cx.now + limit);
+        let penalty = neighbor.probe.take().map_or(0, |probe| probe.health_penalty());
         if proximity == Proximity::Near {
             cx.worsen_health(penalty);
             gossip.states_mut().suspect(cx, node);
@@ -181,7 +181,7 @@ impl Prober {
 
 /// Returns how long a neighbor may be silent before it is probed: one probe interval, or proportionally longer if
 /// there are more neighbors than one round covers.
-fn silence_limit(config: &DetectorConfig, neighbours: usize) -> Duration {
-    let (others, probes) = (neighbours.saturating_sub(1), config.probes_per_round.max(1));
+fn silence_limit(config: &DetectorConfig, neighbors: usize) -> Duration {
+    let (others, probes) = (neighbors.saturating_sub(1), config.probes_per_round.max(1));
     config.probe_interval * others.max(probes) as u32 / probes as u32
 }

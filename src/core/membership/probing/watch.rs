@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// A monitored neighbor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Neighbour {
+pub(super) struct Neighbor {
     pub(super) node: NodeId,
     pub(super) proximity: Proximity,
     /// When to send the next ping, unless a message arrives first.
@@ -18,55 +18,53 @@ pub(super) struct Neighbour {
 
 /// The monitored neighbors. There are few, so all searches are linear.
 #[derive(Debug, Default)]
-pub(super) struct Watch(Vec<Neighbour>);
+pub(super) struct Watch(Vec<Neighbor>);
 
 impl Watch {
     /// Replaces the neighbors, keeping the state of those that remain. New ones are due at a random time within
     /// `max_delay`, so that nodes that start together do not ping in lockstep.
     pub(super) fn set(
         &mut self,
-        neighbours: &[(NodeId, Proximity)],
+        neighbors: &[(NodeId, Proximity)],
         now: Time,
         max_delay: Duration,
         random: &mut Random,
     ) {
         let known = std::mem::take(&mut self.0);
-        self.0.extend(neighbours.iter().map(
-            |(node, proximity)| match known.iter().find(|known| known.node == *node) {
-                Some(known) => Neighbour { proximity: *proximity, ..*known },
-                None => {
-                    let due = now + max_delay.mul_f64(random.unit());
-                    Neighbour { node: *node, proximity: *proximity, due, probe: None }
-                }
-            },
-        ));
+        self.0.extend(neighbors.iter().map(|(node, proximity)| match known.iter().find(|known| known.node == *node) {
+            Some(known) => Neighbor { proximity: *proximity, ..*known },
+            None => {
+                let due = now + max_delay.mul_f64(random.unit());
+                Neighbor { node: *node, proximity: *proximity, due, probe: None }
+            }
+        }));
     }
 
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Neighbour> {
-        self.0.iter_mut().find(|neighbour| neighbour.node == node)
+    pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Neighbor> {
+        self.0.iter_mut().find(|neighbor| neighbor.node == node)
     }
 
     /// Returns when the next neighbor is due, or [`Time::NEVER`].
     pub(super) fn deadline(&self) -> Time {
-        self.0.iter().map(|neighbour| neighbour.due).min().unwrap_or(Time::NEVER)
+        self.0.iter().map(|neighbor| neighbor.due).min().unwrap_or(Time::NEVER)
     }
 
     /// Returns a neighbor that is due, if any.
-    pub(super) fn due(&mut self, now: Time) -> Option<&mut Neighbour> {
-        self.0.iter_mut().find(|neighbour| neighbour.due <= now)
+    pub(super) fn due(&mut self, now: Time) -> Option<&mut Neighbor> {
+        self.0.iter_mut().find(|neighbor| neighbor.due <= now)
     }
 
     /// Delays all probes.
     pub(super) fn postpone(&mut self, by: Duration) {
-        self.0.iter_mut().for_each(|neighbour| neighbour.due = neighbour.due + by);
+        self.0.iter_mut().for_each(|neighbor| neighbor.due = neighbor.due + by);
     }
 }
 
-impl Neighbour {
+impl Neighbor {
     pub(super) fn wait_until(&mut self, due: Time) {
         self.due = due;
     }

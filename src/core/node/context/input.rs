@@ -126,8 +126,8 @@ impl Input {
     /// appends that they cause do.
     pub fn may_change_data(&self) -> bool {
         match self {
-            Input::Store { response: answer, .. } => {
-                matches!(answer, StoreResponse::Appended { .. } | StoreResponse::AppendFailed)
+            Input::Store { response, .. } => {
+                matches!(response, StoreResponse::Appended { .. } | StoreResponse::AppendFailed)
             }
             Input::View(_) | Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => true,
             Input::Command { .. } | Input::List { .. } | Input::Message { .. } | Input::Listed { .. } => false,

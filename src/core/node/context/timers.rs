@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn cancelled_timer_does_not_fire() {
+    fn canceled_timer_does_not_fire() {
         let deadline = |id| Timer::from(CoordinatorTimer::WriteDeadline(WriteId(id)));
         let mut timers = Timers::default();
         timers.set(Time(3), deadline(1));

@@ -116,8 +116,8 @@ impl Strong {
 
     /// Requests that the proposer deletes a key if it has expired by the proposer's clock (strong-expiry rule).
     pub(crate) fn expire(&mut self, cx: &mut Context, key: Key) {
-        let chore = sweep::Chore::Step(cx.partition_of(&key), Box::new(Step::Get(key)));
-        self.executor.enter(cx, |io| io.spawn(chore.run(io.clone())));
+        let job = sweep::Job::Step(cx.partition_of(&key), Box::new(Step::Get(key)));
+        self.executor.enter(cx, |io| io.spawn(job.run(io.clone())));
     }
 
     pub(crate) fn on_message(

@@ -160,7 +160,7 @@ impl ProposerHandle {
     }
 
     fn send(&self, input: Input) {
-        // The proposer ends only when the shard is dropped, and then nobody waits for it.
+        // The proposer ends only when the shard is dropped, together with the tasks that wait for it.
         let _ = self.0.unbounded_send(input);
     }
 }

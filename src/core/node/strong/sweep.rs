@@ -26,19 +26,19 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// Pending writes, locks and decided records normally disappear within milliseconds. They are left alone for this long.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Time limit of each step of a chore, and the time until the chore is repeated.
+/// Time limit of each step of a job, and the time until the job is repeated.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum number of chores in progress. Without a limit, a slow node would get the repeated steps of all partitions
+/// Maximum number of jobs in progress. Without a limit, a slow node would get the repeated steps of all partitions
 /// faster than it serves them, and every round would time out.
-const MAX_RUNNING_CHORES: usize = 128;
+const MAX_RUNNING_JOBS: usize = 128;
 
 /// The unfinished work that one shard has observed.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     /// The time at which to act on each subject.
     due: BTreeMap<Subject, Time>,
-    /// Each chore in progress holds a clone.
+    /// Each job in progress holds a clone.
     running: Arc<()>,
 }
 
@@ -56,7 +56,7 @@ enum Subject {
 
 /// Background work. A failure is not reported, because the next scan finds the same work again.
 #[derive(Debug)]
-pub(super) enum Chore {
+pub(super) enum Job {
     Step(PartitionId, Box<Step>),
     /// The locks of an attempt by partition and key. A prefix lock has no key.
     Resolve(Attempt, Vec<(PartitionId, Option<Key>)>),
@@ -64,7 +64,7 @@ pub(super) enum Chore {
 }
 
 /// The work that one scan has found, each with the time to wait before acting on it.
-type Found = BTreeMap<Subject, (Duration, Chore)>;
+type Found = BTreeMap<Subject, (Duration, Job)>;
 
 impl Sweep {
     /// Ensures that a scan runs soon, if the cluster has strong keys.
@@ -75,36 +75,34 @@ impl Sweep {
         }
     }
 
-    /// Starts the chores that are due, those that have waited longest first.
+    /// Starts the jobs that are due, those that have waited longest first.
     pub(super) fn scan(&mut self, cx: &mut Context, store: &LocalStore, executor: &mut Executor) {
         let (mut found, blank) = (Found::new(), RegisterVote::default());
         for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
             let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);
             if needs_voter_change(cx, partition, vote) {
-                found.insert(
-                    Subject::Voters(partition),
-                    (Duration::ZERO, Chore::Step(partition, Box::new(Step::Enroll))),
-                );
+                found
+                    .insert(Subject::Voters(partition), (Duration::ZERO, Job::Step(partition, Box::new(Step::Enroll))));
             }
             vote.accepted.iter().for_each(|register| find_work(cx, partition, register, &mut found));
         }
         let (now, mut due) = (cx.now.time, Vec::new());
         self.due.retain(|subject, _| found.contains_key(subject));
-        for (subject, (delay, chore)) in found {
+        for (subject, (delay, job)) in found {
             let at = *self.due.entry(subject).or_insert(now + delay);
-            due.extend((at <= now).then_some((at, subject, chore)));
+            due.extend((at <= now).then_some((at, subject, job)));
         }
         // A layout change can affect every partition at once, and must not delay the end of a lease.
         due.sort_by_key(|(at, subject, _)| (matches!(subject, Subject::Voters(_)), *at));
-        due.truncate(MAX_RUNNING_CHORES.saturating_sub(Arc::strong_count(&self.running) - 1));
+        due.truncate(MAX_RUNNING_JOBS.saturating_sub(Arc::strong_count(&self.running) - 1));
         self.due.extend(due.iter().map(|(_, subject, _)| (*subject, now + TIMEOUT)));
         if !self.due.is_empty() {
             Self::schedule(cx);
         }
         executor.enter(cx, |io| {
-            for (_, _, chore) in due {
+            for (_, _, job) in due {
                 let running = Arc::clone(&self.running);
-                io.spawn(chore.run(io.clone()).map(move |()| drop(running)));
+                io.spawn(job.run(io.clone()).map(move |()| drop(running)));
             }
         });
     }
@@ -133,34 +131,34 @@ fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &
     if let Some(oldest) = register.pending.values().filter_map(|write| write.dots.dots().next()).min() {
         // Later owners wait longer, so that one flush normally suffices.
         let rank = cx.replicas(partition).iter().position(|node| *node == cx.me.node).unwrap_or_default();
-        let chore = Chore::Step(partition, Box::new(Step::Flush));
-        found.insert(Subject::Pending(partition, oldest.counter), (GRACE_PERIOD * (1 + rank as u32), chore));
+        let job = Job::Step(partition, Box::new(Step::Flush));
+        found.insert(Subject::Pending(partition, oldest.counter), (GRACE_PERIOD * (1 + rank as u32), job));
     }
     let key_locks = register.locks.iter().map(|(key, lock)| (lock.attempt, Some(key.clone())));
     for (attempt, key) in key_locks.chain(register.prefix_locks.keys().map(|attempt| (*attempt, None))) {
-        let entry = found.entry(Subject::Locks(attempt)).or_insert((GRACE_PERIOD, Chore::Resolve(attempt, Vec::new())));
-        if let (_, Chore::Resolve(_, locks)) = entry {
+        let entry = found.entry(Subject::Locks(attempt)).or_insert((GRACE_PERIOD, Job::Resolve(attempt, Vec::new())));
+        if let (_, Job::Resolve(_, locks)) = entry {
             locks.push((partition, key));
         }
     }
     found.extend(register.records.iter().map(|(attempt, record)| match record {
         TransactionRecord::Open { renewals } => {
-            let abort = Chore::Step(partition, Box::new(Step::Record(*attempt, RecordStep::Abort)));
+            let abort = Job::Step(partition, Box::new(Step::Record(*attempt, RecordStep::Abort)));
             (Subject::Open(*attempt, *renewals), (TRANSACTION_LEASE, abort))
         }
         TransactionRecord::Decided { branch, keys } => {
-            (Subject::Decided(*attempt), (GRACE_PERIOD, Chore::Finish(*attempt, *branch, keys.clone())))
+            (Subject::Decided(*attempt), (GRACE_PERIOD, Job::Finish(*attempt, *branch, keys.clone())))
         }
     }));
 }
 
-impl Chore {
+impl Job {
     pub(super) async fn run(self, io: Io) {
         let request = Request::new(&io, 2 * TIMEOUT);
         match self {
-            Chore::Step(partition, step) => _ = request.step(partition, *step).await,
-            Chore::Resolve(attempt, locks) => _ = commit::resolve(&request, attempt, locks).await,
-            Chore::Finish(attempt, branch, keys) => commit::finish(io, attempt, Some(branch), keys).await,
+            Job::Step(partition, step) => _ = request.step(partition, *step).await,
+            Job::Resolve(attempt, locks) => _ = commit::resolve(&request, attempt, locks).await,
+            Job::Finish(attempt, branch, keys) => commit::finish(io, attempt, Some(branch), keys).await,
         }
     }
 }

@@ -49,7 +49,7 @@ fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFil
     footer_bytes.extend(checksum.to_le_bytes());
     output.put(&footer_bytes)?;
     output.flush()?;
-    // An index file that a crash has damaged fails its checksums and is rebuilt.
+    // An index file that a crash has corrupted fails its checksums and is rebuilt.
     if run.kind() == FileKind::Keys {
         disk.sync(file)?;
     }

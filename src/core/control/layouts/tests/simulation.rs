@@ -72,7 +72,7 @@ fn clusters_agree_and_converge() {
         }
     }
     println!(
-        "{} failed; {} versions, {} applied, {} answers, {} mended",
+        "{} failed; {} versions, {} applied, {} responses, {} repaired",
         failures.len(),
         total.versions,
         total.applied,
