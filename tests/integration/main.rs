@@ -11,6 +11,7 @@ mod configs;
 mod deployment;
 mod environment;
 mod find;
+mod guides;
 mod http;
 mod large;
 mod memory;

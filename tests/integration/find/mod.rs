@@ -1,6 +1,5 @@
 //! Finding keys by value, with scans and indexes.
 
 mod fixture;
-mod guide;
 mod replicas;
 mod requests;

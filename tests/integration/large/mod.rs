@@ -2,7 +2,6 @@
 
 mod faults;
 mod fixture;
-mod guide;
 mod transfers;
 mod uploads;
 mod values;

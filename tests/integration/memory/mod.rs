@@ -1,6 +1,5 @@
 //! In-memory mode.
 
 mod fixture;
-mod guide;
 mod limit;
 mod restarts;

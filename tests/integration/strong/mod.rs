@@ -4,6 +4,5 @@ mod backup;
 mod clients;
 mod faults;
 mod fixture;
-mod guide;
 mod keys;
 mod transactions;

@@ -2,6 +2,5 @@
 
 mod faults;
 mod fixture;
-mod guide;
 mod limits;
 mod streams;
