@@ -1,5 +1,6 @@
 //! Tests of the data transport and the detector endpoint over loopback: delivery, authentication and reconnection.
 
+use crate::support::process::runtime;
 use bytes::Bytes;
 use dunlin::base::{ClusterId, HybridTime, Key, NodeId};
 use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
@@ -412,7 +413,7 @@ async fn killed_peer_resets_its_old_connections_after_restart() {
     let (address_tx, address) = tokio::sync::oneshot::channel();
     let (kill, killed) = tokio::sync::oneshot::channel::<()>();
     let life = std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime();
         let running = runtime.block_on(async {
             let running = started(doomed).unwrap();
             address_tx.send(running.transport.local_address().unwrap()).unwrap();
@@ -448,7 +449,7 @@ async fn suspended_node_reconnects_before_sending() {
     let awake = cluster.config(B, loopback());
     let (address_tx, address) = tokio::sync::oneshot::channel();
     let first_received = tokio::task::spawn_blocking(move || {
-        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        runtime().block_on(async {
             let mut b = started(awake).unwrap();
             address_tx.send(b.address()).unwrap();
             b.numbers(A, 1).await[0]

@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster;
 use crate::support::manual_cluster::{Node, free_port_pair};
-use crate::support::process::wait_for;
+use crate::support::process::{runtime, wait_for};
 use dunlin::client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ fn with_cluster(test: impl AsyncFnOnce(Cluster, Vec<Node>)) {
     let files = crate::support::manual_cluster::Cluster::init(&nodes);
     let nodes: Vec<Node> = NAMES.iter().map(|name| files.serve(name, &[])).collect();
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     runtime.block_on(async {
         // The only seed is the node that the failover test kills.
         let cluster = Cluster::connect([nodes.last().unwrap().url()]).await.unwrap();
@@ -109,7 +109,7 @@ async fn responders(cluster: &Cluster, requests: impl IntoIterator<Item = Reques
 #[test]
 fn writes_go_to_the_first_primary_and_reads_to_all_primaries() {
     let dev = dev_cluster::Cluster::start(4, |_| {});
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     for key in ["a", "b", "c"] {
         let placement = dev.send(Request::raw(Method::GET, format!("/cluster/ring/{key}"))).json().unwrap();
         let primaries = placement["primaries"].as_array().unwrap().iter();

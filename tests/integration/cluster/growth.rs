@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Node, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
-use dunlin::client::{Method, Request};
+use dunlin::client::Request;
 use dunlin::runtime::tls::certificates::Authority;
 use serde_json::{Value, json};
 use std::fs;
@@ -59,10 +59,6 @@ fn read_keys(node: &Node, replicas: usize) {
     }
 }
 
-fn status(node: &Node) -> Value {
-    node.send(Request::raw(Method::GET, "/cluster")).json().unwrap()
-}
-
 #[test]
 fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     let home = tempfile::tempdir().unwrap();
@@ -70,7 +66,7 @@ fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     let first = first_start(home, &["--cluster-partitions", "16"]);
     first.wait_for_log("created a new cluster");
     write_keys(first.wait_ready());
-    assert_eq!(status(&first)["replicas"], 1);
+    assert_eq!(first.get_json("/cluster")["replicas"], 1);
     let (code, message) = status_and_last_line(serve(home, &[]).output().unwrap());
     assert!(code == Some(2) && message.contains("dunlin-data is locked by another process"), "{message}");
     let (ticket, advice) = operate(&first, &["invite"]);
@@ -91,10 +87,10 @@ fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     read_keys(&others[0], 3);
 
     // The same command restarts a node instead of adding one.
-    let stopped = status(&others[1])["node"].clone();
+    let stopped = others[1].get_json("/cluster")["node"].clone();
     others.truncate(1);
     others.push(Node::start(serve(home, &join)));
-    assert_eq!(status(others[1].wait_ready())["node"], stopped);
+    assert_eq!(others[1].wait_ready().get_json("/cluster")["node"], stopped);
     assert!(!home.join("dunlin-data-4").exists());
 
     let duplicate = [&join[..], &["--node-name", "node2", "--node-data-dir", "duplicate"]].concat();
@@ -111,7 +107,7 @@ fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
 
     // A node that was removed is not added again, although it still runs.
     assert_eq!(apply(&first, &["--remove", "node5"]), json!([["node1", "node2", "node3", "node4"], 3]));
-    assert_eq!(first.send(Request::raw(Method::GET, "/admin/layout")).json().unwrap()["waiting"], json!([]));
+    assert_eq!(first.get_json("/admin/layout")["waiting"], json!([]));
 
     // The first node does not create another cluster after it loses its directory.
     drop(first);
@@ -164,7 +160,7 @@ fn node_on_all_interfaces_prints_an_admin_token_once() {
 fn changed_peer_address_is_kept_at_the_next_start() {
     let home = tempfile::tempdir().unwrap();
     first_start(home.path(), &["--cluster-partitions", "8"]).wait_ready();
-    let peer = |node: &Node| status(node.wait_ready())["members"][0]["addresses"]["peer"].clone();
+    let peer = |node: &Node| node.wait_ready().get_json("/cluster")["members"][0]["addresses"]["peer"].clone();
     let moved = peer(&first_start(home.path(), &[]));
     assert_eq!(peer(&Node::start(serve(home.path(), &[]))), moved);
 }

@@ -1,7 +1,7 @@
 //! Joining a cluster with a ticket, and the cases in which a node is rejected.
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
-use crate::support::process::{dunlin, status_and_last_line, wait_for};
+use crate::support::process::{dunlin, runtime, status_and_last_line, wait_for};
 use dunlin::client::{Method, Request};
 use dunlin::runtime::transport::limits::HANDSHAKE_TIMEOUT;
 use quinn::crypto::rustls::QuicClientConfig;
@@ -332,7 +332,7 @@ fn unauthenticated_connections_cannot_block_joins() {
     let layout: dunlin::ring::Layout = serde_json::from_str(&layout).unwrap();
     let name = dunlin::runtime::tls::certificates::cluster_name(layout.cluster);
     let address = format!("127.0.0.1:{port}").parse().unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     let idle = runtime.block_on(async {
         let endpoint = anonymous_endpoint(&cluster, b"dunlin-join/1");
         // The issuer closes the connection after an empty, malformed or oversized message.

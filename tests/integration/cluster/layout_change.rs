@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{BlockingClient, dunlin, wait_for};
-use dunlin::client::{Method, Request};
+use dunlin::client::Request;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ fn apply(at: &Node, version: u64, nodes: &[&Node]) {
 fn wait_for_layout(version: u64, nodes: &[&Node]) {
     for node in nodes {
         wait_for(&format!("the transition to layout {version} to finish"), || {
-            let report = get_json(node, "/admin/layout");
+            let report = node.get_json("/admin/layout");
             let finished = report["live"] == serde_json::json!([version]) && report["reading"] == version;
             finished.then_some(())
         });
@@ -82,20 +82,15 @@ fn restart(cluster: &Cluster, name: &str) -> Node {
     Node::start(command)
 }
 
-/// Returns the node's JSON response to `GET path`.
-fn get_json(node: &Node, path: &str) -> Value {
-    node.send(Request::raw(Method::GET, path)).json().unwrap()
-}
-
 /// Returns the number of objects that this process has received through transfers.
 fn objects_transferred(node: &Node) -> usize {
     let objects = |of: &Value| of["objects"].as_u64().unwrap() as usize;
-    get_json(node, "/cluster")["transfers"].as_array().unwrap().iter().map(objects).sum()
+    node.get_json("/cluster")["transfers"].as_array().unwrap().iter().map(objects).sum()
 }
 
 /// Returns the partitions that the node is still bootstrapping.
 fn bootstrapping(node: &Node) -> BTreeSet<u64> {
-    serde_json::from_value(get_json(node, "/cluster")["partitions_filling"].clone()).unwrap()
+    serde_json::from_value(node.get_json("/cluster")["partitions_filling"].clone()).unwrap()
 }
 
 /// Writes every record with `w=all`.
@@ -208,7 +203,7 @@ fn transfer_resumes_after_either_side_is_killed() {
     const PARTITIONS: usize = 256;
     let (cluster, [a, b, c]) = serve_three(Cluster::init_partitions(&three_names(), PARTITIONS));
     write_everything(&a);
-    let partition = |number| get_json(&a, &format!("/cluster/ring/record/{number}"))["partition"].as_u64().unwrap();
+    let partition = |number| a.get_json(&format!("/cluster/ring/record/{number}"))["partition"].as_u64().unwrap();
     let partitions: Vec<u64> = (0..RECORDS).map(partition).collect();
     let lacking =
         |bootstrapping: &BTreeSet<u64>| partitions.iter().filter(|partition| bootstrapping.contains(partition)).count();
@@ -221,7 +216,7 @@ fn transfer_resumes_after_either_side_is_killed() {
     let lacks_fewer =
         |than: usize| Some(bootstrapping(&d)).filter(|bootstrapping| (1..than).contains(&lacking(bootstrapping)));
     wait_for("the first partitions to finish bootstrapping", || lacks_fewer(RECORDS - 3));
-    let status = get_json(&d, "/cluster");
+    let status = d.get_json("/cluster");
     let progress = |name: &str| status["bootstrap"][name].as_u64().unwrap() as usize;
     assert_eq!((progress("partitions_total"), progress("keys_total") > 0), (PARTITIONS, true), "{status}");
     assert!(progress("keys_done") > 3 && progress("seconds_left") > 0, "{status}");
@@ -266,12 +261,12 @@ fn replicas_are_spread_across_zones_set_by_ticket_or_command() {
     apply(&a, 2, &all);
     read_everything(&[&e]);
 
-    let layout = get_json(&b, "/admin/layout");
+    let layout = b.get_json("/admin/layout");
     let of =
         |name: &str| layout["layout"]["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).unwrap();
     assert_eq!(of("e")["capacity"], 2);
     let zones = |names: &[&str]| names.iter().map(|name| of(name)["zone"].as_str().unwrap()).collect::<BTreeSet<_>>();
-    wait_for("the ring to show the new layout", || (get_json(&b, "/cluster")["layout_version"] == 2).then_some(()));
+    wait_for("the ring to show the new layout", || (b.get_json("/cluster")["layout_version"] == 2).then_some(()));
     let ring = operate(&b, &["ring"]);
     let rows: Vec<Vec<&str>> = ring.lines().skip(1).map(|row| row.split_whitespace().skip(1).collect()).collect();
     assert_eq!(rows.len(), 8, "{ring}");
@@ -345,7 +340,7 @@ fn replication_factor_changes_under_load() {
         operate(a, &["replicas", &replicas.to_string()]);
         apply(a, version, &[a, b, c]);
         read_everything(&[a, b, c]);
-        let ring = get_json(c, "/cluster/ring");
+        let ring = c.get_json("/cluster/ring");
         let rows = ring["partitions"].as_array().unwrap();
         assert!(rows.iter().all(|row| row["primaries"].as_array().unwrap().len() == replicas), "{ring}");
     }

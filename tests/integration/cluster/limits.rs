@@ -2,13 +2,10 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::wait_for;
+use crate::support::requests::status_and_code;
 use dunlin::base::limits::MAX_SIBLINGS;
-use dunlin::client::{Method, Request, Response};
+use dunlin::client::{Method, Request};
 use std::collections::BTreeMap;
-
-fn code(response: &Response) -> (u16, String) {
-    (response.status.as_u16(), response.code().unwrap_or_default())
-}
 
 /// Starts the named nodes with the given flags and waits until they are ready.
 fn nodes<const COUNT: usize>(names: [&'static str; COUNT], settings: &[&str]) -> (Cluster, BTreeMap<String, Node>) {
@@ -29,7 +26,10 @@ fn write_beyond_the_sibling_limit_is_rejected() {
         assert!(write_sibling(number).status.is_success(), "{number}");
     }
     let refused = write_sibling(MAX_SIBLINGS + 1);
-    assert_eq!((code(&refused), &refused.json().unwrap()["limit"]), ((409, "siblings".into()), &MAX_SIBLINGS.into()));
+    assert_eq!(
+        (status_and_code(&refused), &refused.json().unwrap()["limit"]),
+        ((409, "siblings".into()), &MAX_SIBLINGS.into())
+    );
     let all = node.send(Request::get(b"k"));
     assert_eq!(all.json().unwrap()["siblings"].as_array().unwrap().len(), MAX_SIBLINGS);
     assert_eq!(node.send(Request::put(b"k", "settled").context(all.context().unwrap())).status, 204);
@@ -40,7 +40,7 @@ fn write_beyond_the_sibling_limit_is_rejected() {
 #[test]
 fn fallback_rejects_hints_beyond_its_limit() {
     let (_cluster, mut nodes) = nodes(["a", "b", "c", "d"], &["--repair-hint-bytes", "1"]);
-    let ring = nodes["a"].send(Request::raw(Method::GET, "/cluster/ring/k")).json().unwrap();
+    let ring = nodes["a"].get_json("/cluster/ring/k");
     let name = |list: &str, at: usize| ring[list][at]["name"].as_str().unwrap().to_owned();
     let (first, last, fallback) = (name("primaries", 0), name("primaries", 2), name("fallbacks", 0));
     drop(nodes.remove(&last));
@@ -53,13 +53,12 @@ fn fallback_rejects_hints_beyond_its_limit() {
         |timeout: &str| first.send(Request::put(b"k", "v").query("w", "all").query("timeout", timeout));
     let held = write_everywhere("60s");
     assert_eq!((held.status.as_u16(), held.header("dunlin-hinted")), (201, Some("1")));
-    assert_eq!(code(&write_everywhere("1s")), (504, "outcome_unknown".into()));
+    assert_eq!(status_and_code(&write_everywhere("1s")), (504, "outcome_unknown".into()));
     wait_for("the rejected hint to appear in the metrics", || {
         let metrics = fallback.send(Request::raw(Method::GET, "/metrics")).body;
         String::from_utf8_lossy(&metrics).contains("dunlin_events_total{event=\"hint_refused\"} ").then_some(())
     });
-    let held = wait_for("the hint to appear in /cluster", || {
-        fallback.send(Request::raw(Method::GET, "/cluster")).json().unwrap()["hints"][0]["count"].as_u64()
-    });
+    let held =
+        wait_for("the hint to appear in /cluster", || fallback.get_json("/cluster")["hints"][0]["count"].as_u64());
     assert_eq!(held, 1);
 }

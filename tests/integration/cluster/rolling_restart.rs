@@ -1,7 +1,7 @@
 //! A rolling restart under load. A client that fails over on 503 and on refused connections must see no errors.
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
-use crate::support::process::{TIMEOUT, wait_for};
+use crate::support::process::{TIMEOUT, runtime, wait_for};
 use dunlin::client::{Client, ClientError, Request, Response, StatusCode};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -116,7 +116,7 @@ fn rolling_restart_fails_no_request() {
     };
     let results = std::thread::scope(|scope| {
         let clients = scope.spawn(|| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = runtime();
             runtime.block_on(run_clients(&load))
         });
         for at in 0..RESTARTED {

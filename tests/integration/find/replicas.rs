@@ -3,6 +3,7 @@
 use super::fixture::*;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::wait_for;
+use crate::support::requests::{keys, set_namespace};
 use dunlin::client::{Method, Request};
 use serde_json::{Value, json};
 

@@ -2,7 +2,8 @@
 
 use super::fixture::*;
 use crate::support::dev_cluster::Cluster;
-use crate::support::process::wait_for;
+use crate::support::process::{runtime, wait_for};
+use crate::support::requests::{keys, set_namespace};
 use dunlin::client::{self, Condition, Method, Operator, Query, Request, RetryPolicy, Transaction, TransactionOptions};
 use hyper::header::{ACCEPT, AUTHORIZATION};
 use serde_json::{Value, json};
@@ -15,11 +16,7 @@ fn queries_follow_the_rules_of_reads_and_listings() {
     });
     check_errors(&cluster);
     check_siblings_and_expiry(&cluster);
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap()
-        .block_on(check_client(&cluster.urls[0]));
+    runtime().block_on(check_client(&cluster.urls[0]));
     check_access(&cluster);
 }
 

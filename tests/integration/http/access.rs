@@ -3,8 +3,10 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::fake_core::http_state;
+use crate::support::process::runtime;
+use crate::support::requests::status_and_code;
 use dunlin::base::{NodeId, WallTime};
-use dunlin::client::{Client, Method, Request, Response, Security};
+use dunlin::client::{Client, Method, Request, Security};
 use dunlin::policy::Policies;
 use dunlin::runtime::auth::{AnonymousAccess, Authenticator, BearerToken, Role};
 use dunlin::runtime::http::{HttpLimits, HttpTls, HttpTlsFiles, permissions, serve};
@@ -82,10 +84,6 @@ fn bearer(address: SocketAddr, token: &str) -> Client {
     Client::with_security([format!("http://{address}")], Security::default().token(token).unwrap()).unwrap()
 }
 
-fn code(response: &Response) -> (u16, String) {
-    (response.status.as_u16(), response.code().unwrap_or_default())
-}
-
 #[test]
 fn every_route_requires_its_role() {
     let routes = permissions();
@@ -152,7 +150,7 @@ fn grant_applies_only_to_its_prefix() {
         for (path, allowed) in [("/kv/a%2Fx", true), ("/kv/a/x", true), ("/kv/b", false), ("/kv/a", false)] {
             assert_eq!(raw(Method::GET, path).await.unwrap().status != 403, allowed, "{path}");
         }
-        assert_eq!(code(&raw(Method::DELETE, "/kv/a/x").await.unwrap()), (403, "forbidden".into()));
+        assert_eq!(status_and_code(&raw(Method::DELETE, "/kv/a/x").await.unwrap()), (403, "forbidden".into()));
         assert_eq!(raw(Method::DELETE, "/kv/a/b/x").await.unwrap().status, 503);
         assert_eq!(raw(Method::POST, "/kv").await.unwrap().status, 403);
         for (query, allowed) in [("prefix=a/", true), ("prefix=a/c", true), ("prefix=a", false), ("start=a/", false)] {
@@ -202,7 +200,7 @@ fn expired_token_is_rejected() {
     let authenticator = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None));
     with_server(access_with(authenticator), HttpLimits::default(), async |address| {
         let response = bearer(address, &token.reveal()).get(b"k").await.unwrap();
-        assert_eq!(code(&response), (401, "unauthenticated".into()));
+        assert_eq!(status_and_code(&response), (401, "unauthenticated".into()));
     });
 }
 
@@ -217,12 +215,12 @@ fn password_checks_beyond_the_queue_limit_get_429() {
         let guesser = Client::with_security([format!("http://{address}")], guess).unwrap();
         let mut guesses: FuturesUnordered<_> = (0..=MAX_WAITING).map(|_| guesser.get(b"k")).collect();
         let refused = guesses.next().await.unwrap().unwrap();
-        assert_eq!(code(&refused), (429, "too_many_requests".into()));
+        assert_eq!(status_and_code(&refused), (429, "too_many_requests".into()));
         assert_eq!(refused.header("retry-after"), Some("1"));
         drop(release);
         assert!(blocker.await.unwrap().is_err(), "the channel is closed without a message");
         while let Some(response) = guesses.next().await {
-            assert_eq!(code(&response.unwrap()), (401, "unauthenticated".into()));
+            assert_eq!(status_and_code(&response.unwrap()), (401, "unauthenticated".into()));
         }
     });
 }
@@ -511,7 +509,7 @@ fn users_tokens_and_namespaces_replicate_to_every_node() {
     let status_at = |node: usize, token: &str, request: Request| {
         let security = if token.is_empty() { Security::default() } else { Security::default().token(token).unwrap() };
         let client = Client::with_security([cluster.urls[node].clone()], security).unwrap();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime();
         runtime.block_on(client.send(request)).unwrap().status.as_u16()
     };
     let everywhere = |token: &str, request: &Request, wanted: u16| {

@@ -2,6 +2,7 @@
 //! clients are served.
 
 use crate::support::dev_cluster::Cluster;
+use crate::support::process::runtime;
 use crate::support::single_connection::SingleConnection;
 use dunlin::client::Method;
 use dunlin::runtime::process::open_files::OpenFiles;
@@ -12,7 +13,6 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
-use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -132,10 +132,6 @@ impl Attackers {
         }
         Attackers { _attackers: attackers, disconnects }
     }
-}
-
-fn runtime() -> Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 fn address_of(cluster: &Cluster) -> SocketAddr {

@@ -1,8 +1,9 @@
 //! Large values while replicas fail and partitions move.
 
-use super::fixture::{MIB, Transfer, expect, expect_bytes, get, metric, sample, wait_for_internal_objects};
+use super::fixture::{MIB, Transfer, expect_bytes, get, metric, sample, wait_for_internal_objects};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{dunlin, wait_for};
+use crate::support::requests::expect;
 use dunlin::client::Request;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];

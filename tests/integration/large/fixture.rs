@@ -1,10 +1,10 @@
 //! Sample values, and shorthands for the requests of these tests.
 
 use crate::support::process::{TIMEOUT, wait_for};
+use crate::support::requests::expect;
 use bytes::Bytes;
 use dunlin::base::Random;
 use dunlin::client::{Method, Request, Response};
-use hyper::header::HeaderName;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -30,25 +30,6 @@ pub(super) fn put(key: &str, value: impl Into<Bytes>) -> Request {
 
 pub(super) fn post(path: &str, body: &Value) -> Request {
     Request::raw(Method::POST, path).body(body.to_string())
-}
-
-pub(super) fn with(request: Request, name: &'static str, value: &str) -> Request {
-    request.header(HeaderName::from_static(name), value)
-}
-
-/// Asserts the status, and returns the response.
-#[track_caller]
-pub(super) fn expect(status: u16, response: Response) -> Response {
-    let start = &response.body[..response.body.len().min(500)];
-    assert_eq!(response.status, status, "{}", String::from_utf8_lossy(start));
-    response
-}
-
-#[track_caller]
-pub(super) fn expect_problem(status: u16, code: &str, response: Response) -> Value {
-    let problem = expect(status, response).json().unwrap();
-    assert_eq!(problem["code"], code, "{problem}");
-    problem
 }
 
 /// Asserts the status and the body, without printing megabytes on failure.

@@ -1,8 +1,9 @@
 //! Large values through the command line and the Rust client: files, export and import, backup and restore.
 
-use super::fixture::{MIB, expect, expect_bytes, get, put, sample, with};
+use super::fixture::{MIB, expect_bytes, get, put, sample};
 use crate::support::dev_cluster::Cluster;
-use crate::support::process::dunlin;
+use crate::support::process::{dunlin, runtime};
+use crate::support::requests::{expect, with_header};
 use dunlin::client::{self, Download, RequestError, Upload, UploadOptions};
 use serde_json::{Value, json};
 use std::fs;
@@ -58,7 +59,7 @@ fn files_are_sent_in_parts_and_downloads_resume_within_one_version() {
 fn export_and_backup_carry_large_values_and_never_half_of_one() {
     let (source, directory) = (start(), tempfile::tempdir().unwrap());
     let [plain, sibling, strong] = [1, 2, 3].map(|seed| sample(seed, MIB + 1));
-    expect(201, source.send(with(put("a", plain.clone()).query("ttl", "1h"), "dunlin-meta-color", "red")));
+    expect(201, source.send(with_header(put("a", plain.clone()).query("ttl", "1h"), "dunlin-meta-color", "red")));
     let absent = source.send(get("b")).context().unwrap().to_owned();
     expect(201, source.send(put("b", sibling.clone()).context(&absent)));
     expect(204, source.send(put("b", "small").context(&absent)));
@@ -94,7 +95,7 @@ fn export_and_backup_carry_large_values_and_never_half_of_one() {
     // The first line is repeated, as in an export that was resumed with --start.
     assert_eq!(import(&[&lines[..1], &lines].concat(), 0), "3 keys written, 0 expired, 0 failed\n");
     check(&target);
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_rust_client(&target));
+    runtime().block_on(check_rust_client(&target));
 }
 
 async fn check_rust_client(target: &Cluster) {

@@ -1,9 +1,8 @@
 //! `/uploads`, through all nodes of a cluster.
 
-use super::fixture::{
-    MIB, Transfer, expect, expect_bytes, expect_problem, get, post, put, sample, wait_for_internal_objects, with,
-};
+use super::fixture::{MIB, Transfer, expect_bytes, get, post, put, sample, wait_for_internal_objects};
 use crate::support::dev_cluster::Cluster;
+use crate::support::requests::{expect, expect_problem, with_header};
 use bytes::Bytes;
 use dunlin::client::{Method, Request};
 use serde_json::{Value, json};
@@ -52,7 +51,7 @@ fn parts_in_any_order(cluster: &Cluster) {
     assert_eq!(send(Request::raw(Method::GET, &upload)).json().unwrap(), json!({"key": "film", "parts": parts}));
     assert!(expect_problem(400, "part_missing", send(complete(&upload)))["detail"].to_string().contains("part 2"));
     expect(204, send(part(&upload, 2, "")));
-    expect_problem(412, "precondition_failed", send(with(complete(&upload), "if-match", "*")));
+    expect_problem(412, "precondition_failed", send(with_header(complete(&upload), "if-match", "*")));
     expect(404, send(get("film")));
 
     let written = expect(201, send(complete(&upload)));
@@ -96,7 +95,7 @@ fn invalid_requests(cluster: &Cluster) {
     }
     (1..=2).for_each(|number| drop(expect(204, send(part(&upload, number, sample(2, MIB + 1))))));
     expect_problem(413, "value_too_large", send(complete(&upload)));
-    expect_problem(400, "parameter_invalid", send(with(complete(&upload), "dunlin-transaction", "1")));
+    expect_problem(400, "parameter_invalid", send(with_header(complete(&upload), "dunlin-transaction", "1")));
     expect(204, send(Request::raw(Method::DELETE, &upload)));
     expect_problem(404, "not_found", send(complete(&upload)));
     expect(404, send(get("aborted")));
@@ -104,8 +103,9 @@ fn invalid_requests(cluster: &Cluster) {
 
 fn uploads_need_write_access_to_their_key(cluster: &Cluster, admin: &str) {
     let upload = begin(cluster, &json!({"key": "private"}));
-    let send =
-        |token: &str, request: Request| cluster.send(with(request.at(0), "authorization", &format!("Bearer {token}")));
+    let send = |token: &str, request: Request| {
+        cluster.send(with_header(request.at(0), "authorization", &format!("Bearer {token}")))
+    };
     let create = |grants| expect(201, send(admin, post("/admin/tokens", &json!({"grants": grants})))).json().unwrap();
     create(json!([{"role": "admin"}]));
     let created = create(json!([{"role": "read"}, {"role": "write", "prefix": "public/"}]));

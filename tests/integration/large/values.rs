@@ -1,11 +1,11 @@
 //! Large values behave like small ones, and give their space back.
 
 use super::fixture::{
-    MIB, Transfer, expect, expect_bytes, expect_problem, get, metric, post, put, put_without_length, sample,
-    wait_for_internal_objects, with,
+    MIB, Transfer, expect_bytes, get, metric, post, put, put_without_length, sample, wait_for_internal_objects,
 };
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::wait_for;
+use crate::support::requests::{expect, expect_problem, with_header};
 use dunlin::client::{Method, Request};
 use serde_json::{Value, json};
 
@@ -38,26 +38,30 @@ fn large_values_work_like_small_ones_and_leave_nothing_behind() {
 
 fn ranges_and_conditions(cluster: &Cluster, key: &str) {
     let (send, value) = (|request| cluster.send(request), sample(1, 2 * MIB + 7));
-    let request = with(with(put(key, value.clone()), "content-type", "video/mp4"), "dunlin-meta-title", "sample");
-    let written = expect(201, send(with(request, "if-none-match", "*")));
+    let request =
+        with_header(with_header(put(key, value.clone()), "content-type", "video/mp4"), "dunlin-meta-title", "sample");
+    let written = expect(201, send(with_header(request, "if-none-match", "*")));
     let etag = written.header("etag").unwrap();
     let read = expect_bytes(200, &value, send(get(key)));
     assert_eq!((read.header("content-type"), read.header("dunlin-meta-title")), (Some("video/mp4"), Some("sample")));
     let head = expect(200, send(Request::head(key.as_bytes())));
     assert_eq!((head.header("content-length"), head.header("accept-ranges")), (Some("2097159"), Some("bytes")));
 
-    let range = |range: &str| with(get(key), "range", range);
-    let across =
-        expect_bytes(206, &value[MIB - 2..=MIB + 2], send(with(range("bytes=1048574-1048578"), "if-range", etag)));
+    let range = |range: &str| with_header(get(key), "range", range);
+    let across = expect_bytes(
+        206,
+        &value[MIB - 2..=MIB + 2],
+        send(with_header(range("bytes=1048574-1048578"), "if-range", etag)),
+    );
     assert_eq!(across.header("content-range"), Some("bytes 1048574-1048578/2097159"));
     expect_bytes(206, &value[2 * MIB - 1..], send(range("bytes=-8")));
     assert_eq!(expect(416, send(range("bytes=2097159-"))).header("content-range"), Some("bytes */2097159"));
-    expect(304, send(with(get(key), "if-none-match", etag)));
+    expect(304, send(with_header(get(key), "if-none-match", etag)));
 
     let next = sample(2, MIB + 1);
-    expect(204, send(with(put(key, next.clone()), "if-match", etag)));
-    expect_problem(412, "precondition_failed", send(with(put(key, value), "if-match", etag)));
-    expect_bytes(200, &next, send(with(range("bytes=5-"), "if-range", etag)));
+    expect(204, send(with_header(put(key, next.clone()), "if-match", etag)));
+    expect_problem(412, "precondition_failed", send(with_header(put(key, value), "if-match", etag)));
+    expect_bytes(200, &next, send(with_header(range("bytes=5-"), "if-range", etag)));
 }
 
 fn json_responses_omit_the_value(cluster: &Cluster) {
@@ -94,8 +98,8 @@ fn siblings(cluster: &Cluster) {
         let read = expect_bytes(200, value, send(get("siblings").query("sibling", sibling["id"].as_str().unwrap())));
         etags.push(read.header("etag").unwrap().to_owned());
     }
-    expect(204, send(with(put("siblings", "merged"), "if-match", &etags.join(", "))));
-    expect_bytes(206, b"erg", send(with(get("siblings"), "range", "bytes=1-3")));
+    expect(204, send(with_header(put("siblings", "merged"), "if-match", &etags.join(", "))));
+    expect_bytes(206, b"erg", send(with_header(get("siblings"), "range", "bytes=1-3")));
 }
 
 fn size_limits(cluster: &Cluster) {

@@ -2,13 +2,8 @@
 
 use crate::support::manual_cluster::Node;
 use crate::support::process::wait_for;
-use dunlin::client::{Method, Request, Response};
-use serde_json::Value;
-
-/// The timeout is generous, so that a busy machine does not fail a test.
-pub(super) fn patient(request: Request) -> Request {
-    request.query("timeout", "30s")
-}
+use crate::support::requests::with_long_timeout;
+use dunlin::client::{Request, Response};
 
 pub(super) fn get(node: &Node, key: &str) -> Response {
     until_available(node, || Request::get(key.as_bytes()))
@@ -22,25 +17,9 @@ pub(super) fn put(node: &Node, key: &str, value: &str) -> Response {
     response
 }
 
-/// Makes the keys under `strong/` strong.
-#[track_caller]
-pub(super) fn make_strong(node: &Node) {
-    let request = || Request::raw(Method::PUT, "/admin/namespaces/strong/").body(r#"{"consistency": "strong"}"#);
-    let response = wait_for("the nodes to connect", || Some(node.send(request())).filter(|found| found.status != 503));
-    assert!(response.status.is_success(), "{response:?}");
-}
-
 /// Repeats a request while it is refused, because a busy machine can make nodes suspect each other.
 fn until_available(node: &Node, request: impl Fn() -> Request) -> Response {
-    wait_for("a quorum", || Some(node.send(patient(request()))).filter(|response| response.status != 503))
-}
-
-pub(super) fn revision(response: &Response) -> u64 {
-    response.header("dunlin-revision").unwrap().parse().unwrap()
-}
-
-pub(super) fn status(node: &Node) -> Value {
-    node.send(Request::raw(Method::GET, "/cluster")).json().unwrap()
+    wait_for("a quorum", || Some(node.send(with_long_timeout(request()))).filter(|response| response.status != 503))
 }
 
 /// Asserts that a node exits with status 2, and that its log contains `text`.

@@ -1,7 +1,8 @@
 //! Rolling and full restarts, mixed modes, and the contents of the disk.
 
-use super::fixture::{expect_refusal, get, make_strong, put, revision, status};
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use super::fixture::{expect_refusal, get, put};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
+use crate::support::requests::{expect, revision};
 use dunlin::client::{Method, Request};
 use hyper::header::HOST;
 use std::fs;
@@ -35,13 +36,13 @@ fn rolling_restart_keeps_all_keys_and_full_restart_loses_them() {
     nodes[0].wait_ready();
     expect_refusal(cluster.serve("c", &[]), "keeps its data in memory and this node on disk");
     nodes.push(cluster.serve("c", MEMORY));
-    make_strong(nodes[2].wait_ready());
+    expect(200, make_strong(nodes[2].wait_ready(), "strong/"));
     keys().for_each(|key| _ = put(&nodes[0], &key, &key));
 
     for name in NAMES {
         drop(nodes.remove(0));
         nodes.push(cluster.serve(name, MEMORY));
-        assert_eq!(status(nodes[2].wait_ready())["missing_votes"], 0);
+        assert_eq!(nodes[2].wait_ready().get_json("/cluster")["missing_votes"], 0);
     }
     keys().for_each(|key| assert_eq!(get(&nodes[0], &key).body, key));
     let strong = format!("strong/{SECRET}0");
@@ -57,9 +58,9 @@ fn rolling_restart_keeps_all_keys_and_full_restart_loses_them() {
     expect_refusal(cluster.serve("a", &[]), "belongs to a node in in-memory mode");
     nodes.extend(NAMES[..2].iter().map(|name| cluster.serve(name, MEMORY)));
     nodes[0].wait_for_members(&NAMES[..2]);
-    assert_eq!(status(&nodes[0])["ready"], false, "the third node might still have data");
+    assert_eq!(nodes[0].get_json("/cluster")["ready"], false, "the third node might still have data");
     nodes.push(cluster.serve("c", MEMORY));
-    nodes.iter().for_each(|node| assert_eq!(status(node.wait_ready())["missing_votes"], 0));
+    nodes.iter().for_each(|node| assert_eq!(node.wait_ready().get_json("/cluster")["missing_votes"], 0));
     keys().for_each(|key| assert_eq!(get(&nodes[0], &key).status, 404));
     assert!(revision(&put(&nodes[2], &strong, "new")) > before);
 }
@@ -69,7 +70,7 @@ fn created_cluster_remembers_its_mode_and_passes_it_on() {
     let (home, port) = (Cluster::init(&[("a", free_port_pair())]), free_port_pair());
     let directory = home.path("founder");
     let founder = home.serve_in(&directory, port, &["--memory", "--cluster-partitions", "8"]);
-    make_strong(founder.wait_ready());
+    expect(200, make_strong(founder.wait_ready(), "strong/"));
     let before = revision(&put(&founder, "strong/a", "1"));
     drop(founder);
 
@@ -80,7 +81,7 @@ fn created_cluster_remembers_its_mode_and_passes_it_on() {
     let ticket = invite.args(["cluster", "invite", "--url", &founder.url()]).output().unwrap();
     let ticket = String::from_utf8(ticket.stdout).unwrap();
     let joined = home.serve_in(&home.path("joined"), free_port_pair(), &["--join", ticket.trim()]);
-    assert_eq!(status(joined.wait_ready())["memory"]["limit_bytes"], 1 << 30);
+    assert_eq!(joined.wait_ready().get_json("/cluster")["memory"]["limit_bytes"], 1 << 30);
 
     let durable = home.serve("a", &[]);
     put(durable.wait_ready(), "kept", "1");

@@ -1,7 +1,7 @@
 //! `dunlin backup` of a whole cluster, and `dunlin restore`.
 
-use super::commands::{contents, fails, path, run, send, set_namespace, single_node, succeeds, write_samples};
-use crate::support::manual_cluster::{Cluster, free_port_pair};
+use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples};
+use crate::support::manual_cluster::{Cluster, free_port_pair, single_node};
 use dunlin::client::{Method, Request};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

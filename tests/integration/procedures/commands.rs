@@ -1,6 +1,6 @@
 //! Runs `dunlin` commands, and fills and reads clusters, for the tests in this folder.
 
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::manual_cluster::{Cluster, Node};
 use crate::support::process::dunlin;
 use dunlin::client::{Method, Request};
 use hyper::header::{CONTENT_TYPE, HeaderName};
@@ -27,14 +27,6 @@ pub(super) fn fails(arguments: &[&str], reason: &str) -> String {
     let (status, output) = run(arguments);
     assert!(status != Some(0) && output.contains(reason), "{arguments:?}: {status:?}: {output}");
     output
-}
-
-/// Starts a cluster whose only node, `a`, has the extra `flags`.
-pub(super) fn single_node(flags: &[&str]) -> (Cluster, Node) {
-    let cluster = Cluster::init(&[("a", free_port_pair())]);
-    let node = cluster.serve("a", flags);
-    node.wait_ready();
-    (cluster, node)
 }
 
 /// Returns the path of `name` in the cluster's temporary directory.

@@ -1,8 +1,7 @@
 //! An export imports into any namespace and over any existing values.
 
-use super::commands::{
-    contents, fails, path, send, set_namespace, single_node, succeeds, write_samples, write_siblings,
-};
+use super::commands::{contents, fails, path, send, set_namespace, succeeds, write_samples, write_siblings};
+use crate::support::manual_cluster::single_node;
 use dunlin::client::Request;
 use serde_json::json;
 use std::fs;

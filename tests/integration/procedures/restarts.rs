@@ -1,7 +1,7 @@
 //! A restart does not make a node forget what it needs to serve or to finish its work.
 
-use super::commands::{fails, path, run, send, single_node, succeeds};
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use super::commands::{fails, path, run, send, succeeds};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::wait_for;
 use dunlin::client::{Method, Request};
 use serde_json::{Value, json};
@@ -75,7 +75,7 @@ fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
 #[test]
 fn staged_changes_and_pause_survive_a_crash() {
     let (cluster, node) = single_node(&[]);
-    let layout = |node: &Node| node.wait_ready().send(Request::raw(Method::GET, "/admin/layout")).json().unwrap();
+    let layout = |node: &Node| node.wait_ready().get_json("/admin/layout");
     succeeds(&["cluster", "weight", "a", "7", "--url", &node.url()]);
     succeeds(&["cluster", "pause", "--url", &node.url()]);
     drop(node);
@@ -99,7 +99,7 @@ fn values_written_before_a_crash_are_removed_when_they_expire() {
     drop(node);
     let node = cluster.serve("a", &[]);
     wait_for("the expired keys to be removed", || {
-        let report = node.send(Request::raw(Method::GET, "/cluster/partitions")).json().unwrap();
+        let report = node.get_json("/cluster/partitions");
         let keys: u64 = report["partitions"].as_array()?.iter().map(|of| of["keys"].as_u64().unwrap()).sum();
         (keys == 1).then_some(())
     });

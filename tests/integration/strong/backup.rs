@@ -1,17 +1,10 @@
 //! Strong keys in backups and imports.
 
 use super::fixture::*;
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::manual_cluster::{Node, make_strong, single_node};
 use crate::support::process::dunlin;
+use crate::support::requests::{expect, revision, set_namespace, with_header};
 use serde_json::json;
-
-/// Starts a cluster of one node with the flags `more`.
-fn single_node(more: &[&str]) -> (Cluster, Node) {
-    let cluster = Cluster::init(&[("a", free_port_pair())]);
-    let node = cluster.serve("a", more);
-    node.wait_ready();
-    (cluster, node)
-}
 
 /// Runs a command against `node`, asserts that it succeeds, and returns its standard error.
 #[track_caller]

@@ -2,7 +2,8 @@
 
 use super::fixture::*;
 use crate::support::manual_cluster::Node;
-use crate::support::process::{Process, dunlin, wait_for};
+use crate::support::process::{Process, dunlin, runtime, wait_for};
+use crate::support::requests::expect;
 use dunlin::client::{Cluster, RequestError, RetryPolicy, Transaction, TransactionOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Write};
@@ -12,7 +13,7 @@ use std::time::Duration;
 #[test]
 fn clients_and_commands_use_transactions_and_locks() {
     let (_cluster, nodes) = start(&["--consistency", "strong", "--defaults-timeout", "30s"]);
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_reruns(nodes[0].url()));
+    runtime().block_on(check_reruns(nodes[0].url()));
     check_lock(&nodes[1]);
     check_shell(&nodes[2]);
 }

@@ -1,8 +1,10 @@
 //! Strong keys while nodes are killed and disks are lost.
 
 use super::fixture::*;
-use crate::support::process::{dunlin, wait_for};
-use dunlin::client::{Client, ClientError, Method, Request};
+use crate::support::manual_cluster::make_strong;
+use crate::support::process::{dunlin, runtime, wait_for};
+use crate::support::requests::{expect, revision};
+use dunlin::client::{Client, ClientError, Request};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, RwLock};
@@ -49,7 +51,7 @@ fn counter_loses_no_increment_while_nodes_are_killed() {
     let urls = RwLock::new(nodes.each_ref().map(|node| node.url()));
     let (increments, is_done) = (Mutex::new(Increments::default()), AtomicBool::new(false));
     let run_client = |client: usize| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime();
         for attempt in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
             let (id, url) = (format!("{client}.{attempt}"), urls.read().unwrap()[(client + attempt) % 3].clone());
             match runtime.block_on(increment(url, &id)) {
@@ -92,7 +94,7 @@ fn forced_recovery_restores_service_after_most_disks_are_lost() {
     expect(200, make_strong(&a, "s/"));
     let before = revision(&expect(201, a.send(put("s/key", "kept"))));
     let stored = || {
-        let report = a.send(Request::raw(Method::GET, "/cluster/partitions")).json().unwrap();
+        let report = a.get_json("/cluster/partitions");
         report["partitions"].as_array().unwrap().iter().any(|partition| partition["keys"] != 0)
     };
     wait_for("the remaining node to store the key", || stored().then_some(()));

@@ -1,8 +1,9 @@
 //! Strong namespaces, and requests for single strong keys.
 
 use super::fixture::*;
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
 use crate::support::process::wait_for;
+use crate::support::requests::{expect, expect_problem, revision, set_namespace, with_header};
 use dunlin::client::{Method, Request};
 use serde_json::json;
 
@@ -17,7 +18,8 @@ fn strong_namespace_is_created_and_served_through_every_node() {
 
 fn create_namespace([a, b, c]: &[Node; 3]) {
     expect(201, a.send(put("used/key", "x")));
-    assert!(expect_problem(409, "namespace_not_empty", make_strong(b, "used/")).contains("used/key"));
+    let problem = expect_problem(409, "namespace_not_empty", make_strong(b, "used/"));
+    assert!(problem["detail"].to_string().contains("used/key"));
     std::thread::scope(|scope| {
         for node in [a, b] {
             scope.spawn(move || {
@@ -44,7 +46,7 @@ fn check_namespace_rules(node: &Node) {
     expect_problem(400, "parameter_invalid", node.send(Request::raw(Method::DELETE, "/admin/namespaces/s/")));
     expect(200, node.send(set_namespace("s/inner/", &json!({"blind_writes": "reject"}))));
     expect_problem(428, "precondition_required", node.send(put("s/inner/key", "x")));
-    let listed = node.send(Request::raw(Method::GET, "/admin/namespaces")).json().unwrap();
+    let listed = node.get_json("/admin/namespaces");
     let inner = json!({"prefix": "s/inner/", "consistency": "strong", "blind_writes": "reject"});
     assert_eq!(listed["namespaces"], json!([{"prefix": "s/", "consistency": "strong"}, inner]));
 }

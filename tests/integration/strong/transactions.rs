@@ -1,8 +1,9 @@
 //! One-shot and interactive transactions.
 
 use super::fixture::*;
-use crate::support::manual_cluster::Node;
+use crate::support::manual_cluster::{Node, make_strong};
 use crate::support::process::wait_for;
+use crate::support::requests::{expect, expect_problem, revision, with_header};
 use dunlin::client::{Method, Request, Response};
 use serde_json::{Value, json};
 
@@ -64,7 +65,7 @@ fn check_one_shot([a, b, c]: &[Node; 3]) {
 
 fn check_invalid_requests(node: &Node) {
     let with = |operation: Value| post("/txn", &json!({"then": [write("bank/a", "lost"), operation]}));
-    let detail = expect_problem(400, "not_strong", node.send(with(write("other/key", "x"))));
+    let detail = expect_problem(400, "not_strong", node.send(with(write("other/key", "x"))))["detail"].to_string();
     assert!(detail.contains("dunlin namespace set 'other/' --consistency strong"), "{detail}");
     expect_problem(400, "request_malformed", node.send(with(json!({"op": "put", "key": "bank/b"}))));
     expect_problem(
@@ -95,7 +96,7 @@ fn check_nesting([a, b, c]: &[Node; 3]) {
     assert_eq!([value(a.send(get("bank/a"))), value(a.send(get("bank/b")))], ["7", "3"]);
     expect_problem(400, "not_strong", a.send(within(id, put("other", "x"))));
     expect(400, a.send(within(id, list("bank/"))));
-    let open = b.send(Request::raw(Method::GET, "/transactions")).json().unwrap();
+    let open = b.get_json("/transactions");
     assert_eq!([&open["transactions"][0]["id"], &open["transactions"][0]["depth"]], [&json!(id), &json!(2)]);
     assert_eq!([depth(b.send(step(id, "commit"))), depth(c.send(step(id, "commit")))], [0, 0]);
     assert_eq!([value(c.send(get("bank/a"))), value(c.send(get("bank/b")))], ["outer", "inner"]);
@@ -112,7 +113,7 @@ fn check_conflict_and_expiry([a, b, c]: &[Node; 3]) {
     }
     assert_eq!(value(b.send(get("bank/b"))), "inner");
     let brief = begin(c, &json!({"ttl": "50ms"}));
-    let open = || a.send(Request::raw(Method::GET, "/transactions")).json().unwrap()["transactions"].clone();
+    let open = || a.get_json("/transactions")["transactions"].clone();
     wait_for("the transaction to expire", || (open() == json!([])).then_some(()));
     expect_problem(404, "transaction_not_found", a.send(step(&brief, "commit")));
 }

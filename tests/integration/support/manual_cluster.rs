@@ -1,8 +1,9 @@
 //! Clusters set up with `cluster init`, `serve` and `cluster invite`, for tests that start and stop individual nodes.
 
 use super::process::{BlockingClient, Process, dunlin, status_and_last_line, wait_for};
+use super::requests::set_namespace;
 use dunlin::client::{Method, Request, Response};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,6 +23,20 @@ pub(crate) fn free_port_pair() -> u16 {
         is_free.then(|| LOCKS.lock().unwrap().push(lock))?;
         Some(port)
     })
+}
+
+/// Starts a cluster whose only node, `a`, has the extra flags `more`, and waits until it is ready.
+pub(crate) fn single_node(more: &[&str]) -> (Cluster, Node) {
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
+    let node = cluster.serve("a", more);
+    node.wait_ready();
+    (cluster, node)
+}
+
+/// Makes `prefix` strong, retrying while the nodes are still connecting.
+pub(crate) fn make_strong(node: &Node, prefix: &str) -> Response {
+    let request = set_namespace(prefix, &json!({"consistency": "strong"}));
+    wait_for("the nodes to connect", || Some(node.send(request.clone())).filter(|response| response.status != 503))
 }
 
 /// The files created by `cluster init`, in a temporary directory.
@@ -136,6 +151,12 @@ impl Node {
         BlockingClient::new([self.url()]).send(request)
     }
 
+    /// Returns the JSON body of the response to `GET path`.
+    #[track_caller]
+    pub(crate) fn get_json(&self, path: &str) -> Value {
+        self.send(Request::raw(Method::GET, path)).json().unwrap()
+    }
+
     /// Waits until `/readyz` succeeds.
     #[track_caller]
     pub(crate) fn wait_ready(&self) -> &Node {
@@ -147,7 +168,7 @@ impl Node {
 
     /// Returns the (name, id, state) of each member, as reported by this node.
     pub(crate) fn members(&self) -> Vec<(String, String, String)> {
-        let status: Value = self.send(Request::raw(Method::GET, "/cluster")).json().unwrap();
+        let status = self.get_json("/cluster");
         let text = |member: &Value, field: &str| member[field].as_str().unwrap().to_owned();
         let members = status["members"].as_array().unwrap().iter();
         members.map(|member| (text(member, "name"), text(member, "id"), text(member, "state"))).collect()

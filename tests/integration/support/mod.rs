@@ -6,4 +6,5 @@ pub(crate) mod fake_core;
 pub(crate) mod guide;
 pub(crate) mod manual_cluster;
 pub(crate) mod process;
+pub(crate) mod requests;
 pub(crate) mod single_connection;

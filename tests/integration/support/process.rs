@@ -42,6 +42,11 @@ pub(crate) fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) 
     }
 }
 
+/// Returns a single-threaded runtime with I/O and timers.
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
 /// A [`Client`] with its own runtime, for synchronous tests.
 pub(crate) struct BlockingClient {
     client: Client,
@@ -56,7 +61,7 @@ impl BlockingClient {
 
     /// Wraps a client that is already configured.
     pub(crate) fn of(client: Client) -> BlockingClient {
-        BlockingClient { client, runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap() }
+        BlockingClient { client, runtime: runtime() }
     }
 
     /// Sends a request. Panics if no response arrives.

@@ -2,7 +2,7 @@
 
 use super::fixture::succeed;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
-use crate::support::process::TIMEOUT;
+use crate::support::process::{TIMEOUT, runtime};
 use dunlin::client::{Method, Request, Watch, WatchEvent, WatchOptions};
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ fn watch_continues_at_another_node_after_a_kill() {
     let mut nodes = Vec::from(NAMES.map(|name| files.serve(name, &[])));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     succeed(|request| nodes[0].send(request), &Request::put(b"before", "1"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime();
     let urls: Vec<String> = nodes.iter().map(Node::url).collect();
     let mut watch = runtime.block_on(async {
         let options = WatchOptions { values: true, initial: true, after: None };

@@ -1,6 +1,7 @@
 //! `POST /batch`.
 
 use super::fixture::*;
+use crate::support::requests::status_and_code;
 use dunlin::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin::client::{Method, Request};
 use dunlin::replication::Quorum;

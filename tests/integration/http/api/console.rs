@@ -1,6 +1,7 @@
 //! The index and the files of the web console. `tests/console/` tests the console itself in a browser.
 
 use super::fixture::*;
+use crate::support::requests::status_and_code;
 use dunlin::client::{Method, Request};
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! The OpenAPI document and the pages that display it.
 
 use super::fixture::*;
+use crate::support::requests::status_and_code;
 use dunlin::policy::Namespace;
 use dunlin::runtime::http::permissions;
 use serde_json::{Value, json};

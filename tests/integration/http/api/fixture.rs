@@ -1,6 +1,7 @@
 //! A server with a fake core, and a client for it.
 
 use crate::support::fake_core::{FakeCore, http_state};
+use crate::support::process::runtime;
 use dunlin::base::NodeId;
 use dunlin::causal::Actor;
 use dunlin::client::{Client, Method, Request, Response};
@@ -154,10 +155,6 @@ pub(crate) async fn start(
     (Api { client, address, core, status, state }, stop, served)
 }
 
-pub(crate) fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
-}
-
 pub(crate) fn with_limits(limits: HttpLimits, bodies: usize, test: impl AsyncFnOnce(Api)) {
     runtime().block_on(async {
         let (api, stop, served) = start(limits, bodies, true).await;
@@ -173,10 +170,6 @@ pub(crate) fn with_api(test: impl AsyncFnOnce(Api)) {
 
 pub(crate) fn header(name: &'static str) -> HeaderName {
     HeaderName::from_static(name)
-}
-
-pub(crate) fn status_and_code(response: &Response) -> (u16, String) {
-    (response.status.as_u16(), response.code().unwrap_or_default())
 }
 
 pub(crate) fn problem(status: u16, code: &str) -> (u16, String) {

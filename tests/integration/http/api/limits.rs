@@ -1,6 +1,8 @@
 //! Size, time and concurrency limits.
 
 use super::fixture::*;
+use crate::support::process::runtime;
+use crate::support::requests::status_and_code;
 use dunlin::client::{Method, Request};
 use dunlin::runtime::http::{HttpLimits, MAX_HEADERS};
 use serde_json::json;

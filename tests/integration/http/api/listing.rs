@@ -2,6 +2,7 @@
 
 use super::fixture::{Api, header, with_api};
 use crate::support::fake_core::FakeCore;
+use crate::support::requests::keys;
 use dunlin::base::{HybridTime, Key, WallTime};
 use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode, entry_hash};
 use dunlin::client::{Method, Request, Response};
@@ -43,10 +44,6 @@ fn with_keys(prepare: impl FnOnce(&mut FakeCore), test: impl AsyncFnOnce(Api)) {
 
 fn numbered(core: &mut FakeCore, count: usize) {
     (0..count).for_each(|number| store(core, format!("k/{number:04}").as_bytes(), &[b"v"]));
-}
-
-fn keys(page: &Value) -> Vec<String> {
-    page["items"].as_array().unwrap().iter().map(|item| item["key"].as_str().unwrap().to_owned()).collect()
 }
 
 #[test]

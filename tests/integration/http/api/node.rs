@@ -1,6 +1,7 @@
 //! Status endpoints, routing errors and failure responses.
 
 use super::fixture::*;
+use crate::support::requests::status_and_code;
 use dunlin::base::{Key, NodeId};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{Failure, Outcome, Quorum};

@@ -1,6 +1,7 @@
 //! Requests that have passed through a proxy or a browser.
 
 use super::fixture::*;
+use crate::support::requests::status_and_code;
 use dunlin::client::{Method, Request};
 use dunlin::runtime::http::permissions;
 use serde_json::json;

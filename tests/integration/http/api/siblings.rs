@@ -1,6 +1,7 @@
 //! The representations of concurrent values.
 
 use super::fixture::*;
+use crate::support::requests::status_and_code;
 use dunlin::causal::WriteMode;
 use dunlin::client::{Method, Request};
 use dunlin::runtime::http::MAX_CONFLICT_BYTES;

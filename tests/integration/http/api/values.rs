@@ -1,6 +1,7 @@
 //! Requests for one key: values, conditions, tokens and parameters.
 
 use super::fixture::*;
+use crate::support::requests::status_and_code;
 use dunlin::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, WriteMode};
 use dunlin::client::{Method, Request};
