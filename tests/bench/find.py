@@ -14,45 +14,28 @@ import json
 import re
 import sqlite3
 import statistics
-import subprocess
-import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from recovery import NODES, Node, free_port_pair, wait_until
+from clusters import NODES, TIMEOUT_S, DunlinCluster, wait_until
 
 MATCHES = 10
 BATCH = 1000
-PATIENCE_S = 120
 
 
-class Cluster:
-    """Three nodes in a temporary directory."""
-
+class Cluster(DunlinCluster):
     def __init__(self, stack, binary, *options):
-        self.binary, self.options, self.local = str(Path(binary).resolve()), options, threading.local()
-        self.scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dunlin-find-")))
-        peers = ",".join(f"n{number}=127.0.0.1:{free_port_pair()}" for number in range(NODES))
-        init = [self.binary, "cluster", "init", "--nodes", peers, "--dir", self.scratch / "cluster"]
-        subprocess.run(init, check=True, capture_output=True)
-        self.nodes = [Node(self.binary, self.scratch / "cluster" / f"n{number}") for number in range(NODES)]
-        for node in self.nodes:
-            stack.callback(node.stop)
-            node.start(*options)
-        self.wait("readiness", lambda node: node.status()["ready"])
-
-    def wait(self, what, condition):
-        if not wait_until(lambda: all(map(condition, self.nodes)), PATIENCE_S):
-            raise SystemExit(f"timed out waiting for {what}")
+        super().__init__(stack, binary, *options)
+        self.options, self.local = options, threading.local()
 
     def call(self, method, path, body=None, node=0):
         connections = self.local.__dict__
         key = (node, self.nodes[node].process.pid)
         if key not in connections or time.monotonic() - connections[key][1] > 1:
-            connections[key] = [http.client.HTTPConnection(self.nodes[node].address, timeout=PATIENCE_S), 0]
+            connections[key] = [http.client.HTTPConnection(self.nodes[node].address, timeout=TIMEOUT_S), 0]
         connections[key][0].request(method, path, json.dumps(body).encode() if body is not None else None)
         response = connections[key][0].getresponse()
         text, connections[key][1] = response.read(), time.monotonic()
@@ -91,23 +74,11 @@ class Cluster:
     def await_indexes(self):
         # Indexing starts within a second.
         time.sleep(1.5)
-        self.wait("the index files", lambda node: metric(node, "dunlin_index_files_missing") == 0)
+        if not wait_until(lambda: all(metric(node, "dunlin_index_files_missing") == 0 for node in self.nodes)):
+            raise SystemExit("timed out waiting for the index files")
 
-    def bench(self, workload, keys, seconds, *options):
-        report, urls = self.scratch / "report.json", ",".join(node.url for node in self.nodes)
-        load = [
-            "--workload",
-            workload,
-            "--keys",
-            str(max(keys // 100, 1)),
-            "--warm-up",
-            "0",
-            "--duration",
-            f"{seconds}s",
-            *options,
-        ]
-        subprocess.run([self.binary, "bench", "--url", urls, "--json", report, *load], check=True, capture_output=True)
-        return json.loads(report.read_text())["stages"][-1]
+    def load(self, workload, keys, seconds, *options):
+        return self.bench("--workload", workload, "--keys", max(keys // 100, 1), "--duration", f"{seconds}s", *options)
 
 
 def metric(node, name):
@@ -119,7 +90,7 @@ def measure_writes(cluster, keys, seconds):
     for indexed in [False, True, True, False]:
         cluster.set_indexes("", [""] if indexed else [])
         cluster.await_indexes()
-        rates[indexed].append(cluster.bench("put", keys, seconds)["per_second"])
+        rates[indexed].append(cluster.load("put", keys, seconds)["per_second"])
     plain, indexed = (statistics.mean(rates[indexed]) for indexed in (False, True))
     print(f"PUT: {plain:,.0f}/s without an index, {indexed / plain:.2f} x with one (target: at least 0.85)", flush=True)
 
@@ -161,7 +132,7 @@ def measure_scans(cluster, keys, seconds, lookup_seconds):
             cluster.call("POST", "/query", {"prefix": "u/", "where": nothing, "timeout": "5s"})
 
     def get_p99():
-        return cluster.bench("get", keys, seconds, "--rate", "1000")["latency"]["p99_us"] / 1000
+        return cluster.load("get", keys, seconds, "--rate", "1000")["latency"]["p99_us"] / 1000
 
     nothing, done, began = [{"field": "/group", "lt": 0}], threading.Event(), time.monotonic()
     cluster.find("u/", nothing)
@@ -269,7 +240,7 @@ def check_packages(cluster, packages):
         write(changed | dict.fromkeys(keys[2 + turn :: 20]), NODES - 1)
         compare("one replica down", 0)
         cluster.nodes[2].start(*cluster.options)
-        cluster.wait("readiness", lambda node: node.status()["ready"])
+        cluster.wait_until_ready()
         compare("through a replica that missed writes", 2)
 
 

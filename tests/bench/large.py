@@ -7,34 +7,28 @@ a multiple of their latency without a transfer. Needs Linux, curl, and free spac
 
 import argparse
 import hashlib
-import json
 import os
 import shutil
 import subprocess
-import tempfile
 import threading
 import time
 from contextlib import ExitStack
-from pathlib import Path
 
-from recovery import NODES, Node, free_port_pair, wait_until
+from clusters import NODES, DunlinCluster, memory_bytes
 
 MIB = 1 << 20
-# Long enough for a slow build on a busy machine.
-READY_TIMEOUT_S = 120
 
 
 def memory_mib(node, field):
-    lines = Path(f"/proc/{node.process.pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith(field)) / 1024
+    return memory_bytes(node.process.pid, field) / MIB
 
 
-class Benchmark:
+class Benchmark(DunlinCluster):
     """A cluster, and a file of random bytes."""
 
     def __init__(self, stack, arguments):
-        self.arguments, self.binary = arguments, str(Path(arguments.binary).resolve())
-        self.scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dunlin-large-")))
+        super().__init__(stack, arguments.binary)
+        self.arguments = arguments
         self.file, digest = self.scratch / "value", hashlib.sha256()
         with open(self.file, "wb") as file:
             for block in (os.urandom(MIB) for _ in range(arguments.mib)):
@@ -42,20 +36,8 @@ class Benchmark:
                 file.write(block)
             os.fsync(file.fileno())
         self.digest = digest.digest()
-        peers = ",".join(f"n{number}=127.0.0.1:{free_port_pair()}" for number in range(NODES))
-        init = [self.binary, "cluster", "init", "--nodes", peers, "--dir", self.scratch / "cluster"]
-        subprocess.run(init, check=True, capture_output=True)
-        self.nodes = [Node(self.binary, self.scratch / "cluster" / f"n{number}") for number in range(NODES)]
-        for node in self.nodes:
-            stack.callback(node.stop)
-            node.start()
-        self.wait_until_ready()
         self.idle_mib = [memory_mib(node, "VmRSS") for node in self.nodes]
         self.growth_mib = 0
-
-    def wait_until_ready(self):
-        if not wait_until(lambda: all(node.status()["ready"] for node in self.nodes), READY_TIMEOUT_S):
-            raise SystemExit("the cluster is not ready")
 
     def rate(self, action):
         began = time.monotonic()
@@ -84,11 +66,8 @@ class Benchmark:
 
     def small_requests(self, seconds, *options):
         """Return the p99 in milliseconds of small reads and writes at a fixed rate."""
-        report, urls = self.scratch / "report.json", ",".join(node.url for node in self.nodes)
-        load = ["--keys", 1000, "--workload", "a", "--rate", self.arguments.rate, "--warm-up", 0, *options]
-        command = [self.binary, "bench", "--url", urls, "--json", report, "--duration", f"{round(seconds * 1000)}ms", *load]
-        subprocess.run(list(map(str, command)), check=True, capture_output=True)
-        return json.loads(report.read_text())["stages"][-1]["latency"]["p99_us"] / 1000
+        load = ["--keys", 1000, "--workload", "a", "--rate", self.arguments.rate, *options]
+        return self.bench("--duration", f"{round(seconds * 1000)}ms", *load)["latency"]["p99_us"] / 1000
 
     def throughput(self):
         copies = self.rate(self.copy_three_times)

@@ -6,12 +6,13 @@ plus its idle size, or if an overwrite fails. Needs Linux and only the standard 
 """
 
 import argparse
-import json
 import os
 import subprocess
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
+
+from clusters import bench, memory_bytes
 
 MIB = 1 << 20
 MAX_MEMORY_RATIO = 1.5
@@ -26,18 +27,11 @@ class Cluster:
         self.binary, self.directory, self.urls = binary, directory, urls
 
     def bench(self, *options):
-        report = self.directory / "report.json"
-        command = [self.binary, "bench", "--url", ",".join(self.urls), "--json", report, *options]
-        subprocess.run(list(map(str, command)), check=True, capture_output=True)
-        return json.loads(report.read_text())["stages"]
+        return bench(self.binary, self.urls, *options)
 
     def memory(self, field):
         """Return a field of each node's /proc/PID/status, in bytes."""
-        sizes = []
-        for pid in sorted(self.directory.glob("cluster/*/pid")):
-            lines = Path(f"/proc/{pid.read_text().strip()}/status").read_text().splitlines()
-            sizes.extend(int(line.split()[1]) * 1024 for line in lines if line.startswith(f"{field}:"))
-        return sizes
+        return [memory_bytes(int(pid.read_text()), field) for pid in sorted(self.directory.glob("cluster/*/pid"))]
 
 
 @contextmanager

@@ -6,112 +6,33 @@ machines and build profiles can be compared. Needs Linux and only the standard l
 """
 
 import argparse
-import json
-import os
-import shutil
-import socket
-import subprocess
-import tempfile
 import time
-import urllib.error
-import urllib.request
 from contextlib import ExitStack
-from pathlib import Path
 
-NODES = 3
-POLL_S = 0.05
+from clusters import POLL_S, DunlinCluster, wait_until
+
 # A step that takes longer is cut short, and its rate is computed from the progress so far.
 STEP_TIMEOUT_S = 20
 STEPS = ["idle", "light", "hints", "repair", "half"]
 
 
-class Node:
-    """One `dunlin serve` process."""
-
-    def __init__(self, binary, directory):
-        self.binary, self.directory, self.process = binary, directory, None
-        self.address = f"127.0.0.1:{free_port(socket.SOCK_STREAM)}"
-        self.url = f"http://{self.address}"
-
-    def start(self, *options):
-        command = [self.binary, "serve", "--config", "node.toml", "--node-http-address", self.address, *options]
-        with open(self.directory / "log", "a") as log:
-            self.process = subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log)
-        if not wait_until(self.is_connected):
-            raise SystemExit(f"{self.url} did not start:\n{(self.directory / 'log').read_text()}")
-
-    def stop(self):
-        if self.process:
-            self.process.terminate()
-            self.process.wait()
-            self.process = None
-
-    def wipe(self):
-        self.stop()
-        shutil.rmtree(self.directory / "data")
-
-    def get(self, path):
-        """Return the response body, whatever the status."""
-        try:
-            with urllib.request.urlopen(self.url + path, timeout=STEP_TIMEOUT_S) as response:
-                return response.read()
-        except urllib.error.HTTPError as error:
-            return error.read()
-
-    def status(self):
-        return json.loads(self.get("/cluster"))
-
-    def is_connected(self):
-        try:
-            return self.status().get("partitions", 0) > 0
-        except OSError:
-            return False
-
-    def partitions(self):
-        return json.loads(self.get("/cluster/partitions"))["partitions"]
-
-    def hints(self):
-        return sum(hint["count"] for hint in self.status()["hints"])
-
-    def cpu_seconds(self):
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-class Benchmark:
+class Benchmark(DunlinCluster):
     """A cluster whose last node recovers from the other two."""
 
     def __init__(self, stack, arguments):
+        super().__init__(stack, arguments.binary)
         self.arguments, self.keys = arguments, arguments.keys
-        self.scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dunlin-recovery-")))
-        self.binary = str(Path(arguments.binary).resolve())
-        peers = ",".join(f"n{number}=127.0.0.1:{free_port_pair()}" for number in range(NODES))
-        init = [self.binary, "cluster", "init", "--nodes", peers, "--dir", self.scratch / "cluster"]
-        subprocess.run(init, check=True, capture_output=True)
-        self.nodes = [Node(self.binary, self.scratch / "cluster" / f"n{number}") for number in range(NODES)]
         *self.sources, self.receiver = self.nodes
-        for node in self.nodes:
-            stack.callback(node.stop)
-            node.start()
-        self.wait_until_ready()
         began, cpu = time.monotonic(), self.cpu_seconds()
         self.write_all_keys(self.nodes)
         self.write_rate = self.keys / (time.monotonic() - began)
         self.report("client writes", self.keys, began, cpu)
 
-    def wait_until_ready(self):
-        if not wait_until(lambda: all(node.status()["ready"] for node in self.nodes), 6 * STEP_TIMEOUT_S):
-            raise SystemExit(f"the cluster is not ready: {[node.status()['reasons'] for node in self.nodes]}")
-
-    def bench(self, nodes, *options):
-        report = self.scratch / "report.json"
-        load = ["--keys", self.keys, "--value-size", self.arguments.value_size, "--warm-up", 0, *options]
-        command = [self.binary, "bench", "--url", ",".join(node.url for node in nodes), "--json", report, *load]
-        subprocess.run(list(map(str, command)), check=True, capture_output=True)
-        return json.loads(report.read_text())["stages"][-1]
+    def load(self, nodes, *options):
+        return self.bench("--keys", self.keys, "--value-size", self.arguments.value_size, *options, nodes=nodes)
 
     def write_all_keys(self, nodes):
-        self.bench(nodes, "--workload", "get", "--duration", "10ms")
+        self.load(nodes, "--workload", "get", "--duration", "10ms")
 
     def cpu_seconds(self):
         return [node.cpu_seconds() for node in self.nodes]
@@ -126,7 +47,7 @@ class Benchmark:
         """Start the receiver, and report the rate at which it recovers. Its startup time is not included."""
         self.receiver.start()
         began, cpu = time.monotonic(), self.cpu_seconds()
-        keys = self.keys if wait_until(is_done) else count_keys()
+        keys = self.keys if wait_until(is_done, STEP_TIMEOUT_S) else count_keys()
         self.report(name, keys, began, cpu)
         self.wait_until_ready()
 
@@ -159,7 +80,7 @@ class Benchmark:
 
         self.receiver.stop()
         self.write_all_keys(self.sources)
-        if not wait_until(lambda: held() >= self.keys):
+        if not wait_until(lambda: held() >= self.keys, STEP_TIMEOUT_S):
             raise SystemExit(f"only {held()} writes left a hint; use fewer keys")
         self.measure("hinted handoff", lambda: held() == 0, lambda: self.keys - held())
 
@@ -177,7 +98,7 @@ class Benchmark:
         for node in self.sources:
             node.stop()
             node.start("--repair-hint-bytes", "0")
-        wait_until(lambda: all(node.status()["ready"] for node in self.sources))
+        wait_until(lambda: all(node.status()["ready"] for node in self.sources), STEP_TIMEOUT_S)
         self.write_all_keys(self.sources)
         # The status is refreshed five times per second.
         time.sleep(0.5)
@@ -186,14 +107,14 @@ class Benchmark:
 
     def half(self):
         def run(name, seconds):
-            stage = self.bench(self.sources, *workload, "--rate", rate, "--duration", seconds)
+            stage = self.load(self.sources, *workload, "--rate", rate, "--duration", seconds)
             p50, p99 = (stage["latency"][key] / 1000 for key in ("p50_us", "p99_us"))
             each = " ".join(f"{second['p99_us'] / 1000:.1f}" for second in stage["each_second"])
             print(f"{name:<28}p50 {p50:.2f} ms, p99 {p99:.2f} ms, {stage['failed']} failed; p99 by second: {each}")
             return p99
 
         workload, seconds = ["--no-prepare", "--workload", self.arguments.workload], self.arguments.seconds
-        rate = round(self.bench(self.sources, *workload, "--duration", 3)["per_second"] / 2)
+        rate = round(self.load(self.sources, *workload, "--duration", 3)["per_second"] / 2)
         print(f"half load is {rate:,} requests/s of workload {self.arguments.workload}")
         before = run("half load", seconds)
         self.receiver.wipe()
@@ -203,31 +124,6 @@ class Benchmark:
         copied = (self.received_keys() - early) / (time.monotonic() - began)
         note = "; it finished early, so use more keys" if self.is_bootstrapped() else ""
         print(f"p99 grew {during / before:.2f} x while bootstrap copied {copied:,.0f} keys/s{note}", flush=True)
-
-
-def wait_until(condition, timeout_s=STEP_TIMEOUT_S):
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(POLL_S)
-    return True
-
-
-def free_port(kind, port=0):
-    with socket.socket(type=kind) as probe:
-        probe.bind(("127.0.0.1", port))
-        return probe.getsockname()[1]
-
-
-def free_port_pair():
-    """Return a free UDP port whose successor, which membership uses, is free too."""
-    while True:
-        port = free_port(socket.SOCK_DGRAM)
-        try:
-            return free_port(socket.SOCK_DGRAM, port + 1) - 1
-        except (OSError, OverflowError):
-            continue
 
 
 def main():

@@ -7,8 +7,6 @@ shared machine varies within seconds, so the systems run in short alternating tu
 """
 
 import argparse
-import base64
-import http.client
 import itertools
 import json
 import random
@@ -19,18 +17,16 @@ import socket
 import struct
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 from statistics import median
 
-from recovery import NODES, Node, free_port, free_port_pair, wait_until
+from clusters import NODES, TIMEOUT_S, DunlinCluster, EtcdCluster, run, send, succeeds
 
 WORKLOADS = {"get": "reads", "put": "writes", "cas": "compare-and-set", "txn": "two-key transactions", "hot": "one hot key"}
 VALUE_BYTES = 100
-STARTUP_TIMEOUT_S = 90
 # Enough keys that the killed Dunlin node is almost certainly the proposer of one.
 PAUSE_CLIENTS = 24
 # Clients retry quickly, so that the pause is the cluster's and not that of a request sent just before the kill.
@@ -43,32 +39,22 @@ def key_name(number):
     return b"strong/key%013d" % number
 
 
-class Dunlin:
-    def __init__(self, stack, scratch, arguments):
-        self.arguments, self.report = arguments, scratch / "report.json"
-        self.binary = str(Path(arguments.binary).resolve())
-        peers = ",".join(f"n{number}=127.0.0.1:{free_port_pair()}" for number in range(NODES))
-        run(self.binary, "cluster", "init", "--nodes", peers, "--dir", scratch / "dunlin")
-        self.nodes = [Node(self.binary, scratch / "dunlin" / f"n{number}") for number in range(NODES)]
-        for node in self.nodes:
-            stack.callback(node.stop)
-            node.start()
-        self.processes, self.addresses = [node.process for node in self.nodes], [node.address for node in self.nodes]
-        require("Dunlin", lambda: all(node.status()["ready"] for node in self.nodes))
+class Dunlin(DunlinCluster):
+    def __init__(self, stack, arguments):
+        super().__init__(stack, arguments.binary)
+        self.arguments, self.processes = arguments, [node.process for node in self.nodes]
         run(self.binary, "namespace", "set", "strong/", "--consistency", "strong", "--url", self.nodes[0].url)
-        self.bench("--workload", "get", "--duration", "10ms")
+        self.load("--workload", "get", "--duration", "10ms")
 
     def turn(self, workload, seconds):
         """Return the number of successful operations, the number of failed ones, and the time taken."""
-        stage = self.bench("--no-prepare", "--workload", workload, "--duration", seconds)
+        stage = self.load("--no-prepare", "--workload", workload, "--duration", seconds)
         assert stage["misses"] == 0, "some keys were not loaded"
         return stage["latency"]["count"], stage["failed"], stage["seconds"]
 
-    def bench(self, *options):
+    def load(self, *options):
         load = ["--keys", self.arguments.keys, "--connections", self.arguments.connections, "--value-size", VALUE_BYTES]
-        target = ["--strong", "--url", ",".join(node.url for node in self.nodes), "--json", self.report]
-        run(self.binary, "bench", *target, *load, "--warm-up", 0, "--seed", random.getrandbits(32), *options)
-        return json.loads(self.report.read_text())["stages"][-1]
+        return self.bench("--strong", *load, "--seed", random.getrandbits(32), *options)
 
     def victim(self):
         """Every node is the proposer of a third of the partitions."""
@@ -78,19 +64,10 @@ class Dunlin:
         return "PUT", f"/kv/{key.decode()}", b"x"
 
 
-class Etcd:
-    def __init__(self, stack, scratch, arguments):
-        self.arguments, self.processes = arguments, []
-        self.addresses = [f"127.0.0.1:{free_port(socket.SOCK_STREAM)}" for _ in range(NODES)]
-        peers = [f"http://127.0.0.1:{free_port(socket.SOCK_STREAM)}" for _ in range(NODES)]
-        members = ",".join(f"e{number}={peer}" for number, peer in enumerate(peers))
-        for number, (address, peer) in enumerate(zip(self.addresses, peers)):
-            command = [arguments.etcd, f"--name=e{number}", f"--data-dir={scratch}/e{number}", f"--initial-cluster={members}"]
-            command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
-            command += [f"--listen-client-urls=http://{address}", f"--advertise-client-urls=http://{address}"]
-            self.processes.append(stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)))
-            stack.callback(self.processes[-1].kill)
-        require("etcd", lambda: all(put_once(self, address, b"ready", 1) for address in self.addresses))
+class Etcd(EtcdCluster):
+    def __init__(self, stack, arguments):
+        super().__init__(stack, arguments.etcd)
+        self.arguments = arguments
         self.connections = [
             stack.enter_context(closing(GrpcConnection(self.addresses[number % NODES]))) for number in range(arguments.connections)
         ]
@@ -150,7 +127,7 @@ class Etcd:
                 poll.register(connection.socket, select.EPOLLIN)
                 advance(connection, next(operations, None), None)
             while running:
-                events = poll.poll(STARTUP_TIMEOUT_S)
+                events = poll.poll(TIMEOUT_S)
                 assert events, "etcd does not respond"
                 for descriptor, _ in events:
                     if descriptor not in running:
@@ -163,9 +140,6 @@ class Etcd:
         """Return the leader. The loss of a follower causes no pause."""
         statuses = [json.loads(send(address, 5, "POST", "/v3/maintenance/status", b"{}")[1]) for address in self.addresses]
         return next(number for number, status in enumerate(statuses) if status["leader"] == status["header"]["member_id"])
-
-    def http_put(self, key):
-        return "POST", "/v3/kv/put", json.dumps({"key": base64.b64encode(key).decode(), "value": "eA=="}).encode()
 
 
 class GrpcConnection:
@@ -244,31 +218,6 @@ def put_request(key):
     return field(1, key) + field(2, random.randbytes(VALUE_BYTES))
 
 
-def run(*command):
-    result = subprocess.run(list(map(str, command)), capture_output=True, text=True)
-    if result.returncode:
-        sys.exit(f"{command[1]} failed: {result.stderr}")
-
-
-def require(system, is_ready):
-    if not wait_until(is_ready, STARTUP_TIMEOUT_S):
-        sys.exit(f"{system} did not become ready")
-
-
-def send(address, timeout, method, path, body):
-    with closing(http.client.HTTPConnection(address, timeout=timeout)) as connection:
-        connection.request(method, path, body)
-        response = connection.getresponse()
-        return response.status, response.read()
-
-
-def put_once(system, address, key, timeout):
-    try:
-        return send(address, timeout, *system.http_put(key))[0] < 300
-    except OSError:
-        return False
-
-
 def pause_after_kill(system):
     """Kill a node, and return the longest time for which a client of another node could not write its key."""
     victim = system.victim()
@@ -279,7 +228,7 @@ def pause_after_kill(system):
     def longest_gap(client):
         written = [kill_at]
         while time.monotonic() < end:
-            if put_once(system, survivors[client % len(survivors)], key_name(client), PAUSE_REQUEST_TIMEOUT_S):
+            if succeeds(survivors[client % len(survivors)], PAUSE_REQUEST_TIMEOUT_S, *system.http_put(key_name(client))):
                 written.append(max(kill_at, time.monotonic()))
             time.sleep(0.05)
         return max(later - earlier for earlier, later in zip(written, [*written[1:], end]))
@@ -330,8 +279,7 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     version = subprocess.run([arguments.etcd, "--version"], check=True, capture_output=True, text=True).stdout.split()[2]
     with ExitStack() as stack:
-        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dunlin-strong-")))
-        systems = [Dunlin(stack, scratch, arguments), Etcd(stack, scratch, arguments)]
+        systems = [Dunlin(stack, arguments), Etcd(stack, arguments)]
         print(f"{arguments.connections} connections. For each system: rate, CPU of all nodes per operation, and failures or conflicts")
         print(f"{'':<22}{'ratio (range)':<19} {'Dunlin':>11}{'':<17} {'etcd ' + version:>11}")
         for workload in arguments.workloads:

@@ -7,39 +7,23 @@ JSON gateway, so that both systems get the same client. Needs Linux and only the
 """
 
 import argparse
-import base64
 import http.client
 import json
 import resource
 import select
 import shutil
 import socket
-import subprocess
-import tempfile
 import time
 from contextlib import ExitStack
-from pathlib import Path
 from statistics import median, quantiles
 
-from recovery import NODES, Node, free_port, free_port_pair, wait_until
+from clusters import DunlinCluster, EtcdCluster, encoded
 
 TIMEOUT_S = 30
 
 
-class Dunlin:
+class Dunlin(DunlinCluster):
     name, established = "Dunlin", b"synced"
-
-    def __init__(self, stack, scratch, binary):
-        self.binary, self.report = str(Path(binary).resolve()), scratch / "report.json"
-        peers = ",".join(f"n{number}=127.0.0.1:{free_port_pair()}" for number in range(NODES))
-        init = [self.binary, "cluster", "init", "--nodes", peers, "--dir", scratch / "cluster"]
-        subprocess.run(init, check=True, capture_output=True)
-        self.nodes = [Node(self.binary, scratch / "cluster" / f"n{number}") for number in range(NODES)]
-        for node in self.nodes:
-            stack.callback(node.stop)
-            node.start()
-        assert wait_until(lambda: all(node.status()["ready"] for node in self.nodes)), "Dunlin is not ready"
-        self.addresses = [node.address for node in self.nodes]
 
     def watch(self, prefix):
         return f"GET /watch?prefix={prefix}&values=true HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
@@ -49,50 +33,18 @@ class Dunlin:
         return ("PUT", f"/kv/{key}", value), value
 
     def writes_per_second(self, seconds):
-        load = ["--workload", "put", "--no-prepare", "--keys", "10000", "--warm-up", "0", "--duration", str(seconds)]
-        urls = ",".join(node.url for node in self.nodes)
-        subprocess.run([self.binary, "bench", "--url", urls, "--json", self.report, *load], check=True, capture_output=True)
-        return json.loads(self.report.read_text())["stages"][-1]["per_second"]
+        return self.bench("--workload", "put", "--no-prepare", "--keys", 10_000, "--duration", seconds)["per_second"]
 
 
-class Etcd:
+class Etcd(EtcdCluster):
     name, established = "etcd", b"created"
-
-    def __init__(self, stack, scratch, program):
-        self.addresses = [f"127.0.0.1:{free_port(socket.SOCK_STREAM)}" for _ in range(NODES)]
-        peers = [f"http://127.0.0.1:{free_port(socket.SOCK_STREAM)}" for _ in range(NODES)]
-        members = ",".join(f"e{number}={peer}" for number, peer in enumerate(peers))
-        for number, (address, peer) in enumerate(zip(self.addresses, peers)):
-            command = [program, f"--name=e{number}", f"--data-dir={scratch}/e{number}", f"--initial-cluster={members}"]
-            command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
-            command += [f"--listen-client-urls=http://{address}", f"--advertise-client-urls=http://{address}"]
-            stack.callback(stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL)).kill)
-        assert wait_until(lambda: all(map(self.accepts_writes, self.addresses))), "etcd is not ready"
-
-    def accepts_writes(self, address):
-        try:
-            return send(http.client.HTTPConnection(address, timeout=2), self.put("ready", b"1")[0])
-        except OSError:
-            return False
 
     def watch(self, prefix):
         body = json.dumps({"create_request": {"key": encoded(prefix.encode()), "range_end": encoded(prefix.encode() + b"\xff")}})
         return f"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
 
     def put(self, key, value):
-        body = json.dumps({"key": encoded(key.encode()), "value": encoded(value)}).encode()
-        return ("POST", "/v3/kv/put", body), encoded(value).encode()
-
-
-def encoded(data):
-    return base64.b64encode(data).decode()
-
-
-def send(connection, request):
-    connection.request(*request)
-    response = connection.getresponse()
-    response.read()
-    return response.status < 300
+        return self.http_put(key.encode(), value), encoded(value).encode()
 
 
 def open_watchers(stack, system, prefixes):
@@ -154,8 +106,7 @@ def main():
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     with ExitStack() as stack:
-        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dunlin-watch-")))
-        dunlin = Dunlin(stack, scratch, arguments.binary)
+        dunlin = Dunlin(stack, arguments.binary)
 
         # This comes first, because the nodes keep recording changes for some minutes after the last watch.
         dunlin.writes_per_second(seconds)
@@ -167,7 +118,7 @@ def main():
                 rate = median(dunlin.writes_per_second(seconds) for _ in range(3))
             print(f"  with {label}: {rate / unwatched:.2f}x")
 
-        systems = [dunlin] + ([Etcd(stack, scratch, arguments.etcd)] if arguments.etcd else [])
+        systems = [dunlin] + ([Etcd(stack, arguments.etcd)] if arguments.etcd else [])
         for watchers, writes in [(1, 500), (many, 50)]:
             results = [delays_ms(system, watchers, max(5, round(writes * arguments.scale))) for system in systems]
             for system, delays in zip(systems, results):
