@@ -32,6 +32,7 @@ def test_read_only_user_sees_its_prefix_and_no_controls_that_write(console: Cons
 
     console.open("keys", key="private/salary")
     expect(console.region("Key").get_by_role("alert")).to_contain_text("does not have the read role")
+    expect(console.button("Retry")).to_have_count(0)
     console.open("access")
     expect(page.get_by_role("main")).to_contain_text("This page needs the admin role.")
     assert cluster.request("DELETE", "/admin/users/reader").status == 204

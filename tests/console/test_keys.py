@@ -150,3 +150,14 @@ def test_conflict_with_large_values_is_resolved(admin: Console, cluster: Cluster
         admin.submit("Keep")
         resolved = cluster.get(f"large-conflict/{name}")
         assert (resolved.status, resolved.headers["Dunlin-Siblings"], resolved.body == kept) == (200, None, True)
+
+
+def test_longest_key_leaves_room_for_its_value_on_a_phone(admin: Console, cluster: Cluster) -> None:
+    folder = "long/" + "x" * 1010 + "/"
+    cluster.put(folder + "key", "still visible")
+    admin.page.set_viewport_size({"width": 360, "height": 740})
+    admin.open("keys", prefix=folder)
+    link = admin.region("Key list").get_by_role("listitem")
+    expect(link).to_be_in_viewport()
+    link.click()
+    expect(admin.region("Key").get_by_text("still visible")).to_be_in_viewport()

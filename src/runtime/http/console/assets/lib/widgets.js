@@ -68,7 +68,8 @@ export function Loaded({ resource: { data, error, reload }, children }) {
   return html`
     ${error && html`
       <${Notice} tone="danger">
-        ${error.message} <button type="button" class="link" onClick=${reload}>Retry</button>
+        ${error.message}${' '}
+        ${error.status !== 403 && html`<button type="button" class="link" onClick=${reload}>Retry</button>`}
       <//>`}
     ${data !== undefined && children(data)}`;
 }
