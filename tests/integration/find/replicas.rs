@@ -43,6 +43,16 @@ fn check(node: &Node, shift: usize) {
     }
 }
 
+/// Checks that the peers can decode the deepest operand that a node accepts.
+fn check_operand_depth(node: &Node) {
+    let query = |depth| {
+        let operand = (0..depth).fold(json!(1), |inner, _| json!([inner]));
+        post("/query", &json!({"where": [{"field": "/group", "eq": operand}], "r": "all"}))
+    };
+    ok(&node.send(query(16)));
+    assert_eq!(node.send(query(17)).json().unwrap()["parameter"], "where[0].eq");
+}
+
 fn has_index_files(node: &Node) -> bool {
     let metrics = String::from_utf8(node.send(Request::raw(Method::GET, "/metrics")).body.to_vec()).unwrap();
     metrics.contains("dunlin_index_files_missing 0\n") && !metrics.contains("dunlin_index_bytes 0\n")
@@ -55,6 +65,7 @@ fn results_are_current_while_a_replica_is_down_or_stale() {
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let [a, b, c] = nodes;
     write_all(&a, 0, "all");
+    check_operand_depth(&a);
     ok(&a.send(set_namespace("k/", &json!({"indexes": ["/group"]}))));
     check(&a, 0);
     wait_for("the index files", || [&a, &b, &c].into_iter().all(has_index_files).then_some(()));

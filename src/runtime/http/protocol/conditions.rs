@@ -7,6 +7,10 @@ use serde_json::Value;
 /// Maximum size of a regular expression, or of an array or object as an operand. Every replica parses them for each page.
 const MAX_STRUCTURED_OPERAND_BYTES: usize = 4096;
 
+/// Maximum nesting depth of an operand. It is sent to the replicas, and a node closes a peer connection after a message
+/// with more than 32 levels.
+const MAX_OPERAND_DEPTH: usize = 16;
+
 /// The conditions of a query.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Conditions {
@@ -20,6 +24,15 @@ pub(crate) struct Conditions {
 pub(crate) fn invalid_at(place: &str, reason: impl std::fmt::Display) -> Problem {
     Problem::new(Code::ParameterInvalid, format!("{place}: {reason}"))
         .with(|details| details.parameter = Some(place.into()))
+}
+
+/// The JSON parser limits the nesting depth, and therefore this recursion.
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
 }
 
 impl Conditions {
@@ -70,6 +83,10 @@ impl Conditions {
             if is_structured && operand.to_string().len() > MAX_STRUCTURED_OPERAND_BYTES {
                 let reason = format!("the operand exceeds {MAX_STRUCTURED_OPERAND_BYTES} bytes");
                 return Err(invalid_at(&place, reason).limit(MAX_STRUCTURED_OPERAND_BYTES));
+            }
+            if depth(&operand) > MAX_OPERAND_DEPTH {
+                let reason = format!("the operand has more than {MAX_OPERAND_DEPTH} levels of arrays and objects");
+                return Err(invalid_at(&place, reason).limit(MAX_OPERAND_DEPTH));
             }
             self.parsed.push(ValueCondition { field: field.clone(), operator, operand });
             self.places.push(place);
