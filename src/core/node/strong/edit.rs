@@ -84,7 +84,7 @@ impl Edit {
     }
 
     fn next_revision(&mut self) -> u64 {
-        self.register.head.revision += 1;
+        self.register.head.revision = self.register.head.revision.saturating_add(1);
         self.register.head.revision
     }
 
@@ -151,7 +151,7 @@ impl Edit {
         let after = match (step, &before) {
             (RecordStep::Open, None) => Some(TransactionRecord::Open { renewals: 0 }),
             (RecordStep::Renew, Some(TransactionRecord::Open { renewals })) => {
-                Some(TransactionRecord::Open { renewals: renewals + 1 })
+                Some(TransactionRecord::Open { renewals: renewals.wrapping_add(1) })
             }
             (RecordStep::Abort, _) if is_open => None,
             (RecordStep::Remove, _) => None,

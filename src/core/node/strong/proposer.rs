@@ -266,8 +266,11 @@ impl Proposer {
         // In memory, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
         let in_memory = self.durability == Durability::Memory;
         let floor = if in_memory { revision_at(self.io.now().wall) } else { 0 };
-        let ballot =
-            RegisterBallot { generation, number: floor.max(self.highest_ballot.number + 1), proposer: self.id };
+        let ballot = RegisterBallot {
+            generation,
+            number: floor.max(self.highest_ballot.number.saturating_add(1)),
+            proposer: self.id,
+        };
         let reachable = owners.iter().filter(|node| view.is_up(**node)).count();
         if layouts.versions.len() == 1 && reachable <= owners.len() / 2 {
             return Err(Failure::TooFewReplicas { required: owners.len() / 2 + 1, reachable });
@@ -360,7 +363,7 @@ impl Proposer {
             return Ok(());
         }
         self.stored = DotSet::EMPTY;
-        let stamp = Stamp { round: current.head.stamp.round + 1, ..current.head.stamp };
+        let stamp = Stamp { round: current.head.stamp.round.saturating_add(1), ..current.head.stamp };
         let mut maintenance = std::mem::replace(&mut self.maintenance, Maintenance::None);
         for proposal in self.load_values(&current, &mut edit, batch).await {
             if proposal.step == Step::Enroll {
