@@ -20,6 +20,7 @@ mod serve;
 mod strong;
 mod watch;
 
+pub use cluster::ShardingFile;
 pub use data::kv;
 pub use remote::login;
 

@@ -22,7 +22,7 @@ pub(super) use files::{
 };
 pub(super) use invite::member_id;
 pub(super) use plan::{Plan, PlannedNode};
-pub(super) use sharding::ShardingFile;
+pub use sharding::ShardingFile;
 
 /// Create, inspect and resize a cluster
 ///

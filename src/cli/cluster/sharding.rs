@@ -11,7 +11,7 @@ use toml::Spanned;
 
 /// A valid sharding file: it has at least one shard, equally large shards, and no duplicates.
 #[derive(Debug)]
-pub(crate) struct ShardingFile {
+pub struct ShardingFile {
     shards: Vec<Shard>,
 }
 
@@ -59,8 +59,13 @@ impl ShardingFile {
     /// Reads and validates a file. An error starts with the file and, if it has one, the line.
     pub(crate) fn load(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let mut parser = Parser { path, text: &text, seen: BTreeMap::new() };
-        let file: FileSyntax = toml::from_str(&text)
+        Self::parse(path, &text)
+    }
+
+    /// Validates the contents of the file at `path`. An error starts with `FILE:LINE`.
+    pub fn parse(path: &Path, text: &str) -> Result<Self, String> {
+        let mut parser = Parser { path, text, seen: BTreeMap::new() };
+        let file: FileSyntax = toml::from_str(text)
             .map_err(|error| parser.error(error.span().map_or(0, |span| span.start), error.message()))?;
         let mut shards: Vec<Shard> = Vec::new();
         for shard in &file.shard {
@@ -82,8 +87,8 @@ impl ShardingFile {
         self.shards.first().map_or(0, |shard| shard.nodes.len())
     }
 
-    /// Returns the shards as replica groups. `ids` has the id of each of [`Self::nodes`].
-    pub(crate) fn groups(&self, ids: impl IntoIterator<Item = NodeId>) -> Vec<ReplicaGroup> {
+    /// Returns the shards as replica groups. `ids` has the id of each node, in the order of the file.
+    pub fn groups(&self, ids: impl IntoIterator<Item = NodeId>) -> Vec<ReplicaGroup> {
         let mut ids = ids.into_iter();
         let group = |shard: &Shard| ReplicaGroup {
             name: shard.name.clone(),

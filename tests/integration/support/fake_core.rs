@@ -24,8 +24,8 @@ pub(crate) struct FakeCore {
     pub(crate) forced_listings: VecDeque<Outcome>,
     /// The key commands received so far.
     pub(crate) commands: Vec<Command>,
-    /// The number of listing requests received so far.
-    pub(crate) listings: usize,
+    /// The queries of the listing requests received so far.
+    pub(crate) listings: Vec<KeyQuery>,
     /// While this is `Some`, listing requests are parked here without a response.
     pub(crate) held: Option<Vec<oneshot::Sender<Outcome>>>,
     /// The entry hashes of every page.
@@ -70,7 +70,7 @@ impl FakeCore {
                     Outcome::Failed(dunlin::replication::Failure::NotReady)
                 }
                 ClientRequest::List(command) => {
-                    core.listings += 1;
+                    core.listings.push(command.query.clone());
                     if let Some(held) = &mut core.held {
                         held.push(reply);
                         continue;

@@ -20,7 +20,11 @@ const PARSE_ERROR_STATUSES: [u16; 3] = [400, 414, 431];
 pub const HTTP: Target = Target { name: "http", check, seeds };
 
 fn check(bytes: &[u8]) {
-    let response = converse(bytes).bytes;
+    check_response(bytes, &converse(bytes).bytes);
+}
+
+/// Checks the response to the first request in `bytes`.
+pub(crate) fn check_response(bytes: &[u8], response: &[u8]) {
     let mut headers = [EMPTY_HEADER; MAX_HEADERS * 2];
     let mut request = httparse::Request::new(&mut headers);
     let parsed = request.parse(bytes);
@@ -30,7 +34,7 @@ fn check(bytes: &[u8]) {
         assert!(parsed == Ok(Status::Partial) || is_http2, "no response to a complete request");
         return;
     }
-    let (status, content) = first(&response, request.method);
+    let (status, content) = first(response, request.method);
     if PARSE_ERROR_STATUSES.contains(&status) && content.is_none() {
         return;
     }
@@ -83,12 +87,23 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
         let body = response.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
         serde_json::from_slice(&response[body..]).unwrap()
     });
+    let paths = document["paths"].as_object().unwrap();
     let fits = |template: &str| match template.split_once('{') {
+        // Where several templates share the prefix, each parameter is one segment. Otherwise it is the rest of the path.
+        Some((prefix, _)) if paths.keys().filter(|other| other.starts_with(&format!("{prefix}{{"))).count() > 1 => {
+            let fits =
+                |(expected, given): (&str, &str)| expected == given || (expected.starts_with('{') && !given.is_empty());
+            template.matches('/').count() == path.matches('/').count()
+                && template.split('/').zip(path.split('/')).all(fits)
+        }
         Some((prefix, _)) => path.starts_with(prefix),
         None => path == template,
     };
-    let routes: Vec<&Value> =
-        document["paths"].as_object().unwrap().iter().filter(|(path, _)| fits(path)).map(|(_, route)| route).collect();
+    // A fixed segment takes precedence over a parameter.
+    let parameters = |template: &str| template.matches('{').count();
+    let fewest = paths.keys().filter(|template| fits(template)).map(|template| parameters(template)).min();
+    let routes = paths.iter().filter(|(template, _)| fits(template) && Some(parameters(template)) == fewest);
+    let routes: Vec<&Value> = routes.map(|(_, route)| route).collect();
     // A cross-site write gets a 403 even if no route matches.
     let forbidden = 403;
     let Some(operation) =

@@ -43,8 +43,8 @@ fn has_valid_escapes(path: &[u8]) -> bool {
 /// Returns the key that a GET of `path` reads, or `None` if the request is rejected.
 fn requested(path: &[u8]) -> Option<Key> {
     let responded = converse(&[b"GET ", path, b" HTTP/1.1\r\nhost: a\r\n\r\n"].concat());
-    assert!(responded.keys.len() <= 1, "{:?}", responded.keys);
-    responded.keys.into_iter().next()
+    assert!(responded.commands.len() <= 1, "{:?}", responded.commands);
+    responded.commands.into_iter().next().map(|command| command.key)
 }
 
 fn seeds() -> Vec<(String, Vec<u8>)> {

@@ -14,9 +14,11 @@ mod peer;
 mod policies;
 mod records;
 mod recovery;
+mod requests;
 mod settings;
 mod support;
 mod token;
+mod values;
 
 pub use frames::FRAMES;
 pub use gossip::GOSSIP;
@@ -27,8 +29,10 @@ pub use peer::PEER;
 pub use policies::POLICIES;
 pub use records::RECORDS;
 pub use recovery::RECOVERY;
+pub use requests::REQUESTS;
 pub use settings::SETTINGS;
 pub use token::TOKEN;
+pub use values::VALUES;
 
 /// A fuzz target for one kind of input.
 #[derive(Debug)]
@@ -42,5 +46,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: &[&Target] =
-    &[&FRAMES, &GOSSIP, &HTTP, &KEY_PATH, &LAYOUTS, &PEER, &POLICIES, &RECORDS, &RECOVERY, &SETTINGS, &TOKEN];
+pub const TARGETS: &[&Target] = &[
+    &FRAMES, &GOSSIP, &HTTP, &KEY_PATH, &LAYOUTS, &PEER, &POLICIES, &RECORDS, &RECOVERY, &REQUESTS, &SETTINGS, &TOKEN,
+    &VALUES,
+];

@@ -3,13 +3,17 @@
 use super::Target;
 use super::frames::message;
 use crate::support::memory::within;
-use crate::support::messages::{key, layouts, messages};
+use crate::support::messages::{STRONG_PREFIX, key, layouts, messages, positions, strong_key};
 use crate::support::pieces::{joined, pieces};
-use dunlin::base::{NodeId, Now, Time, WallTime};
+use dunlin::base::{Key, KeyPrefix, NodeId, Now, Time, WallTime};
 use dunlin::causal::Actor;
 use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
-use dunlin::replication::{Command, Condition, Message, NewContent, Operation, Options, Quorum};
+use dunlin::replication::{
+    ChangesCommand, Command, Condition, Message, NewContent, Operation, Options, Positions, Quorum, StrongCommand,
+    StrongMessage, StrongOperation, Wait, WatchMessage, WatchedKeys,
+};
+use dunlin::ring::Layout;
 use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,20 +31,27 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const ME: NodeId = NodeId(1);
 
 /// Checks that no peer message makes the node panic or exceed its memory limit, and that every client request gets
-/// exactly one response.
+/// exactly one response. A piece of the input that is not a message may be the positions of a forged watch cursor.
 pub const PEER: Target = Target { name: "peer", check, seeds };
 
 fn check(bytes: &[u8]) {
     let received: Vec<Message> = pieces(bytes).into_iter().take(MAX_MESSAGES).filter_map(message).collect();
+    let forged = pieces(bytes).into_iter().find_map(|piece| rmp_serde::from_slice::<Positions>(piece).ok());
     within(MEMORY_BYTES, || {
-        let mut node = TestNode::new();
-        node.request(write("before"));
+        let (mut node, keys) = (TestNode::new(), [key("k"), strong_key().0]);
+        node.watch(forged.clone());
+        node.strong(StrongOperation::ListUnstored { prefix: STRONG_PREFIX.into() });
+        node.request(&keys[1], Operation::Get);
+        keys.iter().for_each(|key| node.request(key, write("before")));
         for (number, message) in received.into_iter().enumerate() {
-            node.handle(Input::Message { from: NodeId(2 + number as u64 % 2), message });
+            node.receive(NodeId(2 + number as u64 % 2), message);
             node.wait(Duration::from_millis(100));
         }
-        node.request(write("after"));
-        node.request(Operation::Get);
+        node.watch(forged);
+        for key in &keys {
+            node.request(key, write("after"));
+            node.request(key, Operation::Get);
+        }
         node.wait(RESPONSE_TIMEOUT);
         assert_eq!(
             node.responses,
@@ -68,11 +79,15 @@ struct TestNode {
     log: Vec<Arc<Record>>,
     requests: u64,
     responses: BTreeMap<u64, usize>,
+    /// The receiver and the id of each strong request that the node has sent.
+    calls: Vec<(NodeId, u64)>,
 }
 
 impl TestNode {
     fn new() -> TestNode {
-        let layouts = Arc::new(LiveLayouts::single(layouts()[0].clone()));
+        let mut layout = Layout::clone(&layouts()[0]);
+        layout.strong.prefixes.push(KeyPrefix::new(STRONG_PREFIX));
+        let layouts = Arc::new(LiveLayouts::single(Arc::new(layout)));
         let peers = [2, 3].map(|id| (NodeId(id), PeerState::Up { boot_id: id })).into();
         let recovered = Recovered::empty(Actor(1));
         let options = NodeOptions { node: ME, boot_id: 1, shards: 1, seed: 1, config: NodeConfig::default() };
@@ -91,13 +106,40 @@ impl TestNode {
             recovered,
         );
         let now = Now { time: Time(1), wall: WallTime(1 << 40) };
-        TestNode { node, now, log: Vec::new(), requests: 0, responses: BTreeMap::new() }
+        TestNode { node, now, log: Vec::new(), requests: 0, responses: BTreeMap::new(), calls: Vec::new() }
     }
 
-    fn request(&mut self, operation: Operation) {
+    fn request(&mut self, key: &Key, operation: Operation) {
         self.requests += 1;
         let options = Options { r: Quorum::Count(1), w: Quorum::Count(1), ..Options::default() };
-        self.handle(Input::Command { request: self.requests, command: Command { key: key("k"), operation, options } });
+        self.handle(Input::Command {
+            request: self.requests,
+            command: Command { key: key.clone(), operation, options },
+        });
+    }
+
+    fn strong(&mut self, operation: StrongOperation) {
+        self.requests += 1;
+        let command = StrongCommand { operation, timeout_ms: Options::default().timeout_ms }.into();
+        self.handle(Input::Strong { request: self.requests, command });
+    }
+
+    fn watch(&mut self, after: Option<Positions>) {
+        self.requests += 1;
+        let (keys, timeout_ms) = (WatchedKeys::Prefix("".into()), Options::default().timeout_ms);
+        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms }.into();
+        self.handle(Input::Changes { request: self.requests, command });
+    }
+
+    /// Delivers a message. Strong requests have random ids, so the id of a strong response counts back from the latest
+    /// request instead.
+    fn receive(&mut self, mut from: NodeId, mut message: Message) {
+        if let Message::Strong(StrongMessage::Response(id, _)) = &mut message
+            && let Some(call) = self.calls.iter().rev().nth(*id as usize)
+        {
+            (from, *id) = *call;
+        }
+        self.handle(Input::Message { from, message });
     }
 
     /// Advances the clock and fires the node's timers.
@@ -137,6 +179,11 @@ impl TestNode {
                     response: record.map_or(StoreResponse::ReadFailed, StoreResponse::Read),
                 })
             }
+            Effect::Send { to, message: Message::Strong(StrongMessage::Request(id, _)) } => {
+                self.calls.extend(to.iter().map(|node| (*node, id)));
+                None
+            }
+            Effect::Loopback(message) => Some(Input::Message { from: ME, message }),
             Effect::List { id, .. } => Some(Input::Listed { id, page: None }),
             Effect::RotateActor { actor } => Some(Input::ActorRotated { actor }),
             Effect::Respond { request, .. } => {
@@ -154,5 +201,8 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     let rows = encoded.chunks(MAX_MESSAGES).map(joined).collect::<Vec<_>>();
     let rows = rows.into_iter().enumerate().map(|(number, bytes)| (format!("row-{number}"), bytes));
     let single = encoded.iter().cloned().enumerate().map(|(number, bytes)| (format!("message-{number:02}"), bytes));
-    single.chain(rows).collect()
+    let entries = |message: &&Message| matches!(message, Message::Watch(WatchMessage::Entries { .. }));
+    let entries = rmp_serde::to_vec(messages().iter().find(entries).unwrap()).unwrap();
+    let watch = joined(&[entries.clone(), entries, rmp_serde::to_vec(&positions()).unwrap()]);
+    single.chain(rows).chain([("watch".to_owned(), watch)]).collect()
 }

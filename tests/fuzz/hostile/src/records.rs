@@ -2,7 +2,9 @@
 
 use super::Target;
 use crate::support::memory::within;
-use dunlin::store::{Disk, FileName, InspectDepth, Opened, inspect, open};
+use crate::support::messages::{chunk_list, vote};
+use dunlin::ring::PartitionId;
+use dunlin::store::{Body, Disk, FileName, InspectDepth, Opened, Record, Recovered, inspect, open};
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::model::{self, Model};
 use std::sync::Arc;
@@ -44,6 +46,9 @@ fn check(bytes: &[u8]) {
             .map_err(|error| error.to_string())
             .expect("the second open failed after the first succeeded");
         model::assert_same(&recovered, &second.recovered, "second open");
+        let votes =
+            |recovered: &Recovered| -> Vec<_> { recovered.tables.values().map(|table| table.vote.clone()).collect() };
+        assert_eq!(votes(&recovered), votes(&second.recovered));
         assert_eq!(Model::read(&second), found);
     });
 }
@@ -95,7 +100,13 @@ fn checksum(offset: usize, frame: &[u8]) -> u32 {
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let disk = Arc::new(SimDisk::default());
     let mut log = open(disk.clone(), model::options(model::ACTOR)).map_err(|error| error.to_string()).unwrap().log;
-    for batch in model::workload() {
+    let mut chunked = model::put(0, "large", model::dot(44, 1), 0);
+    if let Body::Object { object, .. } = &mut chunked.body {
+        let content = Arc::make_mut(&mut object.versions[0].content);
+        (content.value, content.chunks) = (Default::default(), Some(chunk_list().into()));
+    }
+    let vote = Record { partition: PartitionId(0), body: Body::Vote(vote()) };
+    for batch in model::workload().into_iter().chain([vec![chunked, vote]]) {
         log.append(&batch).unwrap();
     }
     let files = disk.file_names().into_iter().filter(|name| name.starts_with("segment-"));

@@ -1,11 +1,14 @@
-//! Fuzz target for a node's configuration file and flags.
+//! Fuzz target for a node's configuration file and flags, and for sharding files.
 
 use super::Target;
+use dunlin::base::NodeId;
+use dunlin::cli::ShardingFile;
 use dunlin::runtime::settings::{SETTING_SPECS, SettingsError, Sources, example_file, file_with};
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 /// Checks that a file is either accepted or rejected with valid line numbers, and that a value accepted as a flag gives
-/// the same settings when written to a file.
+/// the same settings when written to a file. The shards of an accepted sharding file must be distinct and equally large.
 pub const SETTINGS: Target = Target { name: "settings", check, seeds };
 
 fn check(bytes: &[u8]) {
@@ -18,10 +21,27 @@ fn check(bytes: &[u8]) {
         }
         Err(error) => panic!("unexpected kind of error: {error}"),
     }
+    check_sharding(text);
     // The first character selects a setting, and the rest is its value.
     let mut rest = text.chars();
     if let Some(first) = rest.next() {
         check_value(first as usize % SETTING_SPECS.len(), rest.as_str());
+    }
+}
+
+fn check_sharding(text: &str) {
+    match ShardingFile::parse(Path::new("node.toml"), text) {
+        Ok(file) => {
+            let groups = file.groups((1..).map(NodeId));
+            let names: BTreeSet<_> = groups.iter().map(|group| &group.name).collect();
+            let indexes: BTreeSet<_> = groups.iter().map(|group| group.index).collect();
+            let sizes: BTreeSet<_> = groups.iter().map(|group| group.nodes.len()).collect();
+            assert_eq!([names.len(), indexes.len(), sizes.len()], [groups.len(), groups.len(), 1], "{groups:?}");
+        }
+        Err(problem) => {
+            assert!(problem.starts_with("node.toml:"), "{problem}");
+            check_line_number(text, &problem);
+        }
     }
 }
 
@@ -52,7 +72,15 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     let value = |(at, knob): (usize, &dunlin::runtime::settings::SettingSpec)| {
         (format!("value-{}", knob.flag()), format!("{}{}", letter(at), knob.default).into_bytes())
     };
-    let files = [("whole".to_owned(), whole.into_bytes()), ("sound".to_owned(), sound.into())];
+    let shard = |name, index| {
+        format!("[[shard]]\nname = \"{name}\"\nidx = {index}\naddress = \"{name}:1\"\nreplicas = [\"[::{index}]:2\"]\n")
+    };
+    let shards = shard("a", 1) + &shard("b", 2);
+    let files = [
+        ("shards".to_owned(), shards.into_bytes()),
+        ("whole".to_owned(), whole.into_bytes()),
+        ("sound".to_owned(), sound.into()),
+    ];
     files
         .into_iter()
         .chain(SETTING_SPECS.iter().enumerate().filter(|(_, knob)| !knob.default.is_empty()).map(value))

@@ -1,13 +1,16 @@
-//! Fuzz target for the context tokens that clients send.
+//! Fuzz target for the opaque texts that clients send back: context tokens, watch cursors, and the ids of transactions
+//! and uploads.
 
 use super::Target;
-use crate::support::messages::key;
+use crate::support::messages::{cursor, key, transaction_id};
 use dunlin::base::Key;
 use dunlin::base::limits::MAX_SIBLINGS;
-use dunlin::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret};
+use dunlin::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret, UploadId};
+use dunlin::node::WatchCursor;
+use dunlin::replication::TransactionId;
 
 /// Checks that only tokens signed with the cluster's secret for the same key are accepted, and that a generated token
-/// is accepted and covers no dots beyond its context.
+/// is accepted and covers no dots beyond its context. Cursors and ids must round-trip.
 pub const TOKEN: Target = Target { name: "token", check, seeds };
 
 fn check(bytes: &[u8]) {
@@ -19,6 +22,18 @@ fn check(bytes: &[u8]) {
         assert!(made, "accepted a token that is not in canonical form: {text}");
     }
     check_generated(bytes, &secrets);
+    check_cursor(bytes);
+    let text = String::from_utf8_lossy(bytes);
+    let ids =
+        [text.parse::<TransactionId>().ok().map(|id| id.to_string()), UploadId::parse(&text).map(|id| id.to_string())];
+    ids.iter().flatten().for_each(|id| assert_eq!(*id, text.to_ascii_lowercase()));
+}
+
+/// A fuzzer rarely finds the checksum, which any client can compute, so the input is also tried as a cursor's fields.
+fn check_cursor(bytes: &[u8]) {
+    for cursor in WatchCursor::decode(bytes, b"k").into_iter().chain(rmp_serde::from_slice::<WatchCursor>(bytes).ok()) {
+        assert_eq!(WatchCursor::decode(cursor.encode(b"k").as_bytes(), b"k"), Some(cursor));
+    }
 }
 
 /// Builds a token from the input and checks it. Each dot takes three bytes, two of them for the actor.
@@ -57,6 +72,10 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         ("ours".into(), signed(1)),
         ("ours-before".into(), signed(2)),
         ("foreign".into(), signed(3)),
+        ("cursor".into(), cursor().encode(b"k").into_bytes()),
+        ("cursor-fields".into(), rmp_serde::to_vec(&cursor()).unwrap()),
+        ("transaction-id".into(), transaction_id().to_string().into_bytes()),
+        ("upload-id".into(), UploadId(0xabc).to_string().into_bytes()),
         ("few-dots".into(), vec![1, 1, 1, 1, 1, 2, 2, 9, 7]),
         ("many-actors".into(), (0..=255).flat_map(|actor| [actor, 3, 9]).collect()),
     ]

@@ -136,6 +136,11 @@ fn recovery_target_passes() {
 }
 
 #[test]
+fn requests_target_passes() {
+    holds(&hostile::REQUESTS, 500);
+}
+
+#[test]
 fn settings_target_passes() {
     holds(&hostile::SETTINGS, 500);
 }
@@ -143,6 +148,11 @@ fn settings_target_passes() {
 #[test]
 fn token_target_passes() {
     holds(&hostile::TOKEN, 1000);
+}
+
+#[test]
+fn values_target_passes() {
+    holds(&hostile::VALUES, 1000);
 }
 
 /// After a format change, regenerate the files with [`BLESS`].

@@ -191,7 +191,7 @@ fn invalid_request_is_rejected_before_it_reaches_the_core() {
             let accept = header("accept");
             let html = Request::raw(Method::GET, "/kv").header(accept, "text/html");
             assert_eq!(api.client.send(html).await.unwrap().status, 406);
-            assert_eq!(api.core.lock().unwrap().listings, 0);
+            assert_eq!(api.core.lock().unwrap().listings, []);
             let head = api.client.send(Request::raw(Method::HEAD, "/kv")).await.unwrap();
             assert_eq!((head.status.as_u16(), head.body.len()), (200, 0));
         },

@@ -3,14 +3,17 @@
 #[path = "../../../../integration/support/fake_core.rs"]
 mod fake_core;
 
-use dunlin::base::{Key, WallTime};
+use dunlin::base::WallTime;
 use dunlin::policy::Policies;
+use dunlin::replication::Command;
 use dunlin::runtime::auth::{AnonymousAccess, Authenticator};
 use dunlin::runtime::http::{HttpLimits, HttpState, serve_stream};
 use dunlin::runtime::process::wall_clock::WallClock;
 use dunlin::runtime::service::CoreHandle;
 use dunlin::runtime::telemetry::status::ClusterStatus;
+use dunlin::store::KeyQuery;
 use fake_core::{FakeCore, http_state};
+use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -34,12 +37,20 @@ thread_local! {
 pub(crate) struct Transcript {
     /// All bytes that the server sent.
     pub(crate) bytes: Vec<u8>,
-    /// The keys of the commands that reached the core, in order.
-    pub(crate) keys: Vec<Key>,
+    /// The commands that reached the core, in order.
+    pub(crate) commands: Vec<Command>,
+    /// The queries of the listings that reached the core, in order.
+    pub(crate) listings: Vec<KeyQuery>,
 }
 
 /// Connects to an empty node, sends `bytes`, waits until the server is idle, and closes the connection.
 pub(crate) fn converse(bytes: &[u8]) -> Transcript {
+    NODE.with(|node| *node.core() = FakeCore::default());
+    converse_again(bytes)
+}
+
+/// Like [`converse`], but the node keeps the keys of earlier connections.
+pub(crate) fn converse_again(bytes: &[u8]) -> Transcript {
     NODE.with(|node| node.converse(bytes))
 }
 
@@ -57,7 +68,12 @@ impl Node {
         let idle = Arc::new(Notify::new());
         let parked = Arc::clone(&idle);
         let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_time().on_thread_park(move || parked.notify_waiters()).build().unwrap();
+        let runtime = builder
+            .enable_time()
+            .max_blocking_threads(1)
+            .on_thread_park(move || parked.notify_waiters())
+            .build()
+            .unwrap();
         let (commands, requests) = mpsc::channel(64);
         let status = ClusterStatus { replicas: 3, ready: true, ..ClusterStatus::default() };
         let (status, watched) = watch::channel(Arc::new(status));
@@ -72,21 +88,37 @@ impl Node {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits until the server has no more work. A listing evaluates its filter on the blocking thread, between its
+    /// requests to the core, and the runtime is idle meanwhile.
+    async fn settle(&self) {
+        let count = |core: &FakeCore| core.commands.len() + core.listings.len();
+        self.idle.notified().await;
+        loop {
+            let before = count(&self.core());
+            // The only blocking thread runs its tasks in order.
+            tokio::task::spawn_blocking(|| ()).await.unwrap();
+            self.idle.notified().await;
+            if count(&self.core()) == before {
+                return;
+            }
+        }
+    }
+
     fn converse(&self, bytes: &[u8]) -> Transcript {
-        *self.core() = FakeCore::default();
         let (client, server) = tokio::io::duplex(BUFFER_BYTES);
         let (mut reader, mut writer) = tokio::io::split(client);
         let mut received = Vec::new();
         let sending = async {
             // These fail only if the server has closed the connection, which is allowed.
             let _ = writer.write_all(bytes).await;
-            self.idle.notified().await;
+            self.settle().await;
             let _ = writer.shutdown().await;
         };
         let served =
             async { tokio::join!(sending, reader.read_to_end(&mut received), serve_stream(server, &self.state)) };
         let ended = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, served).await });
         assert!(ended.is_ok(), "the connection hung");
-        Transcript { bytes: received, keys: self.core().commands.drain(..).map(|command| command.key).collect() }
+        let core = &mut *self.core();
+        Transcript { bytes: received, commands: take(&mut core.commands), listings: take(&mut core.listings) }
     }
 }

@@ -1,23 +1,35 @@
 //! Samples of every kind of peer message about data, layouts and policies.
 
-use dunlin::base::{ClusterId, HybridTime, Key, NodeId, WallTime};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
+use bytes::Bytes;
+use dunlin::base::{ClusterId, HybridTime, Key, KeyPrefix, NodeId, WallTime};
+use dunlin::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
+use dunlin::filter::{Filter, Operator, ValueCondition};
+use dunlin::node::WatchCursor;
 use dunlin::paxos::Ballot;
 use dunlin::policy::Policies;
-use dunlin::register::{Attempt, KeyUpdate, RegisterBallot, RegisterVote};
+use dunlin::register::{
+    Attempt, Branch, KeyChange, KeyLock, KeyUpdate, PendingWrite, Register, RegisterBallot, RegisterHead, RegisterVote,
+    Stamp, TransactionRecord, VoterId, revision_dot,
+};
 use dunlin::replication::{
     AntiEntropyMessage, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command, Condition,
-    Eligibility, Explanation, Failure, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
-    ListMessage, LogPosition, Message, NewContent, Operation, Options, Outcome, PolicyMessage, PullRequest,
-    PullResponse, PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
-    ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongRequest,
-    StrongResponse, TimeMessage, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
+    Eligibility, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyReport, KnownState, LayoutDigest,
+    LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent, NodePosition, Operation,
+    Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadReply, ReadRequest,
+    ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run, RunReport, Step,
+    StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, TransactionId,
+    VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};
 use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);
+const ATTEMPT: Attempt = Attempt { started: 5, id: 6 };
+const BALLOT: RegisterBallot = RegisterBallot { generation: 0, number: 2, proposer: 3 };
+
+/// The prefix of the keys that the strong messages name.
+pub(crate) const STRONG_PREFIX: &str = "s/";
 
 pub(crate) fn dot(actor: u64, counter: u64) -> Dot {
     Dot { actor: Actor(actor), counter }
@@ -130,52 +142,110 @@ pub(crate) fn messages() -> Vec<Message> {
     messages.extend([TimeMessage::Request { sent_at: 1 }, time].map(Message::Time));
     let status = ReportMessage::Response { request: 1, json: "{}".into() };
     messages.extend([ReportMessage::Request { request: 1 }, status].map(Message::Report));
-    messages.extend(strong_messages().into_iter().map(Message::Strong));
+    messages.extend(strong_requests().into_iter().map(|request| Message::Strong(StrongMessage::Request(1, request))));
+    messages.extend(strong_responses().into_iter().map(|reply| Message::Strong(StrongMessage::Response(0, reply))));
     messages
 }
 
-fn strong_messages() -> Vec<StrongMessage> {
-    let (partition, attempt) = (PartitionId(1), Attempt { started: 5, id: 6 });
-    let ballot = RegisterBallot { generation: 1, number: 2, proposer: 3 };
-    let content = NewContent {
-        value: b"new"[..].into(),
-        content_type: "a/b".into(),
-        metadata: Vec::new(),
-        ttl_ms: Some(9),
-        chunks: None,
+/// Returns a strong key, and its partition, for which node 1 is the first primary in the first of the [`layouts`].
+pub(crate) fn strong_key() -> (Key, PartitionId) {
+    let layout = &layouts()[0];
+    let keys = (0..).map(|number| key(&format!("{STRONG_PREFIX}{number}")));
+    let mut placed = keys.map(|key| (key.clone(), layout.partitioning.of(&key)));
+    placed.find(|(_, partition)| layout.primaries(*partition).first() == Some(&NodeId(1))).unwrap()
+}
+
+/// Returns a vote whose register has every kind of entry.
+pub(crate) fn vote() -> RegisterVote {
+    let (key, content) = (strong_key().0, state().versions[0].content.clone());
+    let voters = [1, 2].map(|id| (NodeId(id), VoterId(id))).into();
+    let change = Some(KeyChange { revision: 3, content: Some(content.clone()) });
+    let (then, otherwise) = (KeyUpdate::Put(content), KeyUpdate::Delete);
+    let decided = TransactionRecord::Decided { branch: Branch::Then, keys: vec![key.clone()] };
+    let open = Attempt { started: 0, id: 7 };
+    let register = Register {
+        head: RegisterHead { stamp: Stamp { ballot: BALLOT, round: 2 }, revision: 4, voters },
+        voters_chosen: true,
+        layout: 1,
+        ancestry: vec![Stamp::default()],
+        pending: [(key.clone(), PendingWrite { change, dots: revision_dot(3).into() })].into(),
+        locks: [(key, KeyLock { attempt: ATTEMPT, revision: Some(4), then, otherwise })].into(),
+        prefix_locks: [(open, KeyPrefix::new("s/locked/"))].into(),
+        records: [(ATTEMPT, decided), (open, TransactionRecord::Open { renewals: 1 })].into(),
     };
+    RegisterVote { voter: Some(VoterId(2)), promised: BALLOT, accepted: Some(register.into()) }
+}
+
+pub(crate) fn transaction_id() -> TransactionId {
+    TransactionId { node: NodeId(1), process: 2, number: 1 }
+}
+
+/// Returns positions in the change logs of the nodes of the first of the [`layouts`].
+pub(crate) fn positions() -> Positions {
+    Positions { layout: 1, nodes: vec![NodePosition { next: LogPosition { log: 1, offset: 2 }, has_gap: false }; 3] }
+}
+
+/// Returns the cursor of a watch that is still listing keys. Its fields are private, so it is decoded.
+pub(crate) fn cursor() -> WatchCursor {
+    rmp_serde::from_slice(&rmp_serde::to_vec(&(positions(), Some(Bytes::from("ka")))).unwrap()).unwrap()
+}
+
+pub(crate) fn chunk_list() -> ChunkList {
+    let parts = vec![Part { id: 1, size: 10 }, Part { id: 2, size: 0 }, Part { id: 3, size: 1 << 40 }];
+    ChunkList { upload: UploadId(7), chunk_bytes: 4096.try_into().unwrap(), parts }
+}
+
+pub(crate) fn new_content() -> NewContent {
+    NewContent { value: b"new"[..].into(), content_type: "a/b".into(), ttl_ms: Some(9), ..NewContent::default() }
+}
+
+fn strong_requests() -> Vec<StrongRequest> {
+    let ((key, partition), content) = (strong_key(), new_content());
     let steps = [
-        Step::Write { key: key("k"), content: Some(content.clone()), condition: Condition::Exists },
-        Step::Lock { key: key("k"), attempt, then: KeyUpdate::Put(content), otherwise: KeyUpdate::Keep },
-        Step::Record(attempt, RecordStep::Abort),
+        Step::Get(key.clone()),
+        Step::Write { key: key.clone(), content: Some(content.clone()), condition: Condition::Exists },
+        Step::Lock { key: key.clone(), attempt: ATTEMPT, then: KeyUpdate::Put(content), otherwise: KeyUpdate::Keep },
+        Step::Release(key.clone(), ATTEMPT, Some(Branch::Else)),
+        Step::LockPrefix(ATTEMPT, KeyPrefix::new(STRONG_PREFIX)),
+        Step::Record(ATTEMPT, RecordStep::Decide { branch: Branch::Then, keys: vec![key.clone()], written: 1 }),
     ];
+    let operation = InteractiveOperation::Key(key.clone(), Operation::Get);
+    let request = InteractiveRequest { id: transaction_id(), user: Some("user a".into()), operation };
     let requests = [
-        StrongRequest::Prepare(partition, ballot),
-        StrongRequest::Accept(partition, Arc::default()),
-        StrongRequest::Read(key("k")),
+        StrongRequest::Prepare(partition, BALLOT),
+        StrongRequest::Accept(partition, vote().accepted.unwrap()),
+        StrongRequest::Read(key),
+        StrongRequest::ListUnstored(STRONG_PREFIX.into()),
+        StrongRequest::Continue { request, timeout_ms: 50 },
+        StrongRequest::ListOpen,
     ];
-    let proposals = steps.map(|step| StrongRequest::Propose { partition, step, timeout_ms: 50 });
-    let responses = [
-        StrongResponse::Promised { vote: RegisterVote::default(), stored: Some(dots()) },
-        StrongResponse::Rejected(ballot),
-        StrongResponse::Proposed(Ok(StepResult::KeyLocked(attempt))),
-    ];
-    let requests = requests.into_iter().chain(proposals).map(|request| StrongMessage::Request(1, request));
-    requests.chain(responses.map(|response| StrongMessage::Response(1, response))).collect()
+    requests.into_iter().chain(steps.map(|step| StrongRequest::Propose { partition, step, timeout_ms: 500 })).collect()
+}
+
+fn strong_responses() -> Vec<StrongResponse> {
+    let ((key, partition), register) = (strong_key(), vote().accepted.unwrap());
+    let (voter, head, change) = (Some(VoterId(2)), register.head.clone(), register.pending[&key].change.clone());
+    let detail =
+        KeyReport { change, lock: register.locks.get(&key).cloned(), irrelevant: dots(), stored: Some(state()) };
+    vec![
+        StrongResponse::Promised { vote: RegisterVote { accepted: None, ..vote() }, stored: Some(DotSet::EMPTY) },
+        StrongResponse::Accepted(VoterId(2)),
+        StrongResponse::Promised { vote: vote(), stored: Some(dots()) },
+        StrongResponse::Rejected(BALLOT),
+        StrongResponse::Read(Box::new(VoteReport { voter, generation: 0, head: head.clone(), detail })),
+        StrongResponse::Unstored(vec![(partition, VoteReport { voter, generation: 0, head, detail: vec![key] })]),
+        StrongResponse::Proposed(Ok(StepResult::KeyLocked(ATTEMPT))),
+        StrongResponse::Outcome(Outcome::Strong(StrongOutcome::Depth(1))),
+    ]
 }
 
 fn request_messages() -> Vec<Message> {
-    let content = NewContent {
-        value: b"new"[..].into(),
-        content_type: "a/b".into(),
-        metadata: Vec::new(),
-        ttl_ms: Some(9),
-        chunks: None,
-    };
+    let chunked = NewContent { value: Bytes::new(), chunks: Some(chunk_list().into()), ..new_content() };
     let write = |content, seen, condition| Operation::Write { content, seen, condition };
     let operations = [
         Operation::Get,
-        write(Some(content), Some(dots()), Condition::LiveHashIn(vec![1, 2])),
+        write(Some(new_content()), Some(dots()), Condition::LiveHashIn(vec![1, 2])),
+        write(Some(chunked), None, Condition::Always),
         write(None, None, Condition::Exists),
     ];
     let written = WriteResult {
@@ -247,7 +317,10 @@ fn anti_entropy_messages() -> Vec<Message> {
     let report =
         ClockReport { partition, clock: dots(), complete: true, has_residuals: false, resets: 0, keys: 2, bytes: 9 };
     let object = PulledObject { key: key("k"), state: state(), dots: dot(1, 5).into() };
-    let query = KeyQuery { prefix: b"a"[..].into(), from: b"ab"[..].into(), limit: 10, filter: None };
+    let (field, operand) = ("/a/0".to_owned().try_into().ok(), serde_json::json!({"b": [1.5, "c"]}));
+    let filter =
+        Filter { value: Some("v".into()), conditions: vec![ValueCondition { field, operator: Operator::Eq, operand }] };
+    let query = KeyQuery { prefix: b"a"[..].into(), from: b"ab"[..].into(), limit: 10, filter: Some(filter.into()) };
     let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")), entry_hashes: vec![7] };
     vec![
         Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks: vec![entry] }),
