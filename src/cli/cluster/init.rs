@@ -2,7 +2,7 @@
 
 use super::files::{AUTHORITY_FILE, create, create_shared};
 use super::plan::{Plan, PlannedNode};
-use super::sharding::{ShardNode, ShardingFile};
+use super::sharding::{ShardNode, ShardingFile, normalized};
 use crate::base::NodeId;
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
@@ -179,7 +179,7 @@ impl Init {
             node.https_names = https_names(node.address.host());
         }
         plan.issuer = plan.nodes.first().filter(|_| !self.keyless).map(|node| node.name.clone());
-        distinct_nodes(&plan)?;
+        distinct_nodes(&plan, sharding)?;
         Ok(plan)
     }
 
@@ -244,17 +244,20 @@ fn https_names(host: &str) -> Vec<String> {
 }
 
 /// Checks that names and addresses are unique. For example, `a=h:7400,b=h:7401` would put b on a's membership port.
-fn distinct_nodes(plan: &Plan) -> Result<(), String> {
+fn distinct_nodes(plan: &Plan, sharding: Option<&ShardingFile>) -> Result<(), String> {
     let mut taken = BTreeMap::new();
     for (index, node) in plan.nodes.iter().enumerate() {
         if plan.nodes.iter().take(index).any(|other| other.name == node.name) {
             return Err(format!("duplicate node name {:?}", node.name));
         }
         for address in [&node.address, &node.membership_address] {
-            if let Some(other) = taken.insert(address, &node.name) {
-                let offset = if plan.groups.is_empty() { 1 } else { MEMBERSHIP_PORT_OFFSET };
+            if let Some(other) = taken.insert(normalized(address), &node.name) {
+                let (position, offset) = match sharding.and_then(|file| file.nodes().nth(index)) {
+                    Some(node) => (format!("{}: ", node.position), MEMBERSHIP_PORT_OFFSET),
+                    None => (String::new(), 1),
+                };
                 return Err(format!(
-                    "{address} is used by both {other} and {}: each node needs PORT and PORT+{offset}",
+                    "{position}{address} is used by both {other} and {}: each node needs PORT and PORT+{offset}",
                     node.name
                 ));
             }

@@ -33,6 +33,8 @@ fn invalid_file_is_refused_with_its_line() {
         ("idx = 1", "idx = 0", "s.toml:9: duplicate idx 0, first used on line 3"),
         ("127.0.0.1:60000", "localhost:8080", "s.toml:11: duplicate address 127.0.0.1:8080, first used on line 4"),
         ("\"127.0.0.1:60000\"", "", "s.toml:11: shard \"b\" has 1 node(s), but shard \"a\" has 2"),
+        ("127.0.0.1:60000", "127.0.0.1:18080", "s.toml:11: 127.0.0.1:18080 is used by both node1 and node4"),
+        ("127.0.0.1:8082", "localhost:18081", "s.toml:10: localhost:18081 is used by both node2 and node3"),
         ("127.0.0.1:8082", "8082", "s.toml:10: \"8082\" is not host:port"),
         ("idx = 1", "index = 1", "s.toml:9: unknown field `index`"),
         ("idx = 1", "idx = -1", "s.toml:9: "),
