@@ -6,6 +6,21 @@ use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 /// The settings that `-h` lists. `--help` lists all.
 const COMMON_SETTINGS: [&str; 4] = ["node.name", "node.data_dir", "node.http_address", "node.peer_address"];
 
+/// The defaults of a node that creates or joins its cluster, where they differ from those of the settings table.
+const SETUP_DEFAULTS: [(&str, &str); 8] = [
+    ("node.name", "node1, or the next free number with --join"),
+    ("node.data_dir", "dunlin-data, or a numbered one with --join if that is in use; data with --config"),
+    ("node.http_address", "127.0.0.1:8101, or the next free port with --join"),
+    (
+        "node.peer_address",
+        "127.0.0.1:7400, or the next free ports; with --join, on the interface that reaches the cluster",
+    ),
+    ("cluster.id", "random, or that of the ticket with --join"),
+    ("tls.authority_key", "ca-key.pem if `dunlin serve` created the cluster, otherwise none"),
+    ("tls.share_authority_key", "true if `dunlin serve` created the cluster, otherwise false"),
+    ("tls.require_https", "false if the node created or joined its cluster without a certificate, otherwise true"),
+];
+
 /// The setting flags that were given, as (flag, value) pairs in the order of the settings table.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Overrides(pub(super) Vec<(String, String)>);
@@ -35,7 +50,11 @@ impl FromArgMatches for Overrides {
 /// Builds the flag for one setting. The settings module validates the value later, so that flags, variables and the
 /// file share the same rules and errors.
 fn argument(knob: &SettingSpec) -> Arg {
-    let help = format!("{} [default: {}]", knob.doc.trim(), knob.default_literal());
+    let of_setup = SETUP_DEFAULTS.iter().find(|(name, _)| knob.name() == *name);
+    let help = match of_setup.map_or(knob.default, |(_, default)| default) {
+        "" => knob.doc.trim().to_owned(),
+        default => format!("{} [default: {default}]", knob.doc.trim()),
+    };
     let argument = Arg::new(knob.flag()).long(knob.flag()).value_name("VALUE").help(help);
     let argument = argument.help_heading(format!("[{}]", knob.section));
     let argument = argument.hide_short_help(!COMMON_SETTINGS.contains(&knob.name().as_str()));

@@ -60,6 +60,33 @@ fn read_keys(node: &Node, replicas: usize) {
 }
 
 #[test]
+fn help_shows_the_defaults_of_a_node_without_configuration() {
+    let home = tempfile::tempdir().unwrap();
+    let help = String::from_utf8(serve(home.path(), &["--help"]).output().unwrap().stdout).unwrap();
+    let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    let default_of = |flag: &str| {
+        let (_, rest) = help
+            .split_once(&format!(" --{flag} <VALUE>"))
+            .or_else(|| help.split_once(&format!(" --{flag}[=")))
+            .unwrap();
+        let text = rest.split("<VALUE>").nth(usize::from(rest.starts_with("<VALUE>"))).unwrap();
+        text.split_once("[default: ").map_or("", |(_, default)| default.split([' ', ',', ']']).next().unwrap())
+    };
+    first_start(home.path(), &[]).wait_for_log("created a new cluster");
+    let saved = fs::read_to_string(home.path().join(default_of("node-data-dir")).join("joined.toml")).unwrap();
+    let saved: toml::Table = saved.parse().unwrap();
+    let given_or_random = ["node-http-address", "node-peer-address", "cluster-id"];
+    for (section, settings) in &saved {
+        for (key, value) in settings.as_table().unwrap() {
+            let flag = format!("{section}-{key}").replace('_', "-");
+            if !given_or_random.contains(&flag.as_str()) {
+                assert_eq!(default_of(&flag), value.to_string().trim_matches(['"', '[', ']']), "--{flag}");
+            }
+        }
+    }
+}
+
+#[test]
 fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
