@@ -7,7 +7,7 @@ use hyper::StatusCode;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// No node accepted the request within the retry time. Nothing was written, so it is safe to retry later.
-    #[error("cluster unavailable, nothing was written: {0}")]
+    #[error("cluster unavailable, safe to retry later: {0}")]
     Unavailable(String),
     /// A write may or may not have been applied: read the key first, or repeat the same write. For a read, this means
     /// that too few replicas responded.

@@ -20,6 +20,9 @@ use serde_json::{Value, json};
 /// The `WWW-Authenticate` header of a 401.
 const CHALLENGE: &str = "Bearer realm=\"dunlin\", Basic realm=\"dunlin\", charset=\"UTF-8\"";
 
+/// Ends the detail of a 503. Reads and writes share these failures, so it must suit both.
+const SAFE_TO_RETRY: &str = "it is safe to retry the request";
+
 /// An error that is sent to the client as `application/problem+json`. Boxed to keep `Result`s small.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Problem(pub(crate) Box<ProblemDetails>);
@@ -190,8 +193,7 @@ impl From<Failure> for Problem {
     fn from(failure: Failure) -> Problem {
         match failure {
             Failure::TooFewReplicas { required, reachable } => {
-                let detail =
-                    format!("only {reachable} of {required} required replicas are reachable; nothing was written");
+                let detail = format!("only {reachable} of {required} required replicas are reachable; {SAFE_TO_RETRY}");
                 Problem::transient(Code::TooFewReplicas, detail)
                     .with(|details| (details.required, details.reachable) = (Some(required), Some(reachable)))
             }
@@ -211,9 +213,11 @@ impl From<Failure> for Problem {
                 let allowed = json!([format!("1..{replicas}"), "one", "quorum", "all"]);
                 Problem::new(Code::ParameterInvalid, detail).limit(replicas).allowed(allowed)
             }
-            Failure::Overloaded => Problem::transient(Code::Overloaded, "the node is overloaded; nothing was written"),
+            Failure::Overloaded => {
+                Problem::transient(Code::Overloaded, format!("the node is overloaded; {SAFE_TO_RETRY}"))
+            }
             Failure::NotReady => {
-                Problem::transient(Code::NotReady, "the node is not ready to serve this key; nothing was written")
+                Problem::transient(Code::NotReady, format!("the node is not ready to serve this key; {SAFE_TO_RETRY}"))
             }
             Failure::DiskFull => Problem::transient(
                 Code::DiskFull,
@@ -234,7 +238,7 @@ impl From<TransactionError> for Problem {
         let problem = match error {
             TransactionError::Locked(_) => return Problem::transient(Code::Locked, detail),
             TransactionError::Contended => {
-                return Problem::transient(Code::Overloaded, detail + "; nothing was written");
+                return Problem::transient(Code::Overloaded, format!("{detail}; {SAFE_TO_RETRY}"));
             }
             TransactionError::TooManyOpen => return Problem::transient(Code::TooManyRequests, detail),
             TransactionError::NotStrong(key) => {
@@ -284,6 +288,15 @@ mod tests {
             let (status, body, retry) = respond(failure);
             assert_eq!((status, retry.as_deref()), (503, Some("1")));
             assert_eq!((&body["in_doubt"], &body["retryable"]), (&json!(false), &json!(true)));
+        }
+    }
+
+    #[test]
+    fn detail_of_a_503_also_suits_a_read() {
+        let too_few = Failure::TooFewReplicas { required: 2, reachable: 1 };
+        for failure in [too_few, Failure::Overloaded, Failure::NotReady, TransactionError::Contended.into()] {
+            let detail = respond(failure).1["detail"].to_string();
+            assert!(detail.contains("safe to retry") && !detail.contains("written"), "{detail}");
         }
     }
 
