@@ -210,7 +210,7 @@ impl StrongClients {
         let (sent, operation) = match self.random.below(5) {
             _ if transaction.steps_left == 0 => {
                 transaction.committing.get_or_insert(now);
-                (Sent::Commit, InteractiveOperation::Commit)
+                (Sent::Commit, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()] })
             }
             0 if transaction.levels.len() > 1 => (Sent::Rollback, InteractiveOperation::Rollback),
             0 => (Sent::Begin, InteractiveOperation::Begin),

@@ -112,7 +112,11 @@ pub enum InteractiveOperation {
     /// Discards the innermost transaction. The outcome is [`StrongOutcome::Depth`].
     Rollback,
     /// Commits all levels. The outcome is [`StrongOutcome::Depth`] 0.
-    Commit,
+    Commit {
+        /// The prefixes that the user may write now. A buffered write of any other key ends the transaction with
+        /// [`TransactionError::Forbidden`].
+        writable: Vec<KeyPrefix>,
+    },
     /// Discards all levels. The outcome is [`StrongOutcome::Depth`] 0.
     Abort,
 }
@@ -194,6 +198,9 @@ pub enum TransactionError {
     /// The node has reached its limit on the number or the total size of open transactions.
     #[error("too many transactions are open on this node")]
     TooManyOpen,
+    /// At the commit, the user no longer has write access to a key that the transaction has written.
+    #[error("the caller no longer has the write role for all written keys, so the transaction was aborted")]
+    Forbidden,
 }
 
 impl fmt::Display for TransactionId {

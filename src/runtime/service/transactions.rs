@@ -53,7 +53,7 @@ pub enum TransactionStep {
     Begin,
     /// Discards the innermost transaction.
     Rollback,
-    /// Commits all levels.
+    /// Commits all levels. Requires the `write` role for each written key.
     Commit,
 }
 
@@ -108,7 +108,10 @@ impl<'a> Transactions<'a> {
         let operation = match step {
             TransactionStep::Begin => InteractiveOperation::Begin,
             TransactionStep::Rollback => InteractiveOperation::Rollback,
-            TransactionStep::Commit => InteractiveOperation::Commit,
+            TransactionStep::Commit => {
+                let grants = self.caller.grants()?.into_iter().filter(|grant| grant.role >= Role::Write);
+                InteractiveOperation::Commit { writable: grants.map(|grant| grant.prefix).collect() }
+            }
         };
         let outcome = Session::new(id, self.caller).run(self.service.core(), operation, self.timeout_ms()).await;
         if step == TransactionStep::Commit {

@@ -17,7 +17,8 @@ fn transactions_are_atomic_isolated_and_usable_through_every_node() {
     check_conflict_and_expiry(&nodes);
     check_exclusive(&nodes);
     check_expiry_of_listed_key(&nodes);
-    check_access(&nodes[0]);
+    let admin = check_access(&nodes[0]);
+    check_commit_after_lost_access(&nodes[0], &admin);
 }
 
 fn write(key: &str, value: &str) -> Value {
@@ -152,7 +153,8 @@ fn check_expiry_of_listed_key([a, b, _]: &[Node; 3]) {
     expect_problem(409, "transaction_conflict", a.send(step(id, "commit")));
 }
 
-fn check_access(node: &Node) {
+/// Turns authentication on, and returns an admin token.
+fn check_access(node: &Node) -> String {
     let by = |token: &str, request| node.send(with_header(request, "authorization", &format!("Bearer {token}")));
     let create =
         |grant: Value| Request::raw(Method::POST, "/admin/tokens").body(json!({"grants": [grant]}).to_string());
@@ -178,4 +180,27 @@ fn check_access(node: &Node) {
     assert_eq!([owner, other, admin].map(open), [1, 0, 1]);
     expect(204, by(admin, abort()));
     expect_problem(404, "transaction_not_found", by(owner, step(id, "commit")));
+    admin.clone()
+}
+
+fn check_commit_after_lost_access(node: &Node, admin: &str) {
+    let by_admin = |request| node.send(with_header(request, "authorization", &format!("Bearer {admin}")));
+    // The header holds "ann:long enough".
+    let by_user = |request| node.send(with_header(request, "authorization", "Basic YW5uOmxvbmcgZW5vdWdo"));
+    let allow_writes = |prefix: &str| {
+        let grants = json!([{"role": "read"}, {"role": "write", "prefix": prefix}]);
+        let user = json!({"password": "long enough", "grants": grants});
+        expect(204, by_admin(Request::raw(Method::PUT, "/admin/users/ann").body(user.to_string())));
+    };
+    allow_writes("bank/ann/");
+    let [kept, lost] = ["bank/ann/kept", "bank/ann/lost"].map(|key| {
+        let begun = expect(201, by_user(post("/transactions", &json!({"ttl": "10m"})))).json().unwrap();
+        let id = begun["id"].as_str().unwrap().to_owned();
+        expect(201, by_user(within(&id, put(key, "x"))));
+        id
+    });
+    allow_writes("bank/ann/kept");
+    expect_problem(403, "forbidden", by_user(step(&lost, "commit")));
+    expect(404, by_user(get("bank/ann/lost")));
+    assert_eq!(depth(by_user(step(&kept, "commit"))), 0);
 }

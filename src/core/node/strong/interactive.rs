@@ -142,7 +142,7 @@ impl Interactive {
                 Either::Right(_) => None,
             };
             let Some(Waiting { request, caller, operation }) = next else { break };
-            let is_commit = operation == InteractiveOperation::Commit;
+            let is_commit = matches!(operation, InteractiveOperation::Commit { .. });
             let outcome = self.execute(&request, operation).await.unwrap_or_else(Outcome::Failed);
             if self.levels.is_empty() && is_commit {
                 committed = Some(outcome.clone());
@@ -195,7 +195,7 @@ impl Interactive {
             InteractiveOperation::Begin => self.levels.push(BTreeMap::new()),
             InteractiveOperation::Rollback => _ = self.levels.pop(),
             InteractiveOperation::Abort => self.levels.clear(),
-            InteractiveOperation::Commit => self.commit(request).await?,
+            InteractiveOperation::Commit { writable } => self.commit(request, &writable).await?,
         }
         Ok(Outcome::Strong(StrongOutcome::Depth(self.levels.len())))
     }
@@ -275,7 +275,13 @@ impl Interactive {
     }
 
     /// Commits all levels. The transaction stays open only after a failure that the client may simply retry.
-    async fn commit(&mut self, request: &Request) -> Result<(), Failure> {
+    async fn commit(&mut self, request: &Request, writable: &[KeyPrefix]) -> Result<(), Failure> {
+        let is_writable = |key: &Key| writable.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
+        if !self.buffered().into_keys().all(is_writable) {
+            self.levels.clear();
+            self.abort_record(request).await;
+            return Err(TransactionError::Forbidden.into());
+        }
         let validated = self.reads.iter().filter(|_| !broken(Mutation::SkipReadValidation));
         let operation = |write: Option<&(NewContent, Version)>| {
             write.map_or(KeyOperation::Delete, |(content, _)| KeyOperation::Put(content.clone()))

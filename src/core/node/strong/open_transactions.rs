@@ -49,7 +49,7 @@ fn not_found() -> Outcome {
 /// must not be told to run the transaction again.
 fn lost(request: &InteractiveRequest) -> Failure {
     match request.operation {
-        InteractiveOperation::Commit => unknown(request.id.node),
+        InteractiveOperation::Commit { .. } => unknown(request.id.node),
         _ => TransactionError::NotFound.into(),
     }
 }
@@ -146,7 +146,7 @@ impl OpenTransactions {
     pub(super) fn submit(&self, request: Request, caller: StrongCaller, interactive: InteractiveRequest) {
         let io = request.io().clone();
         let table = &mut *lock(&self.0);
-        let (id, is_commit) = (interactive.id, interactive.operation == InteractiveOperation::Commit);
+        let (id, is_commit) = (interactive.id, matches!(interactive.operation, InteractiveOperation::Commit { .. }));
         let is_allowed = |owner: &String| interactive.user.as_ref().is_none_or(|user| user == owner);
         let outcome = match (table.open.get_mut(&id.number), table.ended.get(&id.number)) {
             _ if id.process != table.last.process => Outcome::Failed(lost(&interactive)),

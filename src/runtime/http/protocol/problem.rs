@@ -7,7 +7,7 @@ use crate::base::limits::{
 };
 use crate::large::UploadError;
 use crate::replication::{Failure, TransactionError};
-use crate::runtime::auth::{AccessDenied, AuthError};
+use crate::runtime::auth::{AccessDenied, AuthError, Role};
 pub(crate) use crate::runtime::http::json::problem::Code;
 use crate::runtime::http::json::problem::{Limit, ProblemDetails};
 use crate::runtime::http::json::value::Siblings;
@@ -250,6 +250,9 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::Conflict => Problem::new(Code::TransactionConflict, detail),
             TransactionError::NotFound => Problem::new(Code::TransactionNotFound, detail),
+            TransactionError::Forbidden => {
+                Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(Role::Write.name()))
+            }
             TransactionError::NotExclusive => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("prefix".into()))
             }
