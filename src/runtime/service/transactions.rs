@@ -14,9 +14,14 @@ use crate::replication::{
 };
 use crate::runtime::auth::{Caller, Role};
 use crate::runtime::settings::Consistency;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The minimum default timeout for beginning an exclusive transaction, which locks its prefix in every partition.
 const EXCLUSIVE_TIMEOUT_MS: u64 = 10_000;
+
+/// How often the access of the user of an exclusive transaction is checked again.
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Executes the transaction requests of one caller.
 #[derive(Debug)]
@@ -88,7 +93,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Starts an interactive transaction that expires after `ttl_ms` without use. An `exclusive` prefix requires the
-    /// `write` role for all its keys.
+    /// `write` role for all its keys, and the transaction is aborted if the caller loses that role.
     pub async fn begin(&self, ttl_ms: u64, exclusive: Option<KeyPrefix>) -> Result<TransactionId, ServiceError> {
         let mut timeout_ms = self.timeout_ms();
         if let Some(prefix) = &exclusive {
@@ -97,10 +102,42 @@ impl<'a> Transactions<'a> {
             timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;
         }
         let user = self.caller.name().to_owned();
-        match self.run(StrongOperation::Begin { user, ttl_ms, exclusive }, timeout_ms).await {
-            Outcome::Strong(StrongOutcome::Begun(id)) => Ok(id),
+        match self.run(StrongOperation::Begin { user, ttl_ms, exclusive: exclusive.clone() }, timeout_ms).await {
+            Outcome::Strong(StrongOutcome::Begun(id)) => {
+                if let Some(prefix) = exclusive {
+                    self.abort_on_lost_access(id, prefix);
+                }
+                Ok(id)
+            }
             other => Err(unexpected(other, self.service.core())),
         }
+    }
+
+    /// Starts a task that aborts an exclusive transaction once the caller may no longer write its prefix. Otherwise a
+    /// revoked token would keep the prefix read-only for up to the `ttl`. The task ends with the transaction.
+    fn abort_on_lost_access(&self, id: TransactionId, prefix: KeyPrefix) {
+        let (config, caller) = (self.service.config(), self.caller.clone());
+        let (core, authenticator, clock) =
+            (config.core.clone(), Arc::clone(&config.authenticator), config.clock.clone());
+        let timeout_ms = config.defaults.timeout_ms;
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
+                let current = authenticator.revalidate(&caller, clock.now());
+                if current.authorize(Role::Write, prefix.as_bytes()).is_err() {
+                    let abort = InteractiveRequest { id, user: None, operation: InteractiveOperation::Abort };
+                    // After a failure the transaction is still listed below, and the next round tries again.
+                    core.execute_strong(StrongCommand { operation: StrongOperation::Continue(abort), timeout_ms })
+                        .await;
+                }
+                let listed =
+                    core.execute_strong(StrongCommand { operation: StrongOperation::ListOpen, timeout_ms }).await;
+                if matches!(listed, Outcome::Strong(StrongOutcome::Open(open)) if open.iter().all(|open| open.id != id))
+                {
+                    return;
+                }
+            }
+        });
     }
 
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.

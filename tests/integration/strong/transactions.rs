@@ -19,6 +19,7 @@ fn transactions_are_atomic_isolated_and_usable_through_every_node() {
     check_expiry_of_listed_key(&nodes);
     let admin = check_access(&nodes[0]);
     check_commit_after_lost_access(&nodes[0], &admin);
+    check_exclusive_after_revocation(&nodes[0], &admin);
 }
 
 fn write(key: &str, value: &str) -> Value {
@@ -203,4 +204,15 @@ fn check_commit_after_lost_access(node: &Node, admin: &str) {
     expect_problem(403, "forbidden", by_user(step(&lost, "commit")));
     expect(404, by_user(get("bank/ann/lost")));
     assert_eq!(depth(by_user(step(&kept, "commit"))), 0);
+}
+
+fn check_exclusive_after_revocation(node: &Node, admin: &str) {
+    let by = |token: &str, request| node.send(with_header(request, "authorization", &format!("Bearer {token}")));
+    let create = Request::raw(Method::POST, "/admin/tokens").body(json!({"grants": [{"role": "write"}]}).to_string());
+    let created = expect(201, by(admin, create)).json().unwrap();
+    let [token, id] = ["token", "id"].map(|field| created[field].as_str().unwrap());
+    expect(201, by(token, post("/transactions", &json!({"exclusive": "bank/held/", "ttl": "1h"}))));
+    expect_problem(423, "locked", by(admin, put("bank/held/a", "x")));
+    expect(204, by(admin, Request::raw(Method::DELETE, format!("/admin/tokens/{id}"))));
+    wait_for("the prefix to be released", || (by(admin, put("bank/held/a", "x")).status == 201).then_some(()));
 }
