@@ -11,6 +11,7 @@ import tempfile
 import time
 from contextlib import closing
 from pathlib import Path
+from statistics import quantiles
 
 NODES = 3
 POLL_S = 0.05
@@ -133,6 +134,20 @@ def bench(binary, urls, *options):
         report = Path(directory) / "report.json"
         run(binary, "bench", "--url", ",".join(urls), "--json", report, *options)
         return json.loads(report.read_text())["stages"]
+
+
+def plot_ratios(path, label, ratios):
+    """Draw one bar for each name in `ratios`, with the median and the quartiles of its turns. Needs matplotlib."""
+    from matplotlib.figure import Figure
+
+    low, middle, high = zip(*(quantiles(turns, method="inclusive") for turns in ratios.values()))
+    axes = Figure(figsize=(7, 0.9 + 0.3 * len(ratios)), layout="constrained").subplots()
+    errors = [[m - l for l, m in zip(low, middle)], [h - m for m, h in zip(middle, high)]]
+    axes.bar_label(axes.barh(list(ratios), middle, xerr=errors, color="#4c78a8"), fmt="%.2f", padding=4)
+    axes.axvline(1, color="black", linewidth=0.8)
+    axes.set(xlabel=label, xmargin=0.12)
+    axes.invert_yaxis()
+    axes.figure.savefig(path)
 
 
 def send(address, timeout_s, method, path, body):

@@ -23,9 +23,17 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from statistics import median
 
-from clusters import NODES, TIMEOUT_S, DunlinCluster, EtcdCluster, run, send, succeeds
+from clusters import NODES, TIMEOUT_S, DunlinCluster, EtcdCluster, plot_ratios, run, send, succeeds
 
-WORKLOADS = {"get": "reads", "put": "writes", "cas": "compare-and-set", "txn": "two-key transactions", "hot": "one hot key"}
+WORKLOADS = {
+    "get": "reads",
+    "put": "writes",
+    "cas": "compare-and-set",
+    "txn": "two-key transactions",
+    "hot": "one hot key",
+    "scan": "scans (eventual keys)",
+}
+SCAN_KEYS = 100
 VALUE_BYTES = 100
 # Enough keys that the killed Dunlin node is almost certainly the proposer of one.
 PAUSE_CLIENTS = 24
@@ -44,17 +52,20 @@ class Dunlin(DunlinCluster):
         super().__init__(stack, arguments.binary)
         self.arguments, self.processes = arguments, [node.process for node in self.nodes]
         run(self.binary, "namespace", "set", "strong/", "--consistency", "strong", "--url", self.nodes[0].url)
-        self.load("--workload", "get", "--duration", "10ms")
+        self.load("--strong", "--workload", "get", "--duration", "10ms")
+        if "scan" in arguments.workloads:
+            self.load("--workload", "get", "--duration", "10ms")
 
     def turn(self, workload, seconds):
         """Return the number of successful operations, the number of failed ones, and the time taken."""
-        stage = self.load("--no-prepare", "--workload", workload, "--duration", seconds)
+        mix = ["--mix", "scan=1", "--scan-length", SCAN_KEYS] if workload == "scan" else ["--strong", "--workload", workload]
+        stage = self.load("--no-prepare", *mix, "--duration", seconds)
         assert stage["misses"] == 0, "some keys were not loaded"
         return stage["latency"]["count"], stage["failed"], stage["seconds"]
 
     def load(self, *options):
         load = ["--keys", self.arguments.keys, "--connections", self.arguments.connections, "--value-size", VALUE_BYTES]
-        return self.bench("--strong", *load, "--seed", random.getrandbits(32), *options)
+        return self.bench(*load, "--seed", random.getrandbits(32), *options)
 
     def victim(self):
         """Every node is the proposer of a third of the partitions."""
@@ -91,6 +102,11 @@ class Etcd(EtcdCluster):
 
     def put(self, key):
         return bool((yield b"Put", put_request(key)))
+
+    def scan(self):
+        # Like Dunlin's listing, this returns no values. With an open range, etcd would count all remaining keys.
+        first = random.randrange(self.arguments.keys)
+        return bool((yield b"Range", field(1, key_name(first)) + field(2, key_name(first + SCAN_KEYS)) + field(8, 1)))
 
     def cas(self):
         key = self.any_key()
@@ -262,6 +278,7 @@ def compare(systems, workload, arguments):
     ratios = sorted(ours / theirs for ours, theirs in zip(*rates.values()))
     columns = (f"{median(rates[s]):>9,.0f}/s {median(cpu_us[s]):>6.0f} us {max(failures[s]):>6.1%}" for s in systems)
     print(f"{WORKLOADS[workload]:<22}{median(ratios):>5.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})", *columns, flush=True)
+    return ratios
 
 
 def main():
@@ -273,6 +290,7 @@ def main():
     parser.add_argument("--turns", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1.5, help="duration of each turn")
     parser.add_argument("--workloads", nargs="*", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--plot", metavar="FILE", help="draw the ratios as SVG or PNG (needs matplotlib)")
     arguments = parser.parse_args()
     if not shutil.which(arguments.etcd):
         parser.error(f"cannot find {arguments.etcd}; install etcd or pass --etcd")
@@ -282,8 +300,9 @@ def main():
         systems = [Dunlin(stack, arguments), Etcd(stack, arguments)]
         print(f"{arguments.connections} connections. For each system: rate, CPU of all nodes per operation, and failures or conflicts")
         print(f"{'':<22}{'ratio (range)':<19} {'Dunlin':>11}{'':<17} {'etcd ' + version:>11}")
-        for workload in arguments.workloads:
-            compare(systems, workload, arguments)
+        ratios = {WORKLOADS[workload]: compare(systems, workload, arguments) for workload in arguments.workloads}
+        if arguments.plot:
+            plot_ratios(arguments.plot, f"Dunlin's rate as a multiple of etcd's, {arguments.connections} connections", ratios)
         ours, theirs = map(pause_after_kill, systems)
         print(f"longest pause after a kill: Dunlin {ours:.2f} s (any node), etcd {theirs:.2f} s (its leader)")
 

@@ -22,7 +22,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median, quantiles
 
-NODES = 3
+sys.path.insert(0, str(Path(__file__).parents[1]))
+from clusters import NODES, plot_ratios
+
 KEYS = 100_000
 STARTUP_TIMEOUT_S = 30
 # Time for the background tasks of an idle node to reach their slowest interval.
@@ -119,6 +121,7 @@ def main():
     parser.add_argument("--connections", type=int, nargs="+", default=[64])
     parser.add_argument("--turns", type=int, default=30)
     parser.add_argument("--idle", type=int, metavar="SECONDS", help="measure the CPU use of idle clusters instead")
+    parser.add_argument("--plot", metavar="FILE", help="draw the last cluster's ratios as SVG or PNG (needs matplotlib)")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with ExitStack() as stack:
@@ -127,12 +130,17 @@ def main():
         clusters += [Dunlin(stack, scratch, program, args.dunlin[0]) for program in args.dunlin]
         if args.idle:
             return compare_idle(clusters, args.idle)
-        for workload in ("get", "put"):
-            for connections in args.connections:
-                compare(clusters, workload, connections, args.turns)
+        ratios = {
+            f"{workload.upper()}, connections: {connections}": compare(clusters, workload, connections, args.turns)
+            for workload in ("get", "put")
+            for connections in args.connections
+        }
+        if args.plot:
+            plot_ratios(args.plot, f"Dunlin's rate as a multiple of {clusters[0].name}'s", ratios)
 
 
 def compare(clusters, workload, connections, turns):
+    """Print the results, and return the last cluster's rate in each turn as a multiple of the first cluster's."""
     results = {cluster: [] for cluster in clusters}
     for turn in range(turns):
         for cluster in clusters if turn % 2 else reversed(clusters):
@@ -142,6 +150,7 @@ def compare(clusters, workload, connections, turns):
     for cluster in clusters:
         rates, cpu = zip(*results[cluster])
         print(f"  {median(rates):6.0f}/s {ratio(rates, first_rates)}  {median(cpu):5.1f} us {ratio(cpu, first_cpu)}  {cluster.name}", flush=True)
+    return [rate / first for rate, first in zip(rates, first_rates)]
 
 
 def compare_idle(clusters, seconds):
