@@ -477,16 +477,6 @@ async fn moved_peer_is_dialed_at_its_new_address() {
 }
 
 #[tokio::test]
-async fn reconnect_opens_a_new_connection() {
-    let cluster = TestCluster::new();
-    let (a, b) = (cluster.start(A).await, cluster.start(B).await);
-    a.add_peer(B, &b);
-    a.connected(B).await;
-    a.transport.reconnect(B);
-    a.counts(|counters| counters.connected == 2).await;
-}
-
-#[tokio::test]
 async fn certificates_can_be_replaced_only_with_the_same_identity() {
     let cluster = TestCluster::new();
     let (mut a, b) = (cluster.start(A).await, cluster.start(B).await);

@@ -39,6 +39,14 @@ pub(crate) struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
+    /// Returns whether `node` is reachable or in a layout. The failure detector keeps every former member, so all
+    /// other nodes would be dialed forever.
+    pub(crate) fn needs_connection(&self, node: NodeId) -> bool {
+        let layouts = &self.view.layouts;
+        self.members.get(&node).is_some_and(|member| member.state.is_reachable())
+            || layouts.versions.iter().chain(&layouts.ending).any(|layout| layout.node(node).is_some())
+    }
+
     /// Returns the snapshot used at startup, before any member is known.
     pub(crate) fn initial(view: Arc<View>) -> Self {
         let knows_clients = view.layout().nodes.iter().all(|node| node.id == view.me);

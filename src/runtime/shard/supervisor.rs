@@ -65,10 +65,18 @@ impl NodeSupervisor {
     pub(super) fn on_snapshot(&mut self, context: &ShardContext, snapshot: &Arc<ClusterSnapshot>) {
         context.consistency.update(&snapshot.view.layouts);
         let previous = self.status_builder.replace_snapshot(Arc::clone(snapshot));
-        // Skip unchanged members, because setting an address also ends the peer's dial backoff.
-        for (node, member) in snapshot.members.iter().filter(|(node, new)| previous.members.get(node) != Some(new)) {
+        for (node, member) in snapshot.members.iter() {
+            let is_needed = snapshot.needs_connection(*node);
+            // Skip unchanged members, because setting an address also ends the peer's dial backoff.
+            if previous.members.get(node) == Some(member) && previous.needs_connection(*node) == is_needed {
+                continue;
+            }
             context.transport.set_name(*node, &member.identity.name);
-            context.transport.set_address(*node, member.identity.peer_address.clone());
+            if is_needed {
+                context.transport.set_address(*node, member.identity.peer_address.clone());
+            } else {
+                context.transport.remove_peer(*node);
+            }
         }
     }
 

@@ -118,7 +118,7 @@ impl Peer {
     }
 
     /// Drops the current connection and dials again.
-    pub(crate) fn redial(&self) {
+    fn redial(&self) {
         self.address.send_modify(|_| {});
     }
 

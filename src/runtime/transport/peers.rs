@@ -173,14 +173,6 @@ impl Transport {
         peers.insert(node, PeerTask { peer, task });
     }
 
-    /// Drops the connection to a peer and dials again. A restarted peer that dials this node is detected without this
-    /// call.
-    pub fn reconnect(&self, node: NodeId) {
-        if let Some(known) = lock(&self.peers).get(&node) {
-            known.peer.redial();
-        }
-    }
-
     /// Stops dialing a peer and drops its queued messages.
     pub fn remove_peer(&self, node: NodeId) {
         if let Some(known) = lock(&self.peers).remove(&node) {
