@@ -91,8 +91,9 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
     let fits = |template: &str| match template.split_once('{') {
         // Where several templates share the prefix, each parameter is one segment. Otherwise it is the rest of the path.
         Some((prefix, _)) if paths.keys().filter(|other| other.starts_with(&format!("{prefix}{{"))).count() > 1 => {
-            let fits =
-                |(expected, given): (&str, &str)| expected == given || (expected.starts_with('{') && !given.is_empty());
+            let fits = |(expected, given): (&str, &str)| {
+                expected == given || (expected.starts_with('{') && !path.ends_with('/'))
+            };
             template.matches('/').count() == path.matches('/').count()
                 && template.split('/').zip(path.split('/')).all(fits)
         }
@@ -109,6 +110,10 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
     let Some(operation) =
         routes.iter().find_map(|route| route.get(method.to_lowercase()).filter(|_| method.to_uppercase() == method))
     else {
+        // With an empty parameter, the path exists only for the methods that have a handler.
+        if path.contains("//") {
+            return vec![404, 405, forbidden];
+        }
         return if routes.is_empty() { vec![404, forbidden] } else { vec![405, forbidden] };
     };
     let declared = operation["responses"].as_object().unwrap().keys().map(|status| status.parse().unwrap());
