@@ -1,6 +1,6 @@
 //! Permanent node failures during layout changes. Operators declare such nodes dead, and some restart anyway.
 
-use super::disk_loss::MAX_DISK_LOSSES;
+use super::disk_loss::{MAX_DISK_LOSSES, may_lose_votes};
 use crate::engine::{Event, Phase, Stream};
 use crate::machine::Arming;
 use crate::node::{Death, Nodes, SimNode};
@@ -48,6 +48,7 @@ fn may_lose_node(world: &mut World) -> bool {
     let dead: Vec<NodeId> = nodes.iter().filter(|node| node.death().is_some()).map(SimNode::id).collect();
     let dead_have_left = nodes.views().all(|(_, view)| dead.iter().all(|id| !view.layouts.members().contains(id)));
     dead_have_left
+        && may_lose_votes(world)
         && living.len() > world.cx.config().replicas
         && nodes.disk_losses() < MAX_DISK_LOSSES
         && living.into_iter().all(|node| world.nodes[node].update_scrubbed() && is_healthy(&world.nodes[node]))

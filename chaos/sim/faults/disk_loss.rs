@@ -3,6 +3,7 @@
 use super::rollback;
 use crate::engine::{Context, Event, Stream};
 use crate::machine::Arming;
+use crate::node::SimNode;
 use crate::world::World;
 use dunlin_core::base::Random;
 use std::time::Duration;
@@ -82,6 +83,19 @@ pub(super) fn may_lose_disk(world: &mut World) -> bool {
         && living.iter().all(|node| world.nodes[*node].is_complete())
         && world.cx.config().replicas >= 3
         && world.nodes.disk_losses() < MAX_DISK_LOSSES
+        && may_lose_votes(world)
+}
+
+/// Returns whether one more node may lose its votes on strong keys. Two overlapping losses need a forced recovery.
+///
+/// A dead node stays a voter until it has left the layouts. A corrupt record that the scrubber has found to be obsolete
+/// can still cost its node the votes at a later restart.
+pub(super) fn may_lose_votes(world: &World) -> bool {
+    let nodes = &world.nodes;
+    let is_member = |node: &SimNode| nodes.views().any(|(_, view)| view.layouts.members().contains(&node.id()));
+    let is_at_risk =
+        |node: &SimNode| if node.death().is_some() { is_member(node) } else { node.storage.was_corrupted() };
+    world.cx.config().strong.is_none() || !nodes.iter().any(is_at_risk)
 }
 
 /// Restores every node from its own last backup.
