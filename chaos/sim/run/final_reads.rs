@@ -2,6 +2,7 @@
 
 use super::simulation::{STARTUP_TIME, Simulation};
 use crate::checkers::{Property, check_accurate_errors, check_lost, check_resurrected_at_end};
+use crate::engine::Event;
 use crate::oracle::WriteSet;
 use crate::world::World;
 use dunlin_core::node::NodeEvent;
@@ -142,6 +143,8 @@ pub(super) fn check_strong_keys(simulation: &mut Simulation) {
 
 /// Waits until the cluster holds exactly the chunks that its values refer to.
 pub(super) fn check_chunks(simulation: &mut Simulation) {
+    // A layout change may restart the collector's wait, which is longer than the interval of these requests.
+    simulation.world.cx.events().cancel(|event| matches!(event, Event::RequestActorGc));
     let end = simulation.now() + COLLECTION_TIMEOUT;
     while !simulation.has_failed() {
         let World { cx, nodes, clients, .. } = &mut simulation.world;
