@@ -12,7 +12,7 @@ use crate::base::limits::TRANSACTION_LEASE;
 use crate::base::{Key, Time};
 use crate::node::context::{Context, Timer};
 use crate::node::local::LocalStore;
-use crate::register::{Attempt, Branch, Register, RegisterVote, TransactionRecord};
+use crate::register::{Attempt, Register, RegisterVote, TransactionRecord};
 use crate::replication::{RecordStep, Step};
 use crate::ring::PartitionId;
 use futures_util::FutureExt;
@@ -60,7 +60,8 @@ pub(super) enum Job {
     Step(PartitionId, Box<Step>),
     /// The locks of an attempt by partition and key. A prefix lock has no key.
     Resolve(Attempt, Vec<(PartitionId, Option<Key>)>),
-    Finish(Attempt, Branch, Vec<Key>),
+    /// Releases the locks of a committed attempt, and removes its record.
+    Finish(Attempt),
 }
 
 /// The work that one scan has found, each with the time to wait before acting on it.
@@ -146,9 +147,7 @@ fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &
             let abort = Job::Step(partition, Box::new(Step::Record(*attempt, RecordStep::Abort)));
             (Subject::Open(*attempt, *renewals), (TRANSACTION_LEASE, abort))
         }
-        TransactionRecord::Decided { branch, keys } => {
-            (Subject::Decided(*attempt), (GRACE_PERIOD, Job::Finish(*attempt, *branch, keys.clone())))
-        }
+        TransactionRecord::Decided { .. } => (Subject::Decided(*attempt), (GRACE_PERIOD, Job::Finish(*attempt))),
     }));
 }
 
@@ -158,7 +157,14 @@ impl Job {
         match self {
             Job::Step(partition, step) => _ = request.step(partition, *step).await,
             Job::Resolve(attempt, locks) => _ = commit::resolve(&request, attempt, locks).await,
-            Job::Finish(attempt, branch, keys) => commit::finish(io, attempt, Some(branch), keys).await,
+            // The local register may never have been chosen, so its decision proves nothing (release rule).
+            Job::Finish(attempt) => {
+                if let Ok(Some(TransactionRecord::Decided { branch, keys })) =
+                    request.record(attempt, RecordStep::Get).await
+                {
+                    commit::finish(io, attempt, Some(branch), keys).await;
+                }
+            }
         }
     }
 }

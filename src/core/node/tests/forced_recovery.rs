@@ -8,14 +8,14 @@ use crate::ring::Layout;
 use std::sync::Arc;
 
 /// Makes `node` the proposer of the generation that `after` starts. The other nodes do not learn of that layout.
-fn start_generation(scene: &mut Scene, node: NodeId, before: &Arc<Layout>, after: &Arc<Layout>) {
+pub(super) fn start_generation(scene: &mut Scene, node: NodeId, before: &Arc<Layout>, after: &Arc<Layout>) {
     let versions = vec![Arc::clone(before), Arc::clone(after)];
     scene.set_layouts(node, LiveLayouts { versions, ..LiveLayouts::single(Arc::clone(before)) });
     let request = StrongRequest::Propose { partition: PARTITION, step: Step::Enroll, timeout_ms: 1_000 };
     scene.deliver_packet(Packet { from: node, to: node, message: Message::Strong(StrongMessage::Request(0, request)) });
 }
 
-fn finish_generation(scene: &mut Scene, layout: &Arc<Layout>) {
+pub(super) fn finish_generation(scene: &mut Scene, layout: &Arc<Layout>) {
     scene.settle();
     for node in scene.primaries() {
         scene.set_layouts(node, LiveLayouts::single(Arc::clone(layout)));

@@ -15,3 +15,4 @@ mod layout_changes;
 mod parts;
 mod relocation;
 mod scene;
+mod transactions;
