@@ -487,8 +487,15 @@ impl LocalStore {
     /// Appends the record that clears a partition's clock (clock-reset rule). The dots of surviving versions re-enter
     /// the clock with the next record of their key.
     pub(crate) fn reset_clock(&mut self, cx: &mut Context, partition: PartitionId) {
-        self.restore_fence.lift(partition);
+        // A reset discards the voter id, but a stale clock is no sign of a lost vote: a restore has already discarded
+        // the id, and a node that was merely isolated may be the register's only voter (lost-vote rule).
+        let (is_stale, replica) = (self.restore_fence.lift(partition), self.replicas.get_or_create(partition));
+        let keeps_vote = is_stale && !replica.is_corrupt() && replica.pending_vote().voter.is_some();
+        let vote = keeps_vote.then(|| replica.pending_vote().clone());
         self.append(cx, partition, Body::Reset { clock: DotSet::EMPTY }, Completion::None);
+        if let Some(vote) = vote {
+            self.append(cx, partition, Body::Vote(vote), Completion::None);
+        }
     }
 
     /// Gives a partition the state that it has after a restore: it keeps its clock, bootstraps and is fenced.

@@ -28,6 +28,7 @@ pub(super) struct RestoreFence {
 struct Checks {
     owners: BTreeSet<NodeId>,
     any_complete: bool,
+    is_stale: bool,
 }
 
 /// The result of comparing a local clock with a peer's.
@@ -54,9 +55,9 @@ impl RestoreFence {
         self.partitions.insert(partition, Checks::default());
     }
 
-    /// Removes the fence from a partition whose clock is being reset.
-    pub(super) fn lift(&mut self, partition: PartitionId) {
-        self.partitions.remove(&partition);
+    /// Removes the fence from a partition whose clock is being reset. Returns whether that clock was found stale.
+    pub(super) fn lift(&mut self, partition: PartitionId) -> bool {
+        self.partitions.remove(&partition).is_some_and(|checks| checks.is_stale)
     }
 
     pub(super) fn compare(
@@ -70,6 +71,7 @@ impl RestoreFence {
             && let Some(replica) = bootstrapping(cx, replicas, report.partition)
         {
             if report.clock.gc_watermark() > replica.pending_clock().gc_watermark() {
+                checks.is_stale = true;
                 return RestoredClock::Stale;
             }
             checks.owners.insert(peer);

@@ -6,8 +6,10 @@ use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
+use crate::register::RegisterBallot;
 use crate::replication::{
-    AntiEntropyMessage, Command, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId,
+    AntiEntropyMessage, Command, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, StoreReply,
+    StrongMessage, StrongRequest, WriteId,
 };
 use crate::ring::Layout;
 use std::sync::Arc;
@@ -353,6 +355,25 @@ fn backup_from_before_gc_removes_no_data() {
     assert_eq!(scene.report(a), scene.report(b));
     assert_eq!(scene.report(a), scene.report(c));
     assert_eq!(values(&scene.run(c, get("k").with(|o| o.r = Quorum::All))), ["1"]);
+}
+
+#[test]
+fn reset_of_a_stale_clock_keeps_a_vote_that_was_cast_since() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    written(scene.run(c, put("k", "1")));
+    let backup = scene.log(c);
+    let mut gc = GcScene::of(scene);
+    gc.collect();
+    let scene = &mut gc.scene;
+    scene.restore(c, backup);
+    let prepare = StrongMessage::Request(0, StrongRequest::Prepare(PARTITION, RegisterBallot::default()));
+    scene.deliver_packet(Packet { from: a, to: c, message: Message::Strong(prepare) });
+    scene.flush(c);
+    let (voter, resets) = (scene.replayed(c).vote.voter, scene.event_count(c, NodeEvent::PartitionReset));
+    scene.anti_entropy();
+    assert!(voter.is_some() && scene.event_count(c, NodeEvent::PartitionReset) > resets);
+    assert_eq!(scene.replayed(c).vote.voter, voter);
 }
 
 /// As with any old backup, but the record also has a residual context, so resetting the clock is not enough.
