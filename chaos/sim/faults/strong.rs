@@ -4,9 +4,10 @@ use crate::config::RunConfig;
 use crate::engine::{Phase, Stream};
 use crate::workload::STRONG_PREFIX;
 use crate::world::World;
-use dunlin_core::base::KeyPrefix;
+use dunlin_core::base::{KeyPrefix, Time};
 use dunlin_core::store::Durability;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The probability per inspection of forcing a recovery that is not needed. It must lose nothing.
 const NEEDLESS_RECOVERIES: f64 = 0.002;
@@ -14,18 +15,23 @@ const NEEDLESS_RECOVERIES: f64 = 0.002;
 /// Revisions that a partition may use per microsecond of virtual time.
 const REVISIONS_PER_MICROSECOND: u64 = 1_000;
 
+/// How long a layout change may last without faults before the operator considers it stalled.
+const STALL_TIME: Duration = Duration::from_secs(30);
+
 /// Proposes the layouts that strong keys need.
 pub(crate) struct StrongOperator {
     /// The base revision of the last recovery that the operator has decided on.
     base_revision: u64,
     /// The number of restores of the whole cluster that the operator has reacted to.
     restores: usize,
+    /// The last time at which faults were active, or no layout change was in progress.
+    unstalled_at: Time,
 }
 
 impl StrongOperator {
     /// Returns `None` if the run has no strong keys.
     pub(crate) fn new(config: &RunConfig) -> Option<Self> {
-        config.strong.map(|_| Self { base_revision: 0, restores: 0 })
+        config.strong.map(|_| Self { base_revision: 0, restores: 0, unstalled_at: Time(0) })
     }
 
     /// Proposes the next layout at `node` if its newest layout lacks the namespace or a recovery.
@@ -35,9 +41,15 @@ impl StrongOperator {
         let is_needless = world.cx.phase() == Phase::Safety
             && layouts.versions.len() == 1
             && world.cx.stream(Stream::Strong).chance(NEEDLESS_RECOVERIES);
-        // An in-memory cluster must recover without an operator.
+        // An in-memory cluster must recover without an operator, unless one of two voters restarts during a layout change.
+        let (config, now) = (world.cx.config(), world.cx.now());
+        let is_in_memory = config.durability == Durability::Memory;
+        let is_stalled = is_in_memory && newest.copies() == 2 && now > self.unstalled_at + STALL_TIME;
+        if world.cx.phase() == Phase::Safety || layouts.versions.len() == 1 || is_stalled {
+            self.unstalled_at = now;
+        }
         let is_restored = std::mem::replace(&mut self.restores, restores) < restores;
-        if (is_restored && world.cx.config().durability != Durability::Memory) || is_needless {
+        if (is_restored && !is_in_memory) || is_needless || is_stalled {
             world.cx.count("strong: recovery forced");
             self.base_revision = world.cx.now().0 * REVISIONS_PER_MICROSECOND;
         }
