@@ -89,13 +89,14 @@ pub(super) fn may_lose_disk(world: &mut World) -> bool {
 /// Returns whether one more node may lose its votes on strong keys. Two overlapping losses need a forced recovery.
 ///
 /// A dead node stays a voter until it has left the layouts. A corrupt record that the scrubber has found to be obsolete
-/// can still cost its node the votes at a later restart.
+/// can still cost its node the votes at a later restart. So does a failed sync that the log has not noticed yet.
 pub(super) fn may_lose_votes(world: &World) -> bool {
     let nodes = &world.nodes;
     let is_member = |node: &SimNode| nodes.views().any(|(_, view)| view.layouts.members().contains(&node.id()));
     let is_at_risk =
         |node: &SimNode| if node.death().is_some() { is_member(node) } else { node.storage.was_corrupted() };
-    world.cx.config().strong.is_none() || !nodes.iter().any(is_at_risk)
+    let is_failing = |node: &SimNode| node.driver().is_some_and(|driver| driver.job_failed_at().is_some());
+    world.cx.config().strong.is_none() || !nodes.iter().any(|node| is_at_risk(node) || is_failing(node))
 }
 
 /// Restores every node from its own last backup.
