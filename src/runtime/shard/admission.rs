@@ -24,6 +24,8 @@ pub(super) struct AdmissionQueue {
     waiting: BTreeMap<(Time, u64), QueuedRequest>,
     arrivals: u64,
     overloaded_until: Time,
+    /// If set, no request starts before this time.
+    held_until: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -40,6 +42,7 @@ impl AdmissionQueue {
             waiting: BTreeMap::new(),
             arrivals: 0,
             overloaded_until: Time(0),
+            held_until: None,
         }
     }
 
@@ -55,7 +58,7 @@ impl AdmissionQueue {
             shed(request);
             return None;
         }
-        if self.waiting.is_empty() && self.limiter.has_capacity() {
+        if self.waiting.is_empty() && self.can_start() {
             return Some(request);
         }
         let max_wait = timeout.saturating_sub(self.limiter.min_timeout()).min(timeout / 2);
@@ -67,7 +70,7 @@ impl AdmissionQueue {
     /// Returns the next request that can start, with the queueing time deducted from its timeout. Skips canceled
     /// requests.
     pub(super) fn next(&mut self, now: Time) -> Option<CoreRequest> {
-        if !self.limiter.has_capacity() {
+        if !self.can_start() {
             return None;
         }
         let mut in_order = std::iter::from_fn(|| self.waiting.pop_first());
@@ -76,6 +79,15 @@ impl AdmissionQueue {
         let timeout_ms = operation.timeout_ms_mut();
         *timeout_ms = timeout_ms.saturating_sub(now.since(since).as_millis() as u64);
         Some((operation, client_tx))
+    }
+
+    /// Queues all requests until `until`, as if no slot were free.
+    pub(super) fn hold(&mut self, until: Time) {
+        self.held_until = Some(until);
+    }
+
+    fn can_start(&self) -> bool {
+        self.held_until.is_none() && self.limiter.has_capacity()
     }
 
     /// Records that a request has started. Request numbers must increase.
@@ -90,6 +102,7 @@ impl AdmissionQueue {
 
     /// Releases the slots of stalled requests and sheds queued requests whose deadline has passed.
     pub(super) fn advance(&mut self, now: Time) {
+        self.held_until = self.held_until.filter(|until| now < *until);
         self.limiter.release_stalled(now);
         while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= now) {
             shed(first.remove().request);
@@ -105,13 +118,13 @@ impl AdmissionQueue {
 
     /// Returns whether a queued request can start now.
     pub(super) fn is_ready(&self) -> bool {
-        !self.waiting.is_empty() && self.limiter.has_capacity()
+        !self.waiting.is_empty() && self.can_start()
     }
 
     /// Returns the latest time at which to call [`Self::advance`].
     pub(super) fn deadline(&self) -> Time {
-        let given_up = self.waiting.first_key_value().map(|((due, _), _)| *due);
-        given_up.map_or(Time::NEVER, |due| self.limiter.next_release().map_or(due, |free| due.min(free)))
+        let Some(((shed_at, _), _)) = self.waiting.first_key_value() else { return Time::NEVER };
+        self.held_until.into_iter().chain(self.limiter.next_release()).fold(*shed_at, Time::min)
     }
 
     /// Returns the numbers of requests in flight and in the queue.

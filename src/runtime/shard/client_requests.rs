@@ -5,8 +5,14 @@ use crate::base::Time;
 use crate::node::Input;
 use crate::replication::{Failure, Outcome};
 use crate::runtime::service::{ClientRequest, CoreRequest};
+use crate::runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+
+/// How long requests wait after the process was suspended. Reconnecting to the peers takes a few round trips and TLS
+/// handshakes, and three quarters of the default timeout remain.
+const RECONNECT_TIME: Duration = Duration::from_millis(500);
 
 /// Receives client requests, passes them through admission control, and returns each outcome to its client.
 pub(super) struct ClientRequests {
@@ -15,11 +21,14 @@ pub(super) struct ClientRequests {
     /// The response channels of the started requests, by request number.
     in_flight: BTreeMap<u64, oneshot::Sender<Outcome>>,
     last_number: u64,
+    /// When the shard last ran.
+    awake_at: Option<Time>,
 }
 
 impl ClientRequests {
     pub(super) fn new(incoming: mpsc::Receiver<CoreRequest>, max_in_flight: usize) -> Self {
-        Self { incoming, queue: AdmissionQueue::new(max_in_flight), in_flight: BTreeMap::new(), last_number: 0 }
+        let queue = AdmissionQueue::new(max_in_flight);
+        Self { incoming, queue, in_flight: BTreeMap::new(), last_number: 0, awake_at: None }
     }
 
     /// Waits for the next request, which must then be passed to [`Self::admit`]. Cancel-safe.
@@ -29,6 +38,7 @@ impl ClientRequests {
 
     /// Starts a request by adding it to `inputs`, or queues or sheds it.
     pub(super) fn admit(&mut self, request: CoreRequest, now: Time, inputs: &mut Vec<Input>) {
+        self.hold_after_suspension(now);
         // A watch spends its time waiting. It must not occupy a slot or count toward the typical latency.
         if matches!(request.0, ClientRequest::Changes(_)) {
             self.submit(request, inputs);
@@ -39,6 +49,7 @@ impl ClientRequests {
 
     /// Starts up to `max_queued` queued requests, then admits all newly arrived ones.
     pub(super) fn admit_ready(&mut self, max_queued: usize, now: Time, inputs: &mut Vec<Input>) {
+        self.hold_after_suspension(now);
         self.queue.advance(now);
         for _ in 0..max_queued {
             let Some(request) = self.queue.next(now) else { break };
@@ -48,6 +59,20 @@ impl ClientRequests {
         while let Ok(request) = self.incoming.try_recv() {
             self.admit(request, now, inputs);
         }
+    }
+
+    /// Delays requests if the process was suspended for so long that the peers have closed its connections. The view
+    /// still shows those peers as up, so a request that started now would fail.
+    fn hold_after_suspension(&mut self, now: Time) {
+        if self.awake_at.replace(now).is_some_and(|before| now.since(before) >= IDLE_TIMEOUT) {
+            self.queue.hold(now + RECONNECT_TIME);
+        }
+    }
+
+    /// Returns the latest time at which to call [`Self::admit_ready`]. Regular calls distinguish an idle shard from a
+    /// suspended process.
+    pub(super) fn deadline(&self) -> Time {
+        self.queue.deadline().min(self.awake_at.map_or(Time::NEVER, |awake_at| awake_at + KEEP_ALIVE))
     }
 
     fn start(&mut self, request: CoreRequest, now: Time, inputs: &mut Vec<Input>) {
@@ -89,5 +114,38 @@ impl ClientRequests {
             let _ = client.send(Outcome::Failed(Failure::NotReady));
         }
         self.in_flight.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Key;
+    use crate::replication::{Command, Operation, Options};
+
+    fn get() -> (CoreRequest, oneshot::Receiver<Outcome>) {
+        let command = Command { key: Key::new("k").unwrap(), operation: Operation::Get, options: Options::default() };
+        let (client, outcome) = oneshot::channel();
+        ((ClientRequest::Command(command), client), outcome)
+    }
+
+    #[test]
+    fn request_waits_after_a_suspension_but_not_after_an_idle_period() {
+        let (mut clients, mut inputs) = (ClientRequests::new(mpsc::channel(1).1, 8), Vec::new());
+        let mut now = Time(0);
+        while now.since(Time(0)) < 3 * IDLE_TIMEOUT {
+            clients.admit_ready(8, now, &mut inputs);
+            now = clients.deadline();
+        }
+        clients.admit(get().0, now, &mut inputs);
+        assert_eq!(inputs.len(), 1);
+
+        let (resumed, (request, _outcome)) = (now + IDLE_TIMEOUT, get());
+        clients.admit(request, resumed, &mut inputs);
+        clients.admit_ready(8, resumed, &mut inputs);
+        assert_eq!((inputs.len(), clients.queue().is_ready()), (1, false));
+        assert_eq!(clients.deadline(), resumed + RECONNECT_TIME);
+        clients.admit_ready(8, resumed + RECONNECT_TIME, &mut inputs);
+        assert_eq!(inputs.len(), 2);
     }
 }

@@ -186,7 +186,7 @@ impl ShardDriver {
 
     /// Returns the next deadline of the core or the admission queue.
     fn deadline(&self) -> Instant {
-        let Time(micros) = self.node.deadline().min(self.clients.queue().deadline());
+        let Time(micros) = self.node.deadline().min(self.clients.deadline());
         self.context.started + Duration::from_micros(micros)
     }
 
