@@ -50,14 +50,7 @@ fn control(layout: &Arc<Layout>, node: u64) -> Control {
 
 impl Pair {
     fn new() -> Self {
-        let node = |id: u64| LayoutNode {
-            id: NodeId(id),
-            name: format!("n{id}"),
-            zone: String::new(),
-            capacity: 1,
-            address: format!("n{id}:1"),
-            membership_address: address(id),
-        };
+        let node = |id| LayoutNode { membership_address: address(id), ..LayoutNode::numbered(id) };
         let nodes = vec![node(1), node(2)];
         let layout = Arc::new(Layout::first(CLUSTER, Partitioning::new(4).unwrap(), 2, nodes).unwrap());
         let controls = [1, 2].map(|node| (address(node), control(&layout, node))).into();

@@ -181,15 +181,8 @@ mod tests {
     use crate::ring::{LayoutNode, Partitioning};
 
     fn layout(nodes: u64) -> Arc<Layout> {
-        let node = |id: u64| LayoutNode {
-            id: NodeId(id),
-            name: format!("n{id}"),
-            zone: String::new(),
-            capacity: 1,
-            address: String::new(),
-            membership_address: String::new(),
-        };
-        Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 3, (1..=nodes).map(node).collect()).unwrap().into()
+        let nodes = (1..=nodes).map(LayoutNode::numbered).collect();
+        Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 3, nodes).unwrap().into()
     }
 
     fn page(keys: &[&str], through: Option<&str>) -> KeyPage {

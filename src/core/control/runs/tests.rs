@@ -35,14 +35,7 @@ struct Cluster {
 impl Cluster {
     /// Creates a cluster in which no node has run yet.
     fn stopped() -> Self {
-        let node = |id: NodeId| LayoutNode {
-            id,
-            name: id.to_string(),
-            zone: String::new(),
-            capacity: 1,
-            address: format!("{id}:1"),
-            membership_address: format!("{id}:2"),
-        };
+        let node = |NodeId(id)| LayoutNode::numbered(id);
         let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 3, [A, B, C].map(node).into());
         let single = LiveLayouts::single(Arc::new(layout.unwrap()));
         // The tracker waits for this mark after a rollback, and ignores it otherwise.

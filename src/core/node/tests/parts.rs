@@ -13,15 +13,7 @@ use std::sync::Arc;
 const SHARDS: usize = 2;
 
 fn parts() -> Vec<Node> {
-    let node = LayoutNode {
-        id: NodeId(1),
-        name: "a".into(),
-        zone: String::new(),
-        capacity: 1,
-        address: "127.0.0.1:1".into(),
-        membership_address: "127.0.0.1:2".into(),
-    };
-    let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![node]).unwrap();
+    let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![LayoutNode::numbered(1)]).unwrap();
     let view = Arc::new(View {
         me: NodeId(1),
         namespaces: Arc::default(),

@@ -99,7 +99,7 @@ impl Scene {
 
     /// Like [`Scene::with_shards`], with `partitions` partitions.
     pub(super) fn new(partitions: u32, shards: &[usize]) -> Self {
-        let nodes = (1..=shards.len() as u64).map(layout_node).collect();
+        let nodes = (1..=shards.len() as u64).map(LayoutNode::numbered).collect();
         let layout = Layout::first(ClusterId(1), Partitioning::new(partitions).unwrap(), 3, nodes).unwrap();
         let mut scene = Self {
             layout: Arc::new(layout),
@@ -739,17 +739,6 @@ fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTabl
 
 fn place(number: u32) -> RecordLocation {
     RecordLocation { segment: SEGMENT, offset: number * 8, length: 104 }
-}
-
-fn layout_node(id: u64) -> LayoutNode {
-    LayoutNode {
-        id: NodeId(id),
-        name: format!("n{id}"),
-        zone: "z".into(),
-        capacity: 1,
-        address: format!("n{id}:7400"),
-        membership_address: format!("n{id}:7401"),
-    }
 }
 
 pub(super) fn get(key: &'static str) -> Command {

@@ -23,14 +23,7 @@ struct Harness {
 }
 
 fn nodes(count: u64) -> Vec<LayoutNode> {
-    let node = |id| LayoutNode {
-        id: NodeId(id),
-        name: format!("n{id}"),
-        zone: format!("z{id}"),
-        capacity: 1,
-        address: format!("n{id}:7400"),
-        membership_address: format!("n{id}:7401"),
-    };
+    let node = |id| LayoutNode { zone: format!("z{id}"), ..LayoutNode::numbered(id) };
     (1..=count).map(node).collect()
 }
 

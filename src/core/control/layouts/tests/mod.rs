@@ -15,25 +15,14 @@ use crate::replication::{LayoutMessage, LayoutTracker};
 use crate::ring::{Layout, LayoutNode, Partitioning};
 use std::sync::Arc;
 
-fn node(id: u64) -> LayoutNode {
-    LayoutNode {
-        id: NodeId(id),
-        name: format!("n{id}"),
-        zone: String::new(),
-        capacity: 1,
-        address: format!("n{id}:1"),
-        membership_address: format!("n{id}:2"),
-    }
-}
-
 fn first(ids: &[u64]) -> Arc<Layout> {
-    let nodes = ids.iter().map(|id| node(*id)).collect();
+    let nodes = ids.iter().copied().map(LayoutNode::numbered).collect();
     Arc::new(Layout::first(ClusterId(7), Partitioning::new(2).unwrap(), 2, nodes).unwrap())
 }
 
 /// Returns the successor of `layout` with these nodes.
 fn next(layout: &Layout, ids: &[u64]) -> Arc<Layout> {
-    Arc::new(layout.change(ids.iter().map(|id| node(*id)).collect(), 2).unwrap())
+    Arc::new(layout.change(ids.iter().copied().map(LayoutNode::numbered).collect(), 2).unwrap())
 }
 
 /// One replicator whose disk writes complete when the test decides.

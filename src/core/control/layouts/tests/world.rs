@@ -1,14 +1,14 @@
 //! A simulated cluster of layout replicators, with a network that drops, duplicates and reorders messages, crashes
 //! during disk writes, and slow shards. Invariants are checked after every step without relying on the trackers.
 
-use super::{first, node};
+use super::first;
 use crate::base::{NodeId, Now, Random, Time, WallTime};
 use crate::control::layouts::{
     ApplyError, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator, LayoutState,
     LayoutTimings, LiveLayouts,
 };
 use crate::replication::LayoutMessage;
-use crate::ring::Layout;
+use crate::ring::{Layout, LayoutNode};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -552,7 +552,7 @@ impl World {
             self.hosts.keys().copied().filter(usable).filter(|id| newest.node(*id).is_none()).collect();
         if self.random.chance(0.6) {
             let new = self.random.pick(&outside)?;
-            nodes.push(node(new.0));
+            nodes.push(LayoutNode::numbered(new.0));
         }
         if nodes.len() > 3 && self.random.chance(0.6) {
             nodes.remove(self.random.below(nodes.len() as u64) as usize);
