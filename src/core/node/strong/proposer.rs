@@ -299,7 +299,7 @@ impl Proposer {
             // from all owners (generation rule).
             let may_start = current.is_none() && layouts.oldest().strong_generation() != Some(generation);
             let has_all = owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner));
-            let is_lost = in_memory && may_rebuild(highest.as_deref(), &voters, generation);
+            let is_lost = in_memory && may_rebuild(highest.as_deref(), &voters, layouts, self.partition);
             if let Some(stored) = all_stored.as_ref().filter(|_| (may_start || is_lost) && has_all) {
                 // An owner may have stored a write after its promise, and a later promise may have a register that has
                 // dropped that write. It would count as lost, so ask again now that no earlier register can be accepted.

@@ -53,13 +53,21 @@ pub(super) fn has_lasting_voter_id(layouts: &LiveLayouts, partition: PartitionId
 /// Returns whether an in-memory cluster replaces a register that has no quorum among `voters`, the current voter ids of
 /// all owners (rebuild rule). `highest` is the highest register that any owner has.
 ///
-/// If no voter is left, there is nothing to wait for. If all owners were voters and half are left, those know every
-/// chosen write. Otherwise an operator must accept that the remaining voters may have outdated values.
-pub(super) fn may_rebuild(highest: Option<&Register>, voters: &Voters, generation: u64) -> bool {
+/// If no voter is left, there is nothing to wait for. If all owners in this generation's layouts were voters and half
+/// are left, those know every chosen write. Otherwise an operator must accept that the remaining voters may have
+/// outdated values.
+pub(super) fn may_rebuild(
+    highest: Option<&Register>,
+    voters: &Voters,
+    layouts: &LiveLayouts,
+    partition: PartitionId,
+) -> bool {
+    let generation = layouts.newest().strong_generation();
+    let current = || layouts.versions.iter().filter(|layout| layout.strong_generation() == generation);
+    let owners = voters.keys().filter(|node| current().any(|layout| layout.is_primary(partition, **node))).count();
     highest.is_none_or(|Register { head, .. }| {
         let left = head.voters.iter().filter(|(node, voter)| voters.get(node) == Some(voter)).count();
-        head.generation() <= generation
-            && (left == 0 || (2 * left == voters.len() && head.voters.len() == voters.len()))
+        Some(head.generation()) <= generation && (left == 0 || (2 * left == owners && head.voters.len() == owners))
     })
 }
 
@@ -100,4 +108,40 @@ pub(super) fn first_register(
         register.pending.extend(key.map(|key| (key, PendingWrite { change: None, dots: lost })));
     }
     register
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{ClusterId, KeyPrefix};
+    use crate::ring::{Layout, LayoutNode};
+    use std::sync::Arc;
+
+    const PARTITION: PartitionId = PartitionId(0);
+
+    fn nodes(ids: [u64; 2]) -> Vec<LayoutNode> {
+        ids.map(LayoutNode::numbered).into()
+    }
+
+    fn voters(ids: &[(u64, u64)]) -> Voters {
+        ids.iter().map(|(node, voter)| (NodeId(*node), VoterId(*voter))).collect()
+    }
+
+    /// A forced recovery uses the last slot for a live layout, so a second one could not repair the register.
+    #[test]
+    fn one_of_two_voters_rebuilds_during_a_change_only_after_a_forced_recovery() {
+        let first = Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 2, nodes([1, 2])).unwrap();
+        let before = first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap();
+        let changed = before.change(nodes([1, 3]), 2).unwrap();
+        let recovered = changed.with_forced_recovery(1_000).unwrap();
+        let versions = [before, changed, recovered].map(Arc::new);
+        let may_rebuild_in = |versions: &[Arc<Layout>], generation| {
+            let layouts = LiveLayouts { versions: versions.to_vec(), ..LiveLayouts::single(Arc::clone(&versions[0])) };
+            let mut register = Register::default();
+            (register.head.voters, register.head.stamp.ballot.generation) = (voters(&[(1, 10), (3, 30)]), generation);
+            may_rebuild(Some(&register), &voters(&[(1, 10), (2, 20), (3, 31)]), &layouts, PARTITION)
+        };
+        assert!(!may_rebuild_in(&versions[..2], 0), "node 2 may have been a voter of a later register");
+        assert!(may_rebuild_in(&versions, 1_000));
+    }
 }
