@@ -19,6 +19,9 @@ pub(crate) struct ListArgs {
     /// Maximum number of keys to print
     #[arg(long)]
     pub(super) limit: Option<usize>,
+    /// Read quorum: 1..N, one, quorum or all [default: that of the node]
+    #[arg(long)]
+    pub(super) r: Option<String>,
     /// Print one JSON object per key, with its size, content type, modification time and sibling count
     #[arg(long)]
     pub(super) json: bool,
@@ -47,7 +50,8 @@ pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<
         Ok(session) => session,
         Err(error) => return failed(&mut output, &error),
     };
-    let mut pages = Pages::new(&session, &args.range, &[]);
+    let quorum = args.r.as_deref().map(|r| ("r", r));
+    let mut pages = Pages::new(&session, &args.range, quorum.as_slice());
     while left > 0 {
         let items = match pages.next(left).await {
             Ok(Some(items)) => items,

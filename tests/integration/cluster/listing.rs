@@ -119,6 +119,8 @@ fn listing_tolerates_a_dead_node_unless_it_needs_all_replicas() {
     }
     let of_all = send(Request::raw(Method::GET, "/kv").query("prefix", "k/").query("r", "all"));
     assert_eq!(of_all.status, 503, "{:?}", of_all.json());
+    assert_eq!(listed(&cluster, 0, &["k/", "--r", "2"]), keys);
+    assert_eq!(run(&cluster, 0, &["list", "--r", "4"], b"").status.code(), Some(3));
 }
 
 #[test]
