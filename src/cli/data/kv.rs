@@ -57,7 +57,7 @@ pub struct Target {
     /// Server-side request timeout, e.g. 500ms or 2s
     #[arg(long)]
     pub timeout: Option<String>,
-    /// Print one line of JSON with the status, context, acknowledgements, and the value or error
+    /// Print one line of JSON with the status, context or revision, acknowledgements, and the value or error
     #[arg(long)]
     pub json: bool,
 }
@@ -381,8 +381,10 @@ fn as_json(response: &Response) -> Value {
     for (name, header) in headers {
         fields.extend(response.header(header).map(|text| (name.to_owned(), text.into())));
     }
-    let siblings = response.header("dunlin-siblings").and_then(|count| count.parse::<u64>().ok());
-    fields.extend(siblings.map(|count| ("siblings".to_owned(), count.into())));
+    for (name, header) in [("siblings", "dunlin-siblings"), ("revision", "dunlin-revision")] {
+        let number = response.header(header).and_then(|number| number.parse::<u64>().ok());
+        fields.extend(number.map(|number| (name.to_owned(), number.into())));
+    }
     if response.status.is_client_error() || response.status.is_server_error() {
         fields.remove("content_type");
         fields.insert("problem".into(), response.json().unwrap_or_default());
@@ -454,6 +456,13 @@ mod tests {
         assert_eq!(response(ok, b"\xff")["value_b64"], "/w==");
         assert_eq!(response(created, b""), serde_json::json!({"status": 201, "context": "abc"}));
         assert_eq!(response(StatusCode::CONFLICT, b"{\"code\":\"siblings\"}")["problem"]["code"], "siblings");
+    }
+
+    #[test]
+    fn json_output_contains_the_revision_of_a_strong_key() {
+        let headers = HeaderMap::from_iter([("dunlin-revision".parse().unwrap(), "7".parse().unwrap())]);
+        let written = Response { status: StatusCode::CREATED, headers, body: Bytes::new() };
+        assert_eq!(as_json(&written), json!({"status": 201, "revision": 7}));
     }
 
     #[test]
