@@ -92,6 +92,11 @@ pub(super) struct Restore {
 
 impl Backup {
     pub(super) fn run(&self) -> Result<(), Failure> {
+        if self.to.as_os_str() == "-" {
+            return Err(Failure::usage(
+                "a backup cannot be written to standard output; pass a path to --to, or use `dunlin export`",
+            ));
+        }
         if let Some(data) = &self.dir {
             return node::back_up_node(data, &self.to, self.format);
         }

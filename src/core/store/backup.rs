@@ -60,7 +60,9 @@ pub enum BackupError {
     #[error("the target directory is not empty")]
     NotEmpty,
     /// The source's manifest is missing or corrupt.
-    #[error("the source has no valid manifest; start a node on it to run recovery, then retry")]
+    #[error(
+        "the source has no valid manifest; if it is a data directory, start a node on it to run recovery, then retry"
+    )]
     NoStore,
     /// The source has a poison marker, left by a failed write or an interrupted repair.
     #[error("the source is poisoned by an earlier disk failure; start a node on it to run recovery, then retry")]

@@ -16,7 +16,7 @@ const READABLE_BY_OTHERS: u32 = 0o044;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncryptionKeyError {
     /// A key file cannot be read.
-    #[error("storage.encryption_key_file: cannot read {}: {detail}", file.display())]
+    #[error("cannot read the encryption key file {}: {detail}", file.display())]
     Unreadable {
         /// The file's path.
         file: PathBuf,
@@ -24,7 +24,7 @@ pub enum EncryptionKeyError {
         detail: String,
     },
     /// A file does not contain a valid key.
-    #[error("storage.encryption_key_file: {} does not contain a key; expected 32 random bytes (not text) or 64 \
+    #[error("the encryption key file {} does not contain a key; expected 32 random bytes (not text) or 64 \
      hexadecimal digits", .0.display())]
     BadFile(PathBuf),
     /// The environment variable is malformed. Its value is secret and is left out of the message.

@@ -25,6 +25,7 @@ fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
     );
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     fails(&[&["backup", "--to", &file], &root[..]].concat(), "the file exists");
+    fails(&[&["backup", "--to", "-"], &root[..]].concat(), "cannot be written to standard output");
     a.wait_for_log("/admin/credentials");
     let expected = contents(&root);
     drop((a, b, c));
