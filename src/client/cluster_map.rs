@@ -55,17 +55,18 @@ struct NodeIdentity {
     name: String,
 }
 
+/// A member in the response to `GET /cluster`.
 #[derive(Deserialize)]
-struct Member {
-    id: String,
-    name: String,
-    state: String,
-    addresses: Addresses,
+pub(crate) struct Member {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) state: String,
+    pub(crate) addresses: Addresses,
 }
 
 #[derive(Deserialize)]
-struct Addresses {
-    http: String,
+pub(crate) struct Addresses {
+    pub(crate) http: String,
 }
 
 impl ClusterMap {

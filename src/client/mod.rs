@@ -24,6 +24,8 @@ mod watch;
 
 pub use crate::filter::Operator;
 pub use cluster::{Cluster, RetryPolicy};
+#[cfg(feature = "runtime")]
+pub(crate) use cluster_map::Member;
 pub use connection::{
     Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, ResponseBody,
 };

@@ -5,7 +5,7 @@ use super::sharding::{ShardNode, ShardingFile, normalized};
 use crate::base::NodeId;
 use crate::cli::process::exit::Failure;
 use crate::cli::remote::admin::AdminArgs;
-use crate::client::Method;
+use crate::client::{Member, Method};
 use crate::ring::ReplicaGroup;
 use crate::runtime::cluster::layout_service::{ChangeRequest, ShardRequest};
 use serde::Deserialize;
@@ -27,19 +27,6 @@ pub(crate) struct Shards {
 #[derive(Deserialize)]
 pub(super) struct Members {
     members: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-struct Member {
-    id: String,
-    name: String,
-    state: String,
-    addresses: Addresses,
-}
-
-#[derive(Deserialize)]
-struct Addresses {
-    http: String,
 }
 
 impl Shards {
