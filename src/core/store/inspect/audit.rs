@@ -245,8 +245,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         Ok(())
     }
 
-    /// Compares the checkpoint with the replayed state, if every sealed record is still present. Counters are checked
-    /// separately, against the clocks.
+    /// Compares the checkpoint with the replayed state, if every sealed record is still present.
     fn compare_checkpoint(&mut self, checkpoint: &MetaState) {
         let records: u64 = self.plan.sealed.segments.iter().map(|sealed| sealed.records).sum();
         let Some(replayed) = self.replayed.take().filter(|_| records == self.plan.sealed.through.0) else { return };
