@@ -168,6 +168,8 @@ pub struct RunConfig {
     pub operations: usize,
     /// The maximum pause between two requests of a client.
     pub think_time: Duration,
+    /// Whether every write is a compare-and-set with the newest token that any client has for the key.
+    pub racing: bool,
     /// Share of the requests that use strict quorums.
     pub strict: f64,
     /// Share of the writes that have no token.
@@ -250,6 +252,7 @@ impl RunConfig {
             replicas,
             max_replicas: replicas,
             replica_groups: false,
+            racing: false,
             listings: 0.0,
             watchers: 0,
             // Differs from `NONE`, so that the run does not count as fault-free and requests may fail.
@@ -285,6 +288,7 @@ impl RunConfig {
             clients: pick(random, &[1, 2, 3, 5, 8, 12]),
             operations: pick(random, &[100, 200, 300, 400]),
             think_time: Duration::from_millis(pick(random, &[20, 100, 500, 2_000])),
+            racing: false,
             strict: pick(random, &[0.0, 0.3, 1.0, 1.0]),
             plain: pick(random, &[0.0, 0.0, 0.1, 0.5, 1.0]),
             deletes: pick(random, &[0.0, 0.1, 0.3, 0.6]),
@@ -337,7 +341,17 @@ impl RunConfig {
         config.draw_memory(&mut fork.fork());
         config.draw_replica_groups(&mut fork.fork());
         config.draw_chunked(&mut fork.fork());
+        config.draw_racing(&mut fork.fork());
         config
+    }
+
+    /// Makes the clients race in half of the runs without faults. Only such runs check that racing conditional writes
+    /// have one winner.
+    fn draw_racing(&mut self, random: &mut Random) {
+        self.racing = self.is_fault_free() && random.chance(0.5);
+        if self.racing {
+            (self.clients, self.think_time) = (self.clients.max(5), Duration::from_millis(2));
+        }
     }
 
     /// Enables compaction in half of the runs, with segments that are small enough to be compacted.

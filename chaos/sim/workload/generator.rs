@@ -258,7 +258,11 @@ impl Workload {
 
     fn write(&mut self, pending: &mut PendingRequest) -> Operation {
         let kind = if self.random.chance(self.config.deletes) { WriteKind::Delete } else { WriteKind::Put };
-        let token = if self.random.chance(self.config.plain) { None } else { Some(self.draw_token(pending)) };
+        let token = if self.config.racing {
+            self.shared.get(&pending.key).and_then(VecDeque::back).cloned()
+        } else {
+            (!self.random.chance(self.config.plain)).then(|| self.draw_token(pending))
+        };
         let ttl_ms = if kind == WriteKind::Put { self.draw_ttl() } else { None };
         let content = self.begin(pending, kind, token.as_ref(), ttl_ms);
         let condition = self.draw_condition(token.as_ref());
@@ -307,6 +311,10 @@ impl Workload {
     }
 
     fn draw_condition(&mut self, token: Option<&Token>) -> Condition {
+        if self.config.racing {
+            let present = token.filter(|token| !token.live.is_empty());
+            return present.map_or(Condition::Absent, |token| Condition::LiveHashIn(vec![token.live_hash]));
+        }
         if !self.random.chance(if self.config.is_fault_free() { CONDITIONAL_WITHOUT_FAULTS } else { CONDITIONAL }) {
             return Condition::Always;
         }
