@@ -12,7 +12,7 @@ const VERIFIED_RESTARTS: f64 = 0.3;
 
 /// Corrupts files of `node`. Returns `false` if nothing was corrupted.
 pub(super) fn inject(world: &mut World, node: usize) -> bool {
-    if !may_lose_disk(world) {
+    if !may_lose_disk(world, node) {
         return false;
     }
     let scrubs = world.cx.config().scrub.is_some();

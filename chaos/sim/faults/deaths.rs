@@ -6,7 +6,7 @@ use crate::machine::Arming;
 use crate::node::{Death, Nodes, SimNode};
 use crate::world::World;
 use dunlin_core::base::NodeId;
-use dunlin_core::control::{LiveLayouts, MAX_LIVE_LAYOUTS};
+use dunlin_core::control::{LiveLayouts, MAX_LIVE_LAYOUTS, StoreCheck};
 use dunlin_core::ring::{Layout, LayoutNode};
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub(super) fn maybe_kill_node(world: &mut World) {
     if !world.cx.stream(Stream::Layout).chance(DEATHS) || !may_lose_node(world) {
         return;
     }
-    let Some(node) = world.cx.stream(Stream::Layout).pick(&world.nodes.living()).copied() else { return };
+    let victim = world.cx.stream(Stream::Layout).pick(&world.nodes.living()).copied();
+    let Some(node) = victim.filter(|node| may_lose_votes(world, *node)) else { return };
     world.monitor.node_died(world.nodes[node].id());
     world.record_disk_loss();
     world.kill(node);
@@ -48,18 +49,19 @@ fn may_lose_node(world: &mut World) -> bool {
     let dead: Vec<NodeId> = nodes.iter().filter(|node| node.death().is_some()).map(SimNode::id).collect();
     let dead_have_left = nodes.views().all(|(_, view)| dead.iter().all(|id| !view.layouts.members().contains(id)));
     dead_have_left
-        && may_lose_votes(world)
         && living.len() > world.cx.config().replicas
         && nodes.disk_losses() < MAX_DISK_LOSSES
         && living.into_iter().all(|node| world.nodes[node].update_scrubbed() && is_healthy(&world.nodes[node]))
 }
 
-/// Returns whether the node is running, is not about to fail a sync, and has all partitions that reads expect of it.
+/// Returns whether the node is running, is not about to fail a sync, has passed the rollback check, and has its votes
+/// and all partitions that reads expect of it.
 fn is_healthy(node: &SimNode) -> bool {
     let Some((process, view)) = node.process().zip(node.view()) else { return false };
     let layout = view.layout();
     let mut owned = layout.partitioning.all().filter(|partition| layout.is_primary(*partition, node.id()));
     node.arming() == Arming::Safe
+        && view.store_check == StoreCheck::Confirmed
         && process.has_all_votes()
         && owned.all(|partition| process.replica_state(partition).is_some_and(|replica| replica.complete))
 }

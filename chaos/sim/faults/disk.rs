@@ -39,7 +39,7 @@ fn set_temporary_faults(world: &mut World, node: usize, faults: DiskFaults, max_
 ///
 /// The node must treat its disk as corrupt after the failure, so the oracle counts a disk loss when it occurs.
 pub(super) fn fail_sync(world: &mut World, node: usize) -> bool {
-    if !may_lose_disk(world) {
+    if !may_lose_disk(world, node) {
         return false;
     }
     world.nodes.count_disk_losses(1);

@@ -48,7 +48,7 @@ impl DiskLossInjector {
     /// Replaces the disk of `node` with an empty one or with its last backup. Returns `false` if the cluster cannot
     /// tolerate the loss now.
     pub(super) fn inject(&mut self, world: &mut World, node: usize) -> bool {
-        if !may_lose_disk(world) || world.nodes[node].death().is_some() {
+        if !may_lose_disk(world, node) || world.nodes[node].death().is_some() {
             return false;
         }
         if world.cx.config().actor_gc_requests.is_some()
@@ -72,31 +72,32 @@ impl DiskLossInjector {
     }
 }
 
-/// Returns whether the cluster can repair one more lost disk.
+/// Returns whether the cluster can repair the loss of the disk of `target`.
 ///
 /// That requires three replicas, and that every living node is running, complete, free of undetected corruption, and
 /// not about to fail a sync.
-pub(super) fn may_lose_disk(world: &mut World) -> bool {
+pub(super) fn may_lose_disk(world: &mut World, target: usize) -> bool {
     let living = world.nodes.living();
     living.iter().all(|node| world.nodes[*node].update_scrubbed())
         && living.iter().all(|node| world.nodes[*node].arming() == Arming::Safe)
         && living.iter().all(|node| world.nodes[*node].is_complete())
         && world.cx.config().replicas >= 3
         && world.nodes.disk_losses() < MAX_DISK_LOSSES
-        && may_lose_votes(world)
+        && may_lose_votes(world, target)
 }
 
-/// Returns whether one more node may lose its votes on strong keys. Two overlapping losses need a forced recovery.
+/// Returns whether `target` may lose its votes on strong keys. Losing half of the votes needs a forced recovery.
 ///
 /// A dead node stays a voter until it has left the layouts. A corrupt record that the scrubber has found to be obsolete
 /// can still cost its node the votes at a later restart. So does a failed sync that the log has not noticed yet.
-pub(super) fn may_lose_votes(world: &World) -> bool {
-    let nodes = &world.nodes;
+pub(super) fn may_lose_votes(world: &World, target: usize) -> bool {
+    let (nodes, config) = (&world.nodes, world.cx.config());
     let is_member = |node: &SimNode| nodes.views().any(|(_, view)| view.layouts.members().contains(&node.id()));
     let is_at_risk =
         |node: &SimNode| if node.death().is_some() { is_member(node) } else { node.storage.was_corrupted() };
     let is_failing = |node: &SimNode| node.driver().is_some_and(|driver| driver.job_failed_at().is_some());
-    world.cx.config().strong.is_none() || !nodes.iter().any(|node| is_at_risk(node) || is_failing(node))
+    let others = nodes.iter().filter(|node| node.index() != target && (is_at_risk(node) || is_failing(node))).count();
+    config.strong.is_none() || others == 0 || 2 * (others + 1) < config.replicas
 }
 
 /// Restores every node from its own last backup.

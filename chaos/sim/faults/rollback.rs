@@ -33,7 +33,7 @@ pub(super) fn step(world: &mut World, random: &mut Random) {
     let node = random.below(world.nodes.len() as u64) as usize;
     if random.chance(SNAPSHOTS) {
         take_snapshot(world, node);
-    } else if random.chance(ATTEMPTS) && may_lose_disk(world) && world.nodes[node].death().is_none() {
+    } else if random.chance(ATTEMPTS) && may_lose_disk(world, node) && world.nodes[node].death().is_none() {
         maybe_revert(world, node, random);
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::config::RunConfig;
 use crate::engine::{Phase, Stream};
+use crate::node::SimNode;
 use crate::workload::STRONG_PREFIX;
 use crate::world::World;
 use dunlin_core::base::{KeyPrefix, Time};
@@ -26,12 +27,14 @@ pub(crate) struct StrongOperator {
     restores: usize,
     /// The last time at which faults were active, or no layout change was in progress.
     unstalled_at: Time,
+    /// The total number of process starts when all nodes last had their votes and no layout change was in progress.
+    settled_starts: u64,
 }
 
 impl StrongOperator {
     /// Returns `None` if the run has no strong keys.
     pub(crate) fn new(config: &RunConfig) -> Option<Self> {
-        config.strong.map(|_| Self { base_revision: 0, restores: 0, unstalled_at: Time(0) })
+        config.strong.map(|_| Self { base_revision: 0, restores: 0, unstalled_at: Time(0), settled_starts: 0 })
     }
 
     /// Proposes the next layout at `node` if its newest layout lacks the namespace or a recovery.
@@ -41,10 +44,19 @@ impl StrongOperator {
         let is_needless = world.cx.phase() == Phase::Safety
             && layouts.versions.len() == 1
             && world.cx.stream(Stream::Strong).chance(NEEDLESS_RECOVERIES);
+        let starts = world.nodes.iter().map(SimNode::boot).sum();
+        if world.nodes.views().all(|(_, view)| view.layouts.versions.len() == 1)
+            && world.nodes.iter_mut().all(SimNode::is_complete)
+        {
+            self.settled_starts = starts;
+        }
         // An in-memory cluster must recover without an operator, unless one of two voters restarts during a layout change.
         let (config, now) = (world.cx.config(), world.cx.now());
         let is_in_memory = config.durability == Durability::Memory;
-        let is_stalled = is_in_memory && newest.copies() == 2 && now > self.unstalled_at + STALL_TIME;
+        let is_stalled = is_in_memory
+            && newest.copies() == 2
+            && starts > self.settled_starts
+            && now > self.unstalled_at + STALL_TIME;
         if world.cx.phase() == Phase::Safety || layouts.versions.len() == 1 || is_stalled {
             self.unstalled_at = now;
         }

@@ -15,6 +15,8 @@ pub(crate) struct ControlMonitor {
     known_layouts: KnownLayouts,
     /// Nodes that a durable layout has declared dead since their last permanent failure.
     declared_dead: BTreeSet<NodeId>,
+    /// Nodes that a durable layout has removed.
+    removed: BTreeSet<NodeId>,
 }
 
 /// The reason why a node exits after a [`LayoutEvent::Removed`].
@@ -42,6 +44,8 @@ impl ControlMonitor {
         for layout in state.versions() {
             cx.report(self.known_layouts.check(node, layout.version, layout.hash()));
             self.declared_dead.extend(&layout.dead);
+            self.removed
+                .extend(layout.nodes.iter().map(|node| node.id).filter(|id| state.newest().node(*id).is_none()));
         }
     }
 
@@ -68,12 +72,13 @@ impl ControlMonitor {
 
     fn removal(&self, cx: &mut Context, node: &SimNode) -> Option<Removal> {
         let is_declared = self.declared_dead.contains(&node.id());
+        let is_restored = node.metadata.layouts().is_recovering() || node.metadata.was_rolled_back();
         match node.death() {
             Some(death) if death == Death::Returned || (death == Death::ReturnedUnaware && is_declared) => {
                 cx.count("layout: dead node restarted and was rejected");
                 Some(Removal::DeclaredDead)
             }
-            None if node.metadata.layouts().is_recovering() || node.metadata.was_rolled_back() => {
+            None if is_restored && self.removed.contains(&node.id()) => {
                 cx.count("backup: restored on a node that had left");
                 Some(Removal::RestoredAfterLeaving)
             }

@@ -62,14 +62,14 @@ fn difference(
     replica: &ReplicaState,
     residual_contexts: ResidualContexts,
 ) -> Option<&'static str> {
-    let settled = residual_contexts == ResidualContexts::Forbidden;
+    let has_residuals = first.residual_contexts > 0 || replica.residual_contexts > 0;
     let faults = [
         (!replica.complete, "bootstrap has not finished"),
         (replica.clock_hash != first.clock_hash, "clocks differ"),
         (replica.data_hash != first.data_hash, "data hashes differ"),
         (replica.register_entries > 0, "the register is not empty"),
-        (settled && replica.keys != first.keys, "key counts differ"),
-        (settled && replica.residual_contexts > 0, "residual contexts remain"),
+        (!has_residuals && replica.keys != first.keys, "key counts differ"),
+        (residual_contexts == ResidualContexts::Forbidden && replica.residual_contexts > 0, "residual contexts remain"),
     ];
     faults.into_iter().find(|(wrong, _)| *wrong).map(|(_, name)| name)
 }
@@ -118,6 +118,8 @@ mod tests {
         assert_eq!(check_converged(&[vec![good]], &[0, 3], ResidualContexts::Forbidden).len(), 1);
         let left = ReplicaState { residual_contexts: 1, ..replica() };
         assert_eq!(check_converged(&[vec![left.clone()]], &[0], ResidualContexts::Allowed), []);
+        let extra_key = ReplicaState { keys: 3, ..replica() };
+        assert_eq!(check_converged(&[vec![replica(), extra_key]], &[0], ResidualContexts::Allowed).len(), 1);
         assert_eq!(check_converged(&[vec![left]], &[0], ResidualContexts::Forbidden).len(), 1);
     }
 }
