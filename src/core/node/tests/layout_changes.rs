@@ -1,6 +1,6 @@
 //! Reads, writes and bootstrap while a layout change moves a partition between nodes.
 
-use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, values, written};
+use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, put_sibling, values, written};
 use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::control::{LiveLayouts, TransferMode};
@@ -372,14 +372,23 @@ fn partition_regained_during_its_drop_starts_empty() {
     assert_eq!(change.scene.report(node).data_hash, change.scene.report(a).data_hash);
 }
 
+/// Writes "old" on all replicas, and replaces it with "new" on all but `old`. The writes have contexts, because a merge
+/// of two plain writes would keep the newer one even if its context was lost.
+fn overwrite_without(scene: &mut Scene, old: NodeId, new: NodeId) {
+    let first = written(scene.run(old, put_sibling("k", "old".into())));
+    scene.command(new, put("k", "new").with_context(&first.context));
+    scene.settle_without(&[old]);
+    // Drop the copy that the coordinator sends to a fallback when `old` does not respond.
+    scene.wait(5_000);
+    scene.isolate(new);
+}
+
 /// A replica that has applied a page from a corrupt source no longer has an exact clock.
 #[test]
 fn page_from_a_bootstrapping_source_forces_full_syncs() {
     let mut change = Move::new();
     let ([old, new], corrupted, to) = (change.kept, change.from, change.to);
-    change.scene.run(old, put("k", "old"));
-    change.scene.command(new, put("k", "new"));
-    change.scene.settle_without(&[old]);
+    overwrite_without(&mut change.scene, old, new);
     change.scene.corrupt(corrupted);
     change.settle_both();
     change.scene.wait(5_000_000);
@@ -466,9 +475,7 @@ fn failed_transfer_reports_its_error() {
 fn corrupt_replica_needs_a_full_sync_with_each_source() {
     let mut scene = Scene::of(3);
     let [old, new, corrupted] = scene.primaries();
-    scene.run(old, put("k", "old"));
-    scene.command(new, put("k", "new"));
-    scene.settle_without(&[old]);
+    overwrite_without(&mut scene, old, new);
     scene.corrupt(corrupted);
     for source in [old, new] {
         scene.wait(2_000);
