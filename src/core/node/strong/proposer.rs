@@ -445,8 +445,11 @@ impl Proposer {
         self.store_pending(&next);
         if maintenance == Maintenance::ChangeVoters {
             while let Some((node, response)) = call.next().await {
-                if let StrongResponse::Accepted(voter) = response {
-                    self.responders.insert(node, voter);
+                match response {
+                    StrongResponse::Accepted(voter) => _ = self.responders.insert(node, voter),
+                    // The round is chosen, but this owner can become a voter only under a higher ballot.
+                    StrongResponse::Rejected(promised) => self.highest_ballot = self.highest_ballot.max(promised),
+                    _ => {}
                 }
             }
         }

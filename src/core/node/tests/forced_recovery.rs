@@ -1,8 +1,9 @@
-//! Forced recovery of a register whose quorum is intact.
+//! Recovery of a register whose quorum is intact: forced, or by adding a voter again.
 
 use super::scene::{PARTITION, Packet, Scene, get, put, values};
 use crate::base::{KeyPrefix, NodeId};
 use crate::control::LiveLayouts;
+use crate::register::RegisterBallot;
 use crate::replication::{Message, Step, StrongMessage, StrongRequest};
 use crate::ring::Layout;
 use std::sync::Arc;
@@ -11,7 +12,15 @@ use std::sync::Arc;
 pub(super) fn start_generation(scene: &mut Scene, node: NodeId, before: &Arc<Layout>, after: &Arc<Layout>) {
     let versions = vec![Arc::clone(before), Arc::clone(after)];
     scene.set_layouts(node, LiveLayouts { versions, ..LiveLayouts::single(Arc::clone(before)) });
-    let request = StrongRequest::Propose { partition: PARTITION, step: Step::Enroll, timeout_ms: 1_000 };
+    propose(scene, node, Step::Enroll);
+}
+
+pub(super) fn propose(scene: &mut Scene, node: NodeId, step: Step) {
+    request(scene, node, StrongRequest::Propose { partition: PARTITION, step, timeout_ms: 1_000 });
+}
+
+/// Delivers a request that `node` has sent to itself.
+fn request(scene: &mut Scene, node: NodeId, request: StrongRequest) {
     scene.deliver_packet(Packet { from: node, to: node, message: Message::Strong(StrongMessage::Request(0, request)) });
 }
 
@@ -33,39 +42,63 @@ fn write_that_is_stored_between_two_promises_survives() {
     // The write is chosen. It is so large that the proposer drops it from the register as soon as it is stored.
     let value: &str = "x".repeat(100_000).leak();
     scene.command(a, put("s/key", value));
-    while scene.packets(a, b).is_empty() {
-        assert!(!scene.packets(a, a).is_empty());
-        scene.deliver(a, a);
-    }
-    for node in [a, b, c] {
+    for node in [b, c] {
         scene.deliver(a, node);
-        scene.flush(node);
     }
+    [a, b, c].into_iter().for_each(|node| scene.flush(node));
     scene.deliver(b, a);
     scene.deliver(c, a);
-    let delayed = [scene.lose(a, a), scene.lose(a, b)].concat();
-    scene.lose(a, c);
+    scene.fail_appends(a);
+    let delayed = [scene.lose(a, b), scene.lose(a, c)].concat();
     assert_eq!([a, b, c].map(|node| scene.report(node).register_entries), [1; 3]);
     assert_eq!([a, b, c].map(|node| scene.report(node).keys), [0; 3]);
 
     // Two owners promise, and then store the write. The third accepts a register without it, and then promises.
     let recovered = Arc::new(strong.with_forced_recovery(1_000).unwrap());
     start_generation(&mut scene, b, &strong, &recovered);
-    for node in [a, b] {
-        scene.deliver(b, node);
-        scene.flush(node);
-    }
+    scene.deliver(b, c);
+    [b, c].into_iter().for_each(|node| scene.flush(node));
+    let prepare = scene.lose(b, a);
     delayed.into_iter().for_each(|packet| scene.deliver_packet(packet));
-    for node in [a, b] {
+    for node in [b, c] {
         scene.flush(node);
         scene.deliver(node, a);
     }
-    scene.deliver(a, c);
-    scene.flush(c);
-    assert_eq!((scene.report(c).register_entries, scene.report(c).keys), (0, 0));
+    scene.flush(a);
+    assert_eq!((scene.report(a).register_entries, scene.report(a).keys), (0, 0));
+    prepare.into_iter().for_each(|packet| scene.deliver_packet(packet));
     finish_generation(&mut scene, &recovered);
 
-    let read = scene.command(c, get("s/key"));
-    scene.settle_without(&[a]);
+    let read = scene.command(a, get("s/key"));
+    scene.settle_without(&[c]);
     assert!(values(&scene.outcome(read).unwrap()) == [value], "the write is lost");
+}
+
+#[test]
+fn owner_that_rejects_after_the_quorum_has_accepted_becomes_a_voter() {
+    let mut scene = Scene::of(3);
+    let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
+    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    start_generation(&mut scene, a, &first, &strong);
+    finish_generation(&mut scene, &strong);
+    scene.wipe(c);
+    scene.set_layouts(c, LiveLayouts::single(strong));
+    request(
+        &mut scene,
+        c,
+        StrongRequest::Prepare(PARTITION, RegisterBallot { generation: 0, number: 99, proposer: 1 }),
+    );
+    scene.flush(c);
+    assert_eq!(scene.status(c).missing_votes, 1);
+
+    for _ in 0..10 {
+        propose(&mut scene, a, Step::Enroll);
+        // In each exchange, the proposer has its quorum before `c` gets the request.
+        for node in [a, b, c].repeat(2) {
+            scene.deliver(a, node);
+            scene.flush(node);
+            scene.deliver(node, a);
+        }
+    }
+    assert_eq!(scene.status(c).missing_votes, 0);
 }

@@ -1,16 +1,11 @@
 //! The sweep's handling of abandoned transactions.
 
-use super::forced_recovery::{finish_generation, start_generation};
-use super::scene::{PARTITION, Packet, Scene, get, put, values};
-use crate::base::{KeyPrefix, NodeId};
+use super::forced_recovery::{finish_generation, propose, start_generation};
+use super::scene::{Scene, get, put, values};
+use crate::base::KeyPrefix;
 use crate::register::{Attempt, Branch, KeyUpdate};
-use crate::replication::{Command, Message, Operation, RecordStep, Step, StrongMessage, StrongRequest};
+use crate::replication::{Command, Operation, RecordStep, Step};
 use std::sync::Arc;
-
-fn propose(scene: &mut Scene, node: NodeId, step: Step) {
-    let request = StrongRequest::Propose { partition: PARTITION, step, timeout_ms: 1_000 };
-    scene.deliver_packet(Packet { from: node, to: node, message: Message::Strong(StrongMessage::Request(0, request)) });
-}
 
 #[test]
 fn decision_that_was_not_chosen_does_not_commit() {
