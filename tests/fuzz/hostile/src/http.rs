@@ -1,7 +1,7 @@
 //! Fuzz target: arbitrary bytes sent to the HTTP server.
 
 use super::Target;
-use crate::support::conversation::converse;
+use crate::support::conversation::{converse, converse_again};
 use dunlin::base::Key;
 use dunlin::causal::{DotSet, Token, TokenSecret};
 use httparse::{EMPTY_HEADER, Response, Status};
@@ -83,7 +83,7 @@ fn first(bytes: &[u8], method: Option<&str>) -> (u16, Option<Value>) {
 fn declared(method: &str, path: &str) -> Vec<u16> {
     static DOCUMENT: OnceLock<Value> = OnceLock::new();
     let document = DOCUMENT.get_or_init(|| {
-        let response = converse(b"GET /openapi.json HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").bytes;
+        let response = converse_again(b"GET /openapi.json HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").bytes;
         let body = response.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
         serde_json::from_slice(&response[body..]).unwrap()
     });
