@@ -183,7 +183,7 @@ fn missing_or_wrong_encryption_key_is_rejected_without_modifying_data() {
         (Some(&wrong), None, "no key in storage.encryption_key_file can decrypt data key 1 of this data directory"),
         (Some("0xa1"), None, "expected one or two keys of 64 hexadecimal digits"),
         (None, Some(&short), "does not contain a key; expected 32 random bytes (not text) or 64 hexadecimal digits"),
-        (None, Some(Path::new("/nowhere/key")), "cannot read /nowhere/key: No such file"),
+        (None, Some(Path::new("/nowhere/key")), "cannot read the encryption key file /nowhere/key: No such file"),
         (Some(&right), Some(&short), "use only one of them"),
     ];
     for (variable, file, expected) in refusals {
