@@ -31,7 +31,9 @@ fn lone_restarted_node_serves_anonymous_clients_but_a_wiped_one_does_not() {
     let node = cluster.serve("a", &[]);
     let read = Request::get(b"key").query("r", "1");
     wait_for("the node to serve", || (node.send(read.clone()).body == "value").then_some(()));
-    send(&node, Request::put(b"new", "value").query("w", "1"));
+    // Writes start later than reads, because the node must first make its provisional actor durable.
+    let write = Request::put(b"new", "value").query("w", "1");
+    wait_for("the node to accept a write", || node.send(write.clone()).status.is_success().then_some(()));
     assert!(wiped.send(read).json().unwrap()["detail"].as_str().unwrap().contains("not synchronized users"));
 
     // Recovering from the loss of a majority needs these commands on the survivor.
