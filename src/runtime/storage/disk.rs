@@ -79,6 +79,14 @@ impl RealDisk {
     }
 }
 
+impl Drop for RealDisk {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that another thread is spawning shares the descriptor until it executes. If
+        // unlocking fails, the lock ends then.
+        let _ = rustix::fs::flock(&self.directory, FlockOperation::Unlock);
+    }
+}
+
 impl RealFile {
     fn check<T>(&self, operation: &'static str, result: io::Result<T>) -> Result<T, DiskError> {
         result.map_err(|error| failure(operation, &self.name, &error))
@@ -273,6 +281,17 @@ mod tests {
         fn shared<T: Clone + Send + Sync>() {}
         moves::<crate::store::Log<RealDisk>>();
         shared::<crate::store::Reader<RealDisk>>();
+    }
+
+    #[test]
+    fn directory_lock_ends_although_the_descriptor_is_shared() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(directory.path()).unwrap();
+        disk.lock().unwrap();
+        let _inherited = disk.directory.try_clone().unwrap();
+        assert!(RealDisk::is_locked(directory.path()));
+        drop(disk);
+        assert!(!RealDisk::is_locked(directory.path()));
     }
 
     #[test]
