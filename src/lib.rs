@@ -10,6 +10,8 @@ pub use dunlin_core::{
     base, causal, control, filter, large, membership, node, paxos, policy, register, replication, ring, store,
 };
 
+#[cfg(feature = "client")]
+pub mod api;
 #[cfg(feature = "runtime")]
 pub mod bench;
 #[cfg(feature = "runtime")]

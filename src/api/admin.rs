@@ -2,200 +2,199 @@
 //!
 //! The core crate does not depend on utoipa, so the types here also supply the schemas of the core types that they wrap.
 
+use super::role::Grant;
 use super::timestamp::Timestamp;
-use crate::control::TransferMode;
 use crate::policy::{KeyPrefix, Namespace};
-use crate::ring::{
-    BeforeAfter, ChangePlan, DataAtRisk, FailureImpact, NodePlan, StagedChanges, TransferLink, ZonePlan,
-};
-use crate::runtime::auth::Grant;
-use crate::runtime::cluster::layout_service::transfer_mode_schema;
-use crate::runtime::settings::Consistency;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
+/// The consistency model of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Consistency {
+    /// Writable without a majority. Concurrent writes can become siblings.
+    #[default]
+    Eventual,
+    /// Linearizable, with transactions. Needs a majority of the replicas.
+    Strong,
+}
+
 /// The settings of a namespace.
-#[derive(Debug, Deserialize)]
-pub(crate) struct NamespaceRequest {
-    pub(crate) consistency: Option<Consistency>,
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NamespaceRequest {
+    /// If omitted, it is kept or inherited from a shorter prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<Consistency>,
+    /// All other settings.
     #[serde(flatten)]
-    pub(crate) settings: Namespace,
+    pub settings: Namespace,
 }
 
 /// A prefix with its settings.
-#[derive(Debug, Serialize)]
-pub(crate) struct NamespaceInfo {
-    pub(crate) prefix: KeyPrefix,
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NamespaceInfo {
+    /// The key prefix.
+    pub prefix: KeyPrefix,
     /// Omitted for the default, eventual consistency.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) consistency: Option<Consistency>,
+    pub consistency: Option<Consistency>,
+    /// All other settings.
     #[serde(flatten)]
-    pub(crate) settings: Namespace,
+    pub settings: Namespace,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Namespaces {
-    pub(crate) namespaces: Vec<NamespaceInfo>,
+/// All namespaces.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Namespaces {
+    /// The namespaces, sorted by prefix.
+    pub namespaces: Vec<NamespaceInfo>,
 }
 
+/// A user without the password.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct UserInfo {
-    pub(crate) name: String,
-    pub(crate) grants: Vec<Grant>,
+pub struct UserInfo {
+    /// The user name.
+    pub name: String,
+    /// The permissions.
+    pub grants: Vec<Grant>,
     /// False if the user can authenticate only with a client certificate.
-    pub(crate) has_password: bool,
+    pub has_password: bool,
 }
 
+/// All users.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Users {
-    pub(crate) users: Vec<UserInfo>,
+pub struct Users {
+    /// The users, sorted by name.
+    pub users: Vec<UserInfo>,
 }
 
 /// A bearer token without its secret.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct TokenInfo {
-    pub(crate) id: String,
-    pub(crate) grants: Vec<Grant>,
-    pub(crate) note: String,
-    pub(crate) created_at: Timestamp,
+pub struct TokenInfo {
+    /// The id for later requests.
+    pub id: String,
+    /// The permissions.
+    pub grants: Vec<Grant>,
+    /// A description of the token's purpose.
+    pub note: String,
+    /// When the token was created.
+    pub created_at: Timestamp,
+    /// The expiry time, if there is one.
     #[schema(required)]
-    pub(crate) expires_at: Option<Timestamp>,
+    pub expires_at: Option<Timestamp>,
 }
 
+/// All bearer tokens.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Tokens {
-    pub(crate) tokens: Vec<TokenInfo>,
+pub struct Tokens {
+    /// The tokens, sorted by id.
+    pub tokens: Vec<TokenInfo>,
 }
 
-#[derive(Debug, Deserialize, ToSchema)]
+/// The start of a restore.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RestoreRequest {
+pub struct RestoreRequest {
     /// The id of the backup.
-    pub(crate) backup: String,
+    pub backup: String,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct RestoreStatus {
+/// The restore in progress.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RestoreStatus {
     /// The id of the backup, or null if no restore is in progress.
     #[schema(required)]
-    pub(crate) backup: Option<String>,
+    pub backup: Option<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Staged {
-    /// The changes that are staged on this node.
-    #[schema(required, value_type = Option<Object>)]
-    pub(crate) staged: Option<StagedChanges>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Applied {
-    /// The version of the new layout.
-    pub(crate) layout_version: u64,
-}
-
-#[derive(Debug, Deserialize, ToSchema)]
+/// The confirmation of a forced recovery.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RecoveryRequest {
+pub struct RecoveryRequest {
     /// Must be true.
-    pub(crate) accept_data_loss: bool,
+    pub accept_data_loss: bool,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Recovered {
+/// A completed forced recovery.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Recovered {
     /// All later writes have a higher revision.
-    pub(crate) base_revision: u64,
+    pub base_revision: u64,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Transfers {
-    #[schema(schema_with = transfer_mode_schema)]
-    pub(crate) transfers: TransferMode,
+/// The settings of a user. An omitted field keeps its current value.
+#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserRequest {
+    /// The new password. A user without a password can authenticate only with a client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(min_length = 1, max_length = 1024)]
+    pub password: Option<String>,
+    /// The user's permissions. Required for a new user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grants: Option<Vec<Grant>>,
 }
 
-/// The effect of applying the staged layout changes.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Plan {
-    version: Change,
-    partitions: u32,
-    /// The configured replication factor.
-    replicas: Change,
-    /// The actual number of copies, which is lower than `replicas` if there are too few nodes.
-    copies: Change,
-    /// The minimum number of zones that the copies of a partition span.
-    spread: Change,
-    /// The number of partition copies to transfer.
-    moves: usize,
-    /// Estimated transfer size.
-    #[schema(required)]
-    bytes: Option<u64>,
-    /// Estimated transfer time.
-    #[schema(required)]
-    seconds: Option<u64>,
-    #[schema(value_type = Vec<Object>)]
-    nodes: Vec<NodePlan>,
-    #[schema(value_type = Vec<Object>)]
-    zones: Vec<ZonePlan>,
-    /// The transfers between each pair of nodes.
-    #[schema(value_type = Vec<Object>)]
-    links: Vec<TransferLink>,
-    /// The partitions that may lose data because of the nodes declared dead.
-    #[schema(value_type = Object)]
-    risk: DataAtRisk,
-    /// Unreachable nodes that block the change until they return or are declared dead.
-    waits_for: Vec<String>,
-    /// The partitions that cannot be read or written even if no further node fails.
-    #[schema(value_type = Object)]
-    stopped: FailureImpact,
-}
-
-/// A number before and after a layout change.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = BeforeAfter)]
-pub(crate) struct Change {
-    before: u64,
-    after: u64,
-}
-
-impl From<ChangePlan> for Plan {
-    fn from(plan: ChangePlan) -> Plan {
-        let ChangePlan {
-            version,
-            partitions,
-            replicas,
-            copies,
-            spread,
-            moves,
-            bytes,
-            seconds,
-            nodes,
-            zones,
-            links,
-            risk,
-            waits_for,
-            stopped,
-        } = plan;
-        let version = Change { before: version.before, after: version.after };
-        let [replicas, copies, spread] = [replicas, copies, spread]
-            .map(|BeforeAfter { before, after }| Change { before: before as u64, after: after as u64 });
-        Plan {
-            version,
-            partitions,
-            replicas,
-            copies,
-            spread,
-            moves,
-            bytes,
-            seconds,
-            nodes,
-            zones,
-            links,
-            risk,
-            waits_for,
-            stopped,
-        }
+impl UserRequest {
+    /// Returns a copy for logging, with the password replaced by `...`.
+    pub fn redacted(&self) -> UserRequest {
+        UserRequest { password: self.password.as_ref().map(|_| "...".into()), grants: self.grants.clone() }
     }
+}
+
+/// The settings of a new token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TokenRequest {
+    /// The token's permissions.
+    pub grants: Vec<Grant>,
+    /// The lifetime in milliseconds. Without it, the token is valid until it is revoked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1)]
+    pub ttl_ms: Option<u64>,
+    /// A description of the token's purpose.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schema(max_length = 200)]
+    pub note: String,
+}
+
+/// A newly created token. This is the only time that its secret is available.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct NewToken {
+    /// The public id, used to list and revoke the token.
+    pub id: String,
+    /// The value to send as `Authorization: Bearer`.
+    pub token: String,
+}
+
+/// The settings of a new ticket.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TicketRequest {
+    /// Limits the ticket to one node with this name. Without it, the ticket admits any number of nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The zone of the nodes that do not set their own.
+    #[serde(default)]
+    pub zone: String,
+    /// The ticket's lifetime in seconds. Defaults to one hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 2592000)]
+    pub valid_seconds: Option<u64>,
+}
+
+/// A newly created ticket.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct NewTicket {
+    /// The value to pass to `dunlin serve --join`. Treat it like a password.
+    pub ticket: String,
+    /// The name of the node that accepts the ticket.
+    pub issuer: String,
+    /// That node's peer address, which new nodes must be able to reach.
+    pub issuer_address: String,
+    /// The ticket's lifetime in seconds.
+    pub valid_seconds: u64,
 }
 
 impl ToSchema for NamespaceRequest {}
@@ -249,6 +248,6 @@ fn namespace_schema() -> ObjectBuilder {
         )
 }
 
-fn field(kind: Type, description: &str) -> ObjectBuilder {
+pub(super) fn field(kind: Type, description: &str) -> ObjectBuilder {
     ObjectBuilder::new().schema_type(kind).description(Some(description))
 }

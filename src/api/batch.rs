@@ -2,120 +2,181 @@
 
 use super::problem::ProblemDetails;
 use super::timestamp::Timestamp;
-use crate::runtime::settings::MAX_BATCH_OPERATIONS;
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
 
+/// Largest allowed value of `limits.max_batch_operations`. All operations of a batch are held in memory at once.
+pub const MAX_BATCH_OPERATIONS: usize = 10_000;
+
 /// Independent operations. Operations on the same key run in order. The batch is not atomic.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Batch {
+pub struct Batch {
+    /// The operations.
     #[serde(deserialize_with = "bounded_operations")]
     #[schema(max_items = 1000)]
-    pub(crate) ops: Vec<BatchOperation>,
+    pub ops: Vec<BatchOperation>,
 }
 
 /// One operation. Its fields have the same meaning as the headers of a single request.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
-pub(crate) enum BatchOperation {
+pub enum BatchOperation {
+    /// Reads a key.
     #[schema(title = "Get")]
-    Get { key: Option<String>, key_b64: Option<String> },
+    Get {
+        /// The key, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+        /// Replaces `key` with base64, for bytes that are not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_b64: Option<String>,
+    },
+    /// Writes a value.
     #[schema(title = "Put")]
     Put {
+        /// The key, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
         key: Option<String>,
+        /// Replaces `key` with base64, for bytes that are not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
         key_b64: Option<String>,
+        /// The value, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
         value: Option<String>,
+        /// Replaces `value` with base64, for bytes that are not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
         value_b64: Option<String>,
+        /// The media type of the value.
+        #[serde(skip_serializing_if = "Option::is_none")]
         content_type: Option<String>,
+        /// The time to live of the value.
+        #[serde(skip_serializing_if = "Option::is_none")]
         ttl: Option<TimeToLive>,
-        #[serde(default)]
+        /// User metadata by name.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         metadata: BTreeMap<String, String>,
+        /// Context token from an earlier response.
+        #[serde(skip_serializing_if = "Option::is_none")]
         context: Option<String>,
+        /// As the `If-Match` header.
+        #[serde(skip_serializing_if = "Option::is_none")]
         if_match: Option<String>,
+        /// As the `If-None-Match` header.
+        #[serde(skip_serializing_if = "Option::is_none")]
         if_none_match: Option<String>,
     },
+    /// Deletes a key.
     #[schema(title = "Delete")]
     Delete {
+        /// The key, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
         key: Option<String>,
+        /// Replaces `key` with base64, for bytes that are not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
         key_b64: Option<String>,
+        /// Context token from an earlier response.
+        #[serde(skip_serializing_if = "Option::is_none")]
         context: Option<String>,
+        /// As the `If-Match` header.
+        #[serde(skip_serializing_if = "Option::is_none")]
         if_match: Option<String>,
+        /// As the `If-None-Match` header.
+        #[serde(skip_serializing_if = "Option::is_none")]
         if_none_match: Option<String>,
     },
 }
 
 /// Time to live: a number of seconds, or a duration such as `"10m"`.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
-pub(crate) enum TimeToLive {
+pub enum TimeToLive {
+    /// A number of seconds.
     Seconds(Seconds),
+    /// A duration with a unit.
     Text(DurationText),
 }
 
-#[derive(Debug, Deserialize, ToSchema)]
+/// A number of seconds.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(minimum = 1)]
-pub(crate) struct Seconds(pub(crate) u64);
+pub struct Seconds(pub u64);
 
-#[derive(Debug, Deserialize, ToSchema)]
+/// A duration such as `10m`, or `none`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[schema(pattern = "^([0-9]+(ms|s|m|h|d)?|none)$")]
-pub(crate) struct DurationText(pub(crate) String);
+pub struct DurationText(pub String);
 
 /// One result per operation, in request order.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct BatchResults {
-    pub(crate) results: Vec<BatchResult>,
+pub struct BatchResults {
+    /// The results.
+    pub results: Vec<BatchResult>,
 }
 
 /// The result of one operation. Its fields correspond to the status, headers and body of a single request.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub(crate) struct BatchResult {
-    pub(crate) status: u16,
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BatchResult {
+    /// HTTP status code.
+    pub status: u16,
+    /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
+    /// Replaces `key` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key_b64: Option<String>,
+    pub key_b64: Option<String>,
     /// Context token to send with the next write of the key.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
     /// Entity tag of the current state. Only present with an error status.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) etag: Option<String>,
+    pub etag: Option<String>,
     /// Revision of a strong key. It grows with each write of the key.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
+    /// Number of replicas that responded, as `count/N`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) acks: Option<String>,
+    pub acks: Option<String>,
+    /// Number of fallback nodes that responded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) hinted: Option<String>,
+    pub hinted: Option<String>,
+    /// When the value was written.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) modified: Option<Timestamp>,
+    pub modified: Option<Timestamp>,
+    /// The expiry time, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) expires_at: Option<Timestamp>,
+    pub expires_at: Option<Timestamp>,
     /// Number of concurrent values, if the conflict policy chose the newest of them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) siblings: Option<usize>,
+    pub siblings: Option<usize>,
+    /// As the `Dunlin-Condition` header.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) condition: Option<&'static str>,
+    pub condition: Option<Cow<'static, str>>,
+    /// The value, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
+    /// Replaces `value` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) value_b64: Option<String>,
+    pub value_b64: Option<String>,
     /// True if the value is omitted because it is larger than 1 MiB. Read it with a GET.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) truncated: Option<bool>,
+    pub truncated: Option<bool>,
     /// Size of the omitted value in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) size: Option<u64>,
+    pub size: Option<u64>,
+    /// The media type of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) content_type: Option<String>,
+    pub content_type: Option<String>,
+    /// User metadata by name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) metadata: Option<BTreeMap<String, String>>,
+    pub metadata: Option<BTreeMap<String, String>>,
+    /// The error, if the operation failed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) problem: Option<Box<ProblemDetails>>,
+    pub problem: Option<Box<ProblemDetails>>,
 }
 
 /// Keeps at most `MAX_BATCH_OPERATIONS + 1` operations: enough to detect an oversized batch without allocating all of it.

@@ -1,68 +1,146 @@
 //! Responses of the health and cluster endpoints.
 
-use crate::runtime::auth::Grant;
-use crate::runtime::telemetry::status::{PartitionStatus, PreferredNode};
-use serde::Serialize;
+use super::role::Grant;
+use super::status::{PartitionStatus, PreferredNode};
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// The result of the liveness probe.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Live {
-    pub(crate) live: bool,
+pub struct Live {
+    /// Always true.
+    pub live: bool,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Ready {
-    pub(crate) ready: bool,
+/// The result of the readiness probe.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Ready {
+    /// Whether the node is ready to serve clients.
+    pub ready: bool,
     /// The reasons that the node is not ready. Empty if it is ready.
-    pub(crate) reasons: Vec<String>,
+    pub reasons: Vec<String>,
 }
 
 /// The sender of a request.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct CallerInfo {
+pub struct CallerInfo {
     /// `user NAME`, `token ID` or `anonymous`.
-    pub(crate) name: String,
-    pub(crate) grants: Vec<Grant>,
+    pub name: String,
+    /// The permissions.
+    pub grants: Vec<Grant>,
 }
 
 /// The assignment of partitions to nodes.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Ring {
-    pub(crate) layout_version: u64,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Ring {
+    /// The version of the current layout.
+    pub layout_version: u64,
     /// The replication factor N.
-    pub(crate) replicas: usize,
-    pub(crate) partitions: Vec<RingPartition>,
+    pub replicas: usize,
+    /// One entry per partition.
+    pub partitions: Vec<RingPartition>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct RingPartition {
-    pub(crate) partition: usize,
+/// A partition with its primaries.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RingPartition {
+    /// The partition number.
+    pub partition: usize,
     /// The name of the static shard that stores the partition. Absent unless the cluster has static shards.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) shard: Option<String>,
+    pub shard: Option<String>,
     /// Names of the nodes that store the partition.
-    pub(crate) primaries: Vec<String>,
+    pub primaries: Vec<String>,
 }
 
 /// The preference list of a key.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct KeyPlacement {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct KeyPlacement {
+    /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
+    /// Replaces `key` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key_b64: Option<String>,
-    pub(crate) partition: usize,
+    pub key_b64: Option<String>,
+    /// The partition number.
+    pub partition: usize,
     /// The name of the static shard that stores the key. Absent unless the cluster has static shards.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) shard: Option<String>,
-    pub(crate) layout_version: u64,
-    pub(crate) primaries: Vec<PreferredNode>,
+    pub shard: Option<String>,
+    /// The version of the current layout.
+    pub layout_version: u64,
+    /// The nodes that store the key, in order of preference.
+    pub primaries: Vec<PreferredNode>,
     /// The nodes that store hints for unreachable primaries, in order of preference.
-    pub(crate) fallbacks: Vec<PreferredNode>,
+    pub fallbacks: Vec<PreferredNode>,
 }
 
 /// The partitions that this node is a primary of.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Partitions {
-    pub(crate) partitions: Vec<PartitionStatus>,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Partitions {
+    /// One entry per partition.
+    pub partitions: Vec<PartitionStatus>,
+}
+
+/// The reports of all nodes that responded.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct NodeReports {
+    /// The upper bounds of the latency buckets in seconds. A last bucket counts the slower requests.
+    pub latency_bounds: Vec<f64>,
+    /// This node's report, and those of the members that responded in time.
+    pub nodes: Vec<NodeReport>,
+}
+
+/// The state and the request counters of one node.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct NodeReport {
+    /// The node's id.
+    pub id: String,
+    /// The node's name.
+    pub name: String,
+    /// Milliseconds since the process started. All counters are totals over this period.
+    pub uptime_ms: u64,
+    /// Whether the node is ready to serve clients.
+    pub ready: bool,
+    /// The reasons why the node is not ready.
+    pub reasons: Vec<String>,
+    /// The number of keys that the node stores as a primary.
+    pub keys: u64,
+    /// The size of their live records, in bytes.
+    pub record_bytes: u64,
+    /// The free space on the file system of the data directory, or below the limit of the in-memory mode, in bytes.
+    pub free_bytes: u64,
+    /// The hints that the node stores, per target node.
+    pub hints: Vec<HintCount>,
+    /// The number of layout versions that receive writes, which is above 1 during a layout change.
+    pub live_layouts: usize,
+    /// The partitions that the node is still bootstrapping.
+    pub partitions_filling: Vec<u32>,
+    /// The share of the bootstrap that is done, from 0 to 99, or null if there is none.
+    #[schema(required)]
+    pub bootstrap_percent: Option<u64>,
+    /// The number of the node's partitions in which it does not vote on strong keys.
+    pub missing_votes: usize,
+    /// The completed HTTP requests, per operation.
+    pub requests: Vec<RequestCounts>,
+}
+
+/// The hints that one node stores for another.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct HintCount {
+    /// The id of the node that the hints are for.
+    pub target: String,
+    /// The number of hints.
+    pub count: u64,
+}
+
+/// The completed HTTP requests of one operation.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RequestCounts {
+    /// The `operation` label of the metrics, such as `get` or `put`.
+    pub operation: String,
+    /// The number of responses with a status of 500 or above.
+    pub errors: u64,
+    /// The number of requests in each latency bucket. Not cumulative.
+    pub latency: Vec<u64>,
 }

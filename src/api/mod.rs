@@ -1,14 +1,36 @@
-//! The JSON bodies of the API. The schemas in the OpenAPI document are derived from these types.
+//! The JSON bodies and header names of the HTTP API, shared by the server and its clients. The schemas in the OpenAPI
+//! document are derived from these types.
 //!
 //! An optional field is omitted when it is unset, unless it is marked `#[schema(required)]`; then it is `null`. Bytes appear
 //! in a field `x` if they are valid UTF-8, and otherwise in a field `x_b64` as base64.
+//!
+//! Responses may have fields and error codes that this version does not know. Requests with unknown fields are rejected.
 
-pub(super) mod admin;
-pub(super) mod batch;
-pub(super) mod problem;
-pub(super) mod query;
-pub(super) mod status;
-pub(super) mod timestamp;
-pub(super) mod transaction;
-pub(super) mod upload;
-pub(super) mod value;
+mod admin;
+mod batch;
+mod cluster;
+mod explain;
+pub mod header;
+mod layout;
+mod problem;
+mod query;
+mod role;
+mod status;
+mod timestamp;
+mod transaction;
+mod upload;
+mod value;
+
+pub use admin::*;
+pub use batch::*;
+pub use cluster::*;
+pub use explain::*;
+pub use layout::*;
+pub use problem::*;
+pub use query::*;
+pub use role::*;
+pub use status::*;
+pub use timestamp::*;
+pub use transaction::*;
+pub use upload::*;
+pub use value::*;

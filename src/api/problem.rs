@@ -1,119 +1,168 @@
 //! The body of an error response: RFC 9457 problem details with a stable error code.
 
 use super::value::Sibling;
-use hyper::StatusCode;
-use serde::Serialize;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::borrow::Cow;
 use utoipa::ToSchema;
 
 /// A stable, machine-readable error code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
-#[cfg_attr(test, derive(serde::Deserialize))]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Code {
+pub enum Code {
+    /// Key is empty.
     KeyEmpty,
+    /// Key is too long.
     KeyTooLong,
+    /// Invalid percent-encoding.
     KeyEncoding,
+    /// Unknown parameter.
     ParameterUnknown,
+    /// Invalid parameter.
     ParameterInvalid,
+    /// Invalid context token.
     TokenInvalid,
+    /// Malformed request body.
     RequestMalformed,
+    /// Request body timed out.
     RequestTimeout,
+    /// Value is too large.
     ValueTooLarge,
+    /// Content length required.
     LengthRequired,
+    /// Precondition failed.
     PreconditionFailed,
+    /// Context or condition required.
     PreconditionRequired,
+    /// Key has concurrent values.
     Siblings,
+    /// Not found.
     NotFound,
+    /// Content type not acceptable.
     NotAcceptable,
+    /// Method not allowed.
     MethodNotAllowed,
+    /// Authentication required.
     Unauthenticated,
+    /// Permission denied.
     Forbidden,
+    /// Too many requests.
     TooManyRequests,
+    /// Too few replicas are reachable.
     TooFewReplicas,
+    /// Node is overloaded.
     Overloaded,
+    /// Node is not ready.
     NotReady,
+    /// Timed out waiting for a quorum.
     OutcomeUnknown,
+    /// Disk is full.
     DiskFull,
+    /// Key is not in a strong namespace.
     NotStrong,
+    /// Namespace has keys.
     NamespaceNotEmpty,
+    /// Key is locked by an exclusive transaction.
     Locked,
+    /// Transaction conflict.
     TransactionConflict,
+    /// Transaction not found.
     TransactionNotFound,
+    /// Transaction is too large.
     TransactionTooLarge,
+    /// Upload lacks a part.
     PartMissing,
+    /// Range is outside the value.
     RangeNotSatisfiable,
+    /// Value lacks a chunk.
     ValueIncomplete,
 }
 
 /// An error (RFC 9457). The optional fields depend on `code`.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Problem)]
-pub(crate) struct ProblemDetails {
+pub struct ProblemDetails {
     /// `urn:dunlin:problem:<code>`
-    #[serde(rename = "type")]
-    pub(crate) type_uri: String,
+    #[serde(rename = "type", default)]
+    #[schema(required)]
+    pub type_uri: String,
     /// Summary of the error code.
-    pub(crate) title: &'static str,
+    #[serde(default)]
+    #[schema(required)]
+    pub title: Cow<'static, str>,
     /// HTTP status code.
-    pub(crate) status: u16,
+    #[serde(default)]
+    #[schema(required)]
+    pub status: u16,
     /// Explanation of this occurrence. The wording may change between releases.
-    pub(crate) detail: String,
-    pub(crate) code: Code,
+    #[serde(default)]
+    #[schema(required)]
+    pub detail: String,
+    /// The name of the error code. A newer server may send one that is not listed.
+    #[serde(default)]
+    #[schema(required, value_type = Code)]
+    pub code: Cow<'static, str>,
     /// Whether the write may have been applied despite the error.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) in_doubt: Option<bool>,
+    pub in_doubt: Option<bool>,
     /// Whether the same request can safely be sent again.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) retryable: Option<bool>,
+    pub retryable: Option<bool>,
     /// Size of the required quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) required: Option<usize>,
+    pub required: Option<usize>,
     /// Number of replicas that responded before the timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) acks: Option<usize>,
+    pub acks: Option<usize>,
     /// Number of reachable replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reachable: Option<usize>,
+    pub reachable: Option<usize>,
     /// Name of the node that the write was forwarded to.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) coordinator: Option<String>,
+    pub coordinator: Option<String>,
     /// The role that the request requires.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) role: Option<&'static str>,
+    pub role: Option<Cow<'static, str>>,
     /// The rejected parameter, header or field.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) parameter: Option<String>,
+    pub parameter: Option<String>,
+    /// The limit that the request exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) limit: Option<Limit>,
+    pub limit: Option<Limit>,
     /// The values or formats that are accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) allowed: Option<Value>,
+    pub allowed: Option<Value>,
+    /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
+    /// Replaces `key` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key_b64: Option<String>,
+    pub key_b64: Option<String>,
     /// Context token that covers the included siblings. Send it with the write that resolves the conflict.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
+    /// The concurrent values, newest first.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) siblings: Option<Vec<Sibling>>,
+    pub siblings: Option<Vec<Sibling>>,
     /// True if the value of any sibling is omitted because of the response size limit.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) truncated: Option<bool>,
+    pub truncated: Option<bool>,
 }
 
 /// The limit that a request exceeded: a count, a size in bytes, or a duration such as `60000ms`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
-pub(crate) enum Limit {
+pub enum Limit {
+    /// A count, or a size in bytes.
     Number(usize),
+    /// A duration with a unit.
     Duration(String),
 }
 
 impl Code {
     /// Returns the name, HTTP status and title of the code.
-    pub(crate) fn describe(self) -> (&'static str, StatusCode, &'static str) {
+    pub fn describe(self) -> (&'static str, StatusCode, &'static str) {
         use StatusCode as Status;
         match self {
             Code::KeyEmpty => ("key_empty", Status::BAD_REQUEST, "Key is empty"),
@@ -161,29 +210,15 @@ impl Code {
 
 impl ProblemDetails {
     /// Returns a problem without any optional field.
-    pub(crate) fn new(code: Code, detail: String) -> ProblemDetails {
+    pub fn new(code: Code, detail: String) -> ProblemDetails {
         let (name, status, title) = code.describe();
         ProblemDetails {
             type_uri: format!("urn:dunlin:problem:{name}"),
-            title,
+            title: title.into(),
             status: status.as_u16(),
             detail,
-            code,
-            in_doubt: None,
-            retryable: None,
-            required: None,
-            acks: None,
-            reachable: None,
-            coordinator: None,
-            role: None,
-            parameter: None,
-            limit: None,
-            allowed: None,
-            key: None,
-            key_b64: None,
-            context: None,
-            siblings: None,
-            truncated: None,
+            code: name.into(),
+            ..ProblemDetails::default()
         }
     }
 }

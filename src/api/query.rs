@@ -1,66 +1,106 @@
 //! The request of `POST /query`.
 //!
-//! These types only provide the schema. The handler parses the body field by field, so that an error names its field.
+//! The server uses only the schema of these types. It parses the body field by field, so that an error names its field.
 
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
 /// The parameters of a listing, and conditions on the values.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Query {
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Query {
     /// Conditions that must all hold for one value of the key.
     #[serde(rename = "where")]
     #[schema(max_items = 32)]
-    conditions: Option<Vec<QueryCondition>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Vec<QueryCondition>>,
     /// The exact value.
-    value: Option<String>,
-    value_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Replaces `value` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_b64: Option<String>,
     /// Only keys with this prefix.
-    prefix: Option<String>,
-    prefix_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// Replaces `prefix` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix_b64: Option<String>,
     /// Inclusive lower bound of the keys. Cannot be combined with `cursor`.
-    start: Option<String>,
-    start_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
+    /// Replaces `start` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_b64: Option<String>,
     /// The `next` field of the previous page.
-    cursor: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
     /// Maximum number of items.
     #[schema(minimum = 1, maximum = 1000)]
-    limit: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
     /// Include values and context tokens.
-    values: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub values: Option<bool>,
     /// Read quorum: a number, `one`, `quorum` or `all`.
-    r: Option<NumberOrText>,
+    #[schema(value_type = Option<NumberOrText>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub r: Option<Value>,
     /// Whether fallback nodes may replace unreachable replicas in the quorum.
-    sloppy: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sloppy: Option<bool>,
     /// A duration such as `2s`, or a number of milliseconds.
-    timeout: Option<NumberOrText>,
+    #[schema(value_type = Option<NumberOrText>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<Value>,
 }
 
 /// One or more comparisons of a value or of one of its fields. Values of different types never match.
-#[derive(Debug, Serialize, ToSchema)]
-struct QueryCondition {
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct QueryCondition {
     /// A JSON Pointer such as `/city`. Without it, the whole value is compared as a string.
     #[schema(pattern = "^(/([^~/]|~[01])*)*$")]
-    field: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub field: Option<String>,
     /// Equal to this JSON value.
-    eq: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eq: Option<Value>,
     /// Of the same type as this JSON value, but not equal to it.
-    ne: Option<Value>,
-    lt: Option<NumberOrText>,
-    le: Option<NumberOrText>,
-    gt: Option<NumberOrText>,
-    ge: Option<NumberOrText>,
-    starts_with: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ne: Option<Value>,
+    /// Less than this number or string.
+    #[schema(value_type = Option<NumberOrText>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lt: Option<Value>,
+    /// At most this number or string.
+    #[schema(value_type = Option<NumberOrText>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub le: Option<Value>,
+    /// Greater than this number or string.
+    #[schema(value_type = Option<NumberOrText>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gt: Option<Value>,
+    /// At least this number or string.
+    #[schema(value_type = Option<NumberOrText>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ge: Option<Value>,
+    /// A prefix of a string.
+    #[schema(value_type = Option<String>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub starts_with: Option<Value>,
     /// A substring of a string, or an element of an array.
-    contains: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub contains: Option<Value>,
     /// A regular expression that matches anywhere in a string.
-    matches: Option<String>,
+    #[schema(value_type = Option<String>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub matches: Option<Value>,
     /// Whether the field is present.
-    exists: Option<bool>,
+    #[schema(value_type = Option<bool>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exists: Option<Value>,
 }
 
-#[derive(Debug, Serialize)]
 struct NumberOrText;
 
 impl ToSchema for NumberOrText {}

@@ -2,13 +2,13 @@
 
 use crate::base::{Key, NodeId};
 use crate::causal::Actor;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
 /// A snapshot of the cluster as seen by this node.
-#[derive(Debug, Clone, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
     /// This node.
     pub node: NodeStatus,
@@ -57,7 +57,7 @@ pub struct ClusterStatus {
 }
 
 /// The memory use of a store in in-memory mode.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemoryStatus {
     /// The estimated size of the current values and hints, with their keys and indexes, in bytes.
     pub data_bytes: u64,
@@ -68,10 +68,10 @@ pub struct MemoryStatus {
 }
 
 /// A node's id and name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     /// The node's id.
-    #[serde(serialize_with = "as_text")]
+    #[serde(with = "as_text")]
     #[schema(value_type = String)]
     pub id: NodeId,
     /// The node's name.
@@ -79,12 +79,12 @@ pub struct NodeStatus {
 }
 
 /// A cluster member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberStatus {
     /// The member's name.
     pub name: String,
     /// The member's id.
-    #[serde(serialize_with = "as_text")]
+    #[serde(with = "as_text")]
     #[schema(value_type = String)]
     pub id: NodeId,
     /// The member's state according to this node's failure detector.
@@ -106,7 +106,7 @@ pub struct MemberStatus {
 }
 
 /// A member's state according to the failure detector.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberState {
     /// The member responds to probes.
@@ -120,7 +120,7 @@ pub enum MemberState {
 }
 
 /// A member's addresses as `host:port`. Unknown addresses are empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberAddresses {
     /// The address for replication traffic.
     pub peer: String,
@@ -131,10 +131,10 @@ pub struct MemberAddresses {
 }
 
 /// The hints stored for one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HintStatus {
     /// The node that the hints are for.
-    #[serde(serialize_with = "as_text")]
+    #[serde(with = "as_text")]
     #[schema(value_type = String)]
     pub target: NodeId,
     /// That node's name, or its id if the name is unknown.
@@ -151,7 +151,7 @@ pub struct HintStatus {
 }
 
 /// The progress of a node's bootstrap. The totals are estimates, which are zero until a source has responded.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BootstrapStatus {
     /// The number of partitions that have become complete.
     pub partitions_done: u64,
@@ -177,7 +177,7 @@ pub struct BootstrapStatus {
 }
 
 /// The bootstrap data received from one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TransferStatus {
     /// The source node's name.
     pub owner: String,
@@ -206,16 +206,16 @@ pub struct PartitionRow {
 }
 
 /// The durable state of one partition on this node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionStatus {
     /// The partition number.
     pub partition: u32,
     /// A hash of the partition's clock, serialized as hexadecimal.
-    #[serde(serialize_with = "as_hex")]
+    #[serde(with = "as_hex")]
     #[schema(value_type = String)]
     pub clock: u64,
     /// A hash of the partition's keys and live dots, serialized as hexadecimal.
-    #[serde(serialize_with = "as_hex")]
+    #[serde(with = "as_hex")]
     #[schema(value_type = String)]
     pub data: u64,
     /// Whether this replica counts towards R (complete-replica rule).
@@ -236,12 +236,12 @@ pub struct PartitionStatus {
 }
 
 /// A node in a preference list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PreferredNode {
     /// The node's name, or its id if the name is unknown.
     pub name: String,
     /// The node's id.
-    #[serde(serialize_with = "as_text")]
+    #[serde(with = "as_text")]
     #[schema(value_type = String)]
     pub id: NodeId,
     /// Whether the node is alive or only suspected.
@@ -305,13 +305,31 @@ impl MemberState {
     }
 }
 
-fn as_hex<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(&format_args!("{number:016x}"))
+/// A hash as 16 hexadecimal digits.
+mod as_hex {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(value: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&format_args!("{value:016x}"))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+        u64::from_str_radix(&String::deserialize(deserializer)?, 16).map_err(serde::de::Error::custom)
+    }
 }
 
-/// Serializes an id as a string, because many JSON parsers cannot represent 64-bit integers.
-fn as_text<S: Serializer>(id: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(id)
+/// An id as a string, because many JSON parsers cannot represent 64-bit integers.
+mod as_text {
+    use crate::base::NodeId;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(value: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(value)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeId, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
 }
 
 #[cfg(test)]

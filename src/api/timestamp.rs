@@ -1,7 +1,8 @@
 //! Formatting of wall-clock times.
 
 use crate::base::WallTime;
-use serde::{Serialize, Serializer};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use utoipa::ToSchema;
@@ -13,11 +14,11 @@ const MAX_MS: u64 = 253_402_300_799_999;
 /// A UTC time in RFC 3339 format with milliseconds, such as `1994-11-06T08:49:37.123Z`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ToSchema)]
 #[schema(value_type = String, format = DateTime)]
-pub(crate) struct Timestamp(pub(crate) WallTime);
+pub struct Timestamp(pub WallTime);
 
 impl Timestamp {
     /// Returns the time in the format of `Last-Modified` (RFC 9110): `Sun, 06 Nov 1994 08:49:37 GMT`.
-    pub(crate) fn http_date(self) -> String {
+    pub fn http_date(self) -> String {
         httpdate::fmt_http_date(self.system_time())
     }
 
@@ -35,6 +36,14 @@ impl fmt::Display for Timestamp {
 impl Serialize for Timestamp {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Timestamp {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
+        let time = humantime::parse_rfc3339(&String::deserialize(deserializer)?).map_err(Error::custom)?;
+        let elapsed = time.duration_since(UNIX_EPOCH).map_err(Error::custom)?;
+        Ok(Timestamp(WallTime(u64::try_from(elapsed.as_millis()).unwrap_or(MAX_MS))))
     }
 }
 

@@ -6,85 +6,112 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Comparisons, and the operations to execute atomically with them. Operations cannot have a context or a condition.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Txn {
+pub struct Txn {
+    /// The comparisons that select the branch.
     #[serde(default, rename = "if")]
-    pub(crate) comparisons: Vec<TxnComparison>,
+    pub comparisons: Vec<TxnComparison>,
     /// Executed in order if all comparisons are true.
     #[serde(default, deserialize_with = "bounded_operations")]
-    pub(crate) then: Vec<BatchOperation>,
+    pub then: Vec<BatchOperation>,
     /// Executed in order if any comparison is false.
     #[serde(default, rename = "else", deserialize_with = "bounded_operations")]
-    pub(crate) otherwise: Vec<BatchOperation>,
+    pub otherwise: Vec<BatchOperation>,
 }
 
 /// A key, and exactly one of `value`, `value_b64`, `revision` and `exists`.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TxnComparison {
-    pub(crate) key: Option<String>,
-    pub(crate) key_b64: Option<String>,
-    pub(crate) value: Option<String>,
-    pub(crate) value_b64: Option<String>,
+pub struct TxnComparison {
+    /// The key, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Replaces `key` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_b64: Option<String>,
+    /// The value, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Replaces `value` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_b64: Option<String>,
     /// A key without a value has revision 0.
-    pub(crate) revision: Option<u64>,
-    pub(crate) exists: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// Whether the key has a value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exists: Option<bool>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct TxnResults {
+/// The outcome of a one-shot transaction.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct TxnResults {
     /// Whether all comparisons were true.
-    pub(crate) succeeded: bool,
+    pub succeeded: bool,
     /// One result per operation of the executed branch.
-    pub(crate) results: Vec<BatchResult>,
+    pub results: Vec<BatchResult>,
 }
 
 /// The settings of an interactive transaction.
-#[derive(Debug, Default, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct BeginRequest {
-    pub(crate) ttl: Option<TimeToLive>,
+pub struct BeginRequest {
+    /// How long the transaction survives without a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<TimeToLive>,
     /// A key prefix that is read-only for all other clients until the transaction ends.
-    pub(crate) exclusive: Option<String>,
-    pub(crate) exclusive_b64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exclusive: Option<String>,
+    /// Replaces `exclusive` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exclusive_b64: Option<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Begun {
+/// A new interactive transaction.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Begun {
     /// Send it in the `Dunlin-Transaction` header, to any node.
-    pub(crate) id: String,
-    pub(crate) depth: usize,
+    pub id: String,
+    /// Number of open levels.
+    pub depth: usize,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Depth {
+/// The nesting depth of a transaction.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Depth {
     /// Number of open levels. At 0 the transaction has ended.
-    pub(crate) depth: usize,
+    pub depth: usize,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct OpenTransactions {
-    pub(crate) transactions: Vec<TransactionInfo>,
+/// The open interactive transactions.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct OpenTransactions {
+    /// One entry per transaction.
+    pub transactions: Vec<TransactionInfo>,
 }
 
 /// An open interactive transaction.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct TransactionInfo {
-    pub(crate) id: String,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct TransactionInfo {
+    /// The id for later requests.
+    pub id: String,
     /// The user or token that began it.
-    pub(crate) user: String,
+    pub user: String,
     /// Name of the node that holds it in memory.
-    pub(crate) node: String,
-    pub(crate) depth: usize,
+    pub node: String,
+    /// Number of open levels.
+    pub depth: usize,
     /// Number of keys read or written.
-    pub(crate) keys: usize,
+    pub keys: usize,
     /// Size of the uncommitted values.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
+    /// The key prefix that is read-only for all other clients.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) exclusive: Option<String>,
+    pub exclusive: Option<String>,
+    /// Replaces `exclusive` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) exclusive_b64: Option<String>,
+    pub exclusive_b64: Option<String>,
     /// When it is aborted unless it is used again.
-    pub(crate) expires_at: Timestamp,
+    pub expires_at: Timestamp,
 }

@@ -1,5 +1,7 @@
 //! `dunlin namespace`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
 
+use crate::api::{Consistency, Grant, NewToken, TokenRequest, UserRequest};
+use crate::cli::process::consistency::consistency_parser;
 use crate::cli::process::exit::Failure;
 use crate::cli::process::password::read_password;
 use crate::cli::process::table::columns;
@@ -7,9 +9,8 @@ use crate::cli::remote::admin::AdminArgs;
 use crate::cli::remote::login::Secret;
 use crate::client::{Method, escaped};
 use crate::policy::{BlindWrites, Conflicts, KeyPrefix};
-use crate::runtime::auth::{BearerToken, Grant};
-use crate::runtime::service::{NewToken, TokenRequest, UserRequest};
-use crate::runtime::settings::{Consistency, parse_duration};
+use crate::runtime::auth::BearerToken;
+use crate::runtime::settings::parse_duration;
 use crate::store::Compression;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
@@ -65,7 +66,7 @@ pub(super) struct SetNamespace {
     blind_writes: Option<BlindWrites>,
     /// Strong makes the keys linearizable and allows transactions. It requires a prefix without keys, and is permanent
     /// [default: unchanged, or that of a shorter prefix]
-    #[arg(long)]
+    #[arg(long, value_parser = consistency_parser())]
     consistency: Option<Consistency>,
     /// Default time to live, e.g. 10m or 7d
     #[arg(long, value_parser = duration)]

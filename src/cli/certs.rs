@@ -4,6 +4,7 @@ use super::cluster::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE, KEY_FILE, LAYOUT_FILE,
     NODE_FILE, member_id, replace_file,
 };
+use crate::api::LayoutReport;
 use crate::base::{ClusterId, NodeId};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
@@ -11,7 +12,6 @@ use crate::cli::remote::admin::AdminArgs;
 use crate::cli::remote::login::LoginArgs;
 use crate::client::Method;
 use crate::ring::Layout;
-use crate::runtime::cluster::layout_service::LayoutReport;
 use crate::runtime::settings::{NAME_RULE, is_name};
 use crate::runtime::tls::certificates::{Authority, CertificateError, IssuedCertificate};
 use clap::Subcommand;

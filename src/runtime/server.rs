@@ -1,8 +1,6 @@
 //! Starts all components of a node, runs them, and shuts them down in order.
 
-use super::auth::{
-    ADMIN_TOKEN_FILE, Authenticator, Grant, NamespaceCompression, Role, create_authenticator, write_admin_token,
-};
+use super::auth::{ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token};
 use super::cluster::clock::ClusterClock;
 use super::cluster::control_handle::control_channel;
 use super::cluster::layout_service::LayoutService;
@@ -19,7 +17,7 @@ use super::process::SHUTDOWN_TIMEOUT;
 pub use super::process::error::ServeError;
 use super::process::open_files::OpenFiles;
 use super::process::wall_clock::WallClock;
-use super::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenRequest, TokenSecrets};
+use super::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenSecrets};
 use super::settings::Settings;
 use super::shard::builder::{DriverParts, Drivers};
 use super::shard::driver::DriverExit;
@@ -32,6 +30,7 @@ use super::tls::watcher::CertificateWatcher;
 use super::transport::detector::DetectorCertificates;
 use super::transport::limits::max_frame_bytes;
 use super::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
+use crate::api::{Grant, Role, TokenRequest};
 use crate::base::limits::MAX_INLINE_VALUE_BYTES;
 use crate::base::{ClusterId, NodeId};
 use crate::causal::{Actor, TokenSecret};

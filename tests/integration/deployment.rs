@@ -1,13 +1,11 @@
 //! Checks that the documentation and deployment files name only metrics and settings that exist.
 
+use dunlin::api::{ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, TransferStatus};
 use dunlin::base::NodeId;
 use dunlin::node::NodeEvent;
 use dunlin::replication::{Failure, Outcome};
 use dunlin::runtime::settings::SETTING_SPECS;
 use dunlin::runtime::telemetry::metrics::Metrics;
-use dunlin::runtime::telemetry::status::{
-    ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, TransferStatus,
-};
 use dunlin::runtime::transport::TransportCounters;
 use std::collections::BTreeSet;
 use std::fs;

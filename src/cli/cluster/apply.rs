@@ -3,11 +3,11 @@
 use super::progress::Progress;
 use super::sharding::ShardingFile;
 use super::stage_shards::Members;
+use crate::api::{ChangeRequest, LayoutReport};
 use crate::cli::process::exit::Failure;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::{Method, StatusCode};
 use crate::ring::Change;
-use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport};
 use crate::runtime::settings::{duration_text, parse_duration};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

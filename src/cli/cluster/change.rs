@@ -1,13 +1,13 @@
 //! The `dunlin cluster` subcommands that stage and monitor layout changes.
 
 use super::show_plan::{plan_table, staged_table};
+use crate::api::{ChangeRequest, LayoutReport, NodeProgress};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::table::columns;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
 use crate::control::TransferMode;
 use crate::ring::ChangePlan;
-use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport, NodeProgress};
 use serde_json::Value;
 
 /// Stage adding a member to the layout, so that it stores data

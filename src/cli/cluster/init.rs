@@ -3,12 +3,14 @@
 use super::files::{AUTHORITY_FILE, create, create_shared};
 use super::plan::{Plan, PlannedNode};
 use super::sharding::{ShardNode, ShardingFile, normalized};
+use crate::api::Consistency;
 use crate::base::NodeId;
+use crate::cli::process::consistency::consistency_parser;
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Partitioning;
-use crate::runtime::settings::{Consistency, Durability, HostPort, HostPortError, NAME_RULE, is_name};
+use crate::runtime::settings::{Durability, HostPort, HostPortError, NAME_RULE, is_name};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -43,7 +45,7 @@ pub(crate) struct Init {
     #[arg(long, default_value_t = Partitioning::DEFAULT_COUNT)]
     partitions: u32,
     /// Strong makes all keys strong once all nodes have started. With eventual, only those in strong namespaces are
-    #[arg(long, default_value = "eventual")]
+    #[arg(long, default_value = "eventual", value_parser = consistency_parser())]
     consistency: Consistency,
     /// Configure all nodes to keep keys and values in memory only
     #[arg(long)]

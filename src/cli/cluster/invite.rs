@@ -1,6 +1,7 @@
 //! `dunlin cluster invite`: creates a join ticket.
 
 use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
+use crate::api::{NewTicket, TicketRequest};
 use crate::base::NodeId;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
@@ -9,7 +10,7 @@ use crate::cli::remote::admin::AdminArgs;
 use crate::cli::remote::login::LoginArgs;
 use crate::client::{Method, Request, StatusCode};
 use crate::ring::Layout;
-use crate::runtime::join::{NewTicket, TicketIssuer, TicketRequest};
+use crate::runtime::join::TicketIssuer;
 use crate::runtime::process::wall_clock::system_wall_clock;
 use crate::runtime::settings::{HostPort, duration_text, parse_duration};
 use crate::runtime::tls::certificates::Authority;
@@ -102,8 +103,8 @@ impl Invite {
         })?;
         let issuer = TicketIssuer { id: issuer.id, name, address: issuer.address.clone() };
         let seeds = known.into_iter().map(|node| node.membership_address).collect();
-        request
-            .issue(&authority, layout.cluster, &issuer, seeds, system_wall_clock())
+        issuer
+            .issue(&authority, layout.cluster, request, seeds, system_wall_clock())
             .map_err(|error| Failure::usage(error.to_string()))
     }
 

@@ -1,8 +1,8 @@
 //! The progress bar of a layout change, on standard error.
 
+use crate::api::{LayoutReport, NodeProgress};
 use crate::cli::remote::admin::AdminArgs;
 use crate::control::TransferMode;
-use crate::runtime::cluster::layout_service::{LayoutReport, NodeProgress};
 use crate::runtime::telemetry::progress::rounded_time;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;

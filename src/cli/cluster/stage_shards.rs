@@ -2,12 +2,12 @@
 
 use super::change::stage;
 use super::sharding::{ShardNode, ShardingFile, normalized};
+use crate::api::{ChangeRequest, ShardRequest};
 use crate::base::NodeId;
 use crate::cli::process::exit::Failure;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::{Member, Method};
 use crate::ring::ReplicaGroup;
-use crate::runtime::cluster::layout_service::{ChangeRequest, ShardRequest};
 use serde::Deserialize;
 use std::path::PathBuf;
 

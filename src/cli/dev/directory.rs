@@ -1,5 +1,6 @@
 //! Creates or reopens the directory of a development cluster.
 
+use crate::api::Consistency;
 use crate::base::NodeId;
 use crate::cli::cluster::{
     AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, ShardingFile, create, replace_file,
@@ -7,7 +8,7 @@ use crate::cli::cluster::{
 use crate::ring::Partitioning;
 use crate::runtime::auth::ADMIN_TOKEN_FILE;
 use crate::runtime::process::reserved_port::ReservedPort;
-use crate::runtime::settings::{Consistency, Durability, HostPort, Settings, ShardCount, Sources};
+use crate::runtime::settings::{Durability, HostPort, Settings, ShardCount, Sources};
 use crate::runtime::storage::disk::RealDisk;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

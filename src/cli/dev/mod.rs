@@ -11,11 +11,13 @@ mod process;
 mod readiness;
 mod restarted;
 
+use crate::api::Consistency;
 use crate::cli::cluster::ShardingFile;
 use crate::cli::process::block_on::{block_on, cannot_start};
+use crate::cli::process::consistency::consistency_parser;
 use crate::cli::process::exit::Failure;
 use crate::cli::process::shutdown::Signals;
-use crate::runtime::settings::{Consistency, Durability};
+use crate::runtime::settings::Durability;
 use directory::{DevDirectory, DevNode};
 pub(super) use local::LocalCluster;
 pub(super) use namespace::DEFAULT_STRONG_PREFIX;
@@ -51,7 +53,7 @@ pub(super) struct Dev {
     #[arg(long, value_name = "FILE", conflicts_with = "nodes")]
     sharding: Option<PathBuf>,
     /// Strong makes all keys strong, and eventual creates no strong namespace [default: the keys under strong/ are strong]
-    #[arg(long)]
+    #[arg(long, value_parser = consistency_parser())]
     consistency: Option<Consistency>,
     /// Keep keys and values in memory only. A cluster in DIR keeps the mode that it was created with
     #[arg(long)]

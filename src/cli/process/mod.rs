@@ -1,6 +1,7 @@
 //! The interface between a command and its process: exit statuses, standard streams, signals and the async runtime.
 
 pub(super) mod block_on;
+pub(super) mod consistency;
 pub(super) mod exit;
 pub(super) mod password;
 pub(super) mod shutdown;

@@ -25,7 +25,7 @@ mod table;
 
 pub use change::{
     ALL_COPIES, BeforeAfter, Change, ChangeError, ChangePlan, DataAtRisk, Departure, Estimates, FailureImpact, Impact,
-    MAX_STAGED, Move, NodePlan, Ownership, StagedChanges, TransferLink, ZonePlan, moves,
+    MAX_STAGED, Move, NodePlan, Ownership, StagedChanges, TransferLink, TransferMode, ZonePlan, moves,
 };
 pub use group::{GroupError, ReplicaGroup};
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};

@@ -2,9 +2,9 @@
 
 use super::caller::{AccessDenied, Caller, RulesFreshness};
 use super::password::{PasswordCheck, PasswordVerifierCache, Requester};
-use super::role::{Grant, Role};
 use super::rules::AccessRules;
 use super::token::BearerToken;
+use crate::api::{Grant, Role};
 use crate::base::WallTime;
 use crate::policy::{KeyPrefix, Policies};
 use arc_swap::{ArcSwap, Guard};

@@ -1,7 +1,7 @@
 //! The identity of a request's sender, and the check of its permissions.
 
 use super::password::PasswordHash;
-use super::role::{Grant, Role};
+use crate::api::{Grant, Role};
 use crate::policy::KeyPrefix;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The users, tokens and namespaces parsed from the cluster's policies.
 
 use super::password::PasswordHash;
-use super::role::{Grant, Role};
+use crate::api::{Grant, Role};
 use crate::base::WallTime;
 use crate::policy::{KeyPrefix, Namespaces, Policies, parse_namespaces};
 use serde::de::DeserializeOwned;

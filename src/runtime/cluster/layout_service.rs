@@ -4,6 +4,7 @@ use super::control_handle::ControlHandle;
 use super::snapshot::ClusterSnapshot;
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
+use crate::api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest};
 use crate::base::NodeId;
 use crate::control::{ApplyError, TransferMode};
 use crate::membership::Identity;
@@ -15,13 +16,9 @@ use crate::ring::{
 use crate::runtime::process::error::ServeError;
 use crate::runtime::process::wall_clock::system_wall_clock;
 use crate::runtime::settings::Settings;
-use crate::runtime::telemetry::status::ClusterStatus;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use utoipa::ToSchema;
-use utoipa::openapi::{ObjectBuilder, Type};
 
 /// Interval between attempts to apply a change while a round of actor GC replaces the layout.
 const ACTOR_GC_RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -43,118 +40,6 @@ pub struct LayoutService {
     /// The default R and W.
     quorums: [Quorum; 2],
     staged: Arc<StagedFile>,
-}
-
-/// A layout change requested by an operator. Nodes are given by name or id.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(tag = "change", rename_all = "lowercase", deny_unknown_fields)]
-pub enum ChangeRequest {
-    /// Adds a member to the layout, so that it owns partitions.
-    Join {
-        /// The node to add.
-        node: String,
-        /// Its zone. Defaults to the zone that the node advertises.
-        zone: Option<String>,
-        /// Its capacity. Defaults to the capacity that the node advertises.
-        #[schema(minimum = 1, maximum = 1000)]
-        capacity: Option<u32>,
-    },
-    /// Removes a node from the layout.
-    Leave {
-        /// The node to remove.
-        node: String,
-        /// Declares the node permanently lost, so that the change does not wait for it.
-        #[serde(default)]
-        dead: bool,
-    },
-    /// Gives the partitions of one node to a member that is not yet in the layout.
-    Replace {
-        /// The node to remove.
-        node: String,
-        /// The replacement node.
-        by: String,
-        /// Declares the old node permanently lost, so that the change does not wait for it.
-        #[serde(default)]
-        dead: bool,
-    },
-    /// Changes a node's capacity.
-    Weight {
-        /// The node to change.
-        node: String,
-        /// The new capacity, at least 1.
-        #[schema(minimum = 1, maximum = 1000)]
-        capacity: u32,
-    },
-    /// Changes a node's zone.
-    Zone {
-        /// The node to change.
-        node: String,
-        /// The new zone.
-        zone: String,
-    },
-    /// Changes the replication factor N.
-    Replicas {
-        /// The new number of replicas.
-        #[schema(minimum = 1, maximum = 9)]
-        replicas: usize,
-    },
-    /// Sets the static shards. Members that are named for the first time are added, and omitted nodes are removed.
-    Shards {
-        /// All shards of the cluster.
-        shards: Vec<ShardRequest>,
-    },
-}
-
-/// A static shard: a named group of nodes that store the same partitions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ShardRequest {
-    /// The shard's unique name.
-    pub name: String,
-    /// The shard's unique number.
-    pub idx: u32,
-    /// The shard's nodes. Every shard has equally many.
-    pub nodes: Vec<String>,
-}
-
-/// This node's view of the layouts.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct LayoutReport {
-    /// The newest layout.
-    #[schema(value_type = Object)]
-    pub layout: Layout,
-    /// The layout versions that receive writes.
-    pub live: Vec<u64>,
-    /// The layout version used for reads.
-    pub reading: u64,
-    /// The newest version that every node has acknowledged.
-    pub settled: u64,
-    /// Whether data transfers are running or paused.
-    #[schema(schema_with = transfer_mode_schema)]
-    pub transfers: TransferMode,
-    /// The progress of each node that is not declared dead.
-    pub nodes: Vec<NodeProgress>,
-    /// The names of the new members that the next change adds, unless a staged change adds or removes a node.
-    /// Empty in a cluster with static shards.
-    pub waiting: Vec<String>,
-    /// The changes staged at this node.
-    #[schema(required, value_type = Option<Object>)]
-    pub staged: Option<StagedChanges>,
-}
-
-/// A node's progress through a layout change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NodeProgress {
-    /// The node's name.
-    pub name: String,
-    /// The newest version that the node routes writes by.
-    pub acknowledged: u64,
-    /// The newest version for which the node has all its data.
-    pub synced: u64,
-    /// The version that the node uses for reads.
-    pub sync_acknowledged: u64,
-    /// Whether the node is reachable.
-    pub up: bool,
 }
 
 /// The reason that a layout request failed.
@@ -204,11 +89,6 @@ impl From<ServeError> for LayoutServiceError {
             other => LayoutServiceError::Staging(other.to_string()),
         }
     }
-}
-
-/// Returns the OpenAPI schema of [`TransferMode`], which is defined in the core crate.
-pub(crate) fn transfer_mode_schema() -> ObjectBuilder {
-    ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["running", "paused"]))
 }
 
 impl LayoutService {

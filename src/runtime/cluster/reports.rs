@@ -1,10 +1,10 @@
 //! Collects the status reports of all nodes on demand. Nothing is sent while no client asks.
 
+use crate::api::{ClusterStatus, MemberState, NodeReport, NodeReports};
 use crate::base::NodeId;
 use crate::replication::{Message, ReportMessage};
 use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::telemetry::metrics::report::{NodeReport, NodeReports};
-use crate::runtime::telemetry::status::{ClusterStatus, MemberState};
+use crate::runtime::telemetry::metrics::report::{node_report, node_reports};
 use crate::runtime::transport::Transport;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,7 +62,7 @@ impl ReportExchange {
         // A member that does not respond in time is left out.
         let _ = tokio::time::timeout(ROUND_TIMEOUT, round.wait_for(is_complete)).await;
         let received = self.round.send_replace(Round::default()).reports.into_values();
-        let reports = Arc::new(NodeReports::new(std::iter::once(self.own_report()).chain(received).collect()));
+        let reports = Arc::new(node_reports(std::iter::once(self.own_report()).chain(received).collect()));
         *last = Some((Instant::now(), Arc::clone(&reports)));
         reports
     }
@@ -95,7 +95,7 @@ impl ReportExchange {
 
     fn own_report(&self) -> NodeReport {
         let status = Arc::clone(&self.status.borrow());
-        NodeReport::new(&status, &self.metrics, self.started.elapsed())
+        node_report(&status, &self.metrics, self.started.elapsed())
     }
 }
 

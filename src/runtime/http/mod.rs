@@ -12,7 +12,6 @@
 //! - `kv`, `uploads`, `watch`, `compat`, `admin`, `console`, `docs`: the handlers.
 //! - `streaming`: large values and byte ranges in request and response bodies.
 //! - `protocol`: parsing of paths, queries and bodies, and construction of responses.
-//! - `json`: the JSON request and response types.
 //!
 //! Status codes are exact about writes: 503 means that nothing was written, and 504 means that the outcome is unknown.
 
@@ -22,7 +21,6 @@ mod compat;
 mod connections;
 mod console;
 mod docs;
-mod json;
 mod kv;
 mod limits;
 mod middleware;

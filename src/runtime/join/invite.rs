@@ -1,12 +1,11 @@
 //! Creates tickets, on a running issuer or from a cluster directory.
 
 use super::ticket::{Invitation, Ticket};
+use crate::api::{NewTicket, TicketRequest};
 use crate::base::{ClusterId, NodeId, WallTime};
 use crate::membership::MAX_ZONE_BYTES;
 use crate::runtime::settings::{NAME_RULE, is_name};
 use crate::runtime::tls::certificates::{Authority, CertificateError};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Default lifetime of a ticket.
 const DEFAULT_VALID_SECONDS: u64 = 3600;
@@ -16,35 +15,6 @@ const MAX_VALID_SECONDS: u64 = 30 * 24 * 3600;
 
 /// Maximum number of seed addresses in a ticket. The limit keeps tickets short.
 const MAX_SEEDS: usize = 4;
-
-/// The settings of a new ticket.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct TicketRequest {
-    /// Limits the ticket to one node with this name. Without it, the ticket admits any number of nodes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) name: Option<String>,
-    /// The zone of the nodes that do not set their own.
-    #[serde(default)]
-    pub(crate) zone: String,
-    /// The ticket's lifetime in seconds. Defaults to one hour.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 2592000)]
-    pub(crate) valid_seconds: Option<u64>,
-}
-
-/// A newly created ticket.
-#[derive(Serialize, Deserialize, ToSchema)]
-pub(crate) struct NewTicket {
-    /// The value to pass to `dunlin serve --join`. Treat it like a password.
-    pub(crate) ticket: String,
-    /// The name of the node that accepts the ticket.
-    pub(crate) issuer: String,
-    /// That node's peer address, which new nodes must be able to reach.
-    pub(crate) issuer_address: String,
-    /// The ticket's lifetime in seconds.
-    pub(crate) valid_seconds: u64,
-}
 
 /// The node that accepts a ticket.
 #[derive(Debug, Clone)]
@@ -73,21 +43,21 @@ pub(crate) enum InviteError {
     Authority(#[from] CertificateError),
 }
 
-impl TicketRequest {
+impl TicketIssuer {
     /// Validates the request and creates the ticket. `seeds` are membership addresses of some nodes.
     pub(crate) fn issue(
         &self,
         authority: &Authority,
         cluster: ClusterId,
-        issuer: &TicketIssuer,
+        request: &TicketRequest,
         mut seeds: Vec<String>,
         now: WallTime,
     ) -> Result<NewTicket, InviteError> {
-        let valid_seconds = self.valid_seconds.unwrap_or(DEFAULT_VALID_SECONDS);
-        if self.name.as_deref().is_some_and(|name| !is_name(name)) {
+        let valid_seconds = request.valid_seconds.unwrap_or(DEFAULT_VALID_SECONDS);
+        if request.name.as_deref().is_some_and(|name| !is_name(name)) {
             return Err(InviteError::Name);
         }
-        if self.zone.len() > MAX_ZONE_BYTES {
+        if request.zone.len() > MAX_ZONE_BYTES {
             return Err(InviteError::Zone);
         }
         if !(1..=MAX_VALID_SECONDS).contains(&valid_seconds) {
@@ -96,13 +66,13 @@ impl TicketRequest {
         let invitation = Invitation {
             number: rand::random(),
             cluster,
-            issuer: issuer.id,
-            name: self.name.clone().unwrap_or_default(),
-            zone: self.zone.clone(),
+            issuer: self.id,
+            name: request.name.clone().unwrap_or_default(),
+            zone: request.zone.clone(),
             expires: now.0 / 1000 + valid_seconds,
         };
         seeds.truncate(MAX_SEEDS);
-        let ticket = Ticket::new(authority, invitation, issuer.address.clone(), seeds)?.to_string();
-        Ok(NewTicket { ticket, issuer: issuer.name.clone(), issuer_address: issuer.address.clone(), valid_seconds })
+        let ticket = Ticket::new(authority, invitation, self.address.clone(), seeds)?.to_string();
+        Ok(NewTicket { ticket, issuer: self.name.clone(), issuer_address: self.address.clone(), valid_seconds })
     }
 }

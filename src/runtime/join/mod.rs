@@ -28,6 +28,6 @@ pub use ticket::{Invitation, Ticket, TicketError};
 
 pub(crate) use data_directory::{DEFAULT_DIRECTORY, DirectoryLock};
 pub(crate) use founder::Founder;
-pub(crate) use invite::{InviteError, NewTicket, TicketIssuer, TicketRequest};
+pub(crate) use invite::{InviteError, TicketIssuer};
 pub(crate) use saved_settings::{UnsavedSettings, save_peer_address};
 pub(super) use server::JoinServer;

@@ -1,13 +1,14 @@
 //! The settings that a node saves in its data directory when it creates or joins a cluster, so that later starts need
 //! no configuration.
 
+use crate::api::Consistency;
 use crate::ring::Layout;
 use crate::runtime::data_dir::identity::write_durably;
 use crate::runtime::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, FOUNDING_FILE, JOINING_FILE, KEY_FILE, SETTINGS_FILE,
 };
 use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Consistency, Durability, Settings, file_with};
+use crate::runtime::settings::{Durability, Settings, file_with};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,11 @@
 //! The issuer's side of the join protocol. An issuer is a node that has the CA key and admits nodes with a valid
 //! ticket.
 
-use super::invite::{InviteError, NewTicket, TicketIssuer, TicketRequest};
+use super::invite::{InviteError, TicketIssuer};
 use super::message::{Admission, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_REQUEST_BYTES, decode, encode};
 use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
+use crate::api::{NewTicket, TicketRequest};
 use crate::base::{ClusterId, NodeId, WallTime};
 use crate::ring::Layout;
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
@@ -93,7 +94,7 @@ impl JoinServer {
     /// Creates a ticket that this node accepts. Its lifetime starts at `now`.
     pub(crate) fn invite(&self, request: &TicketRequest, now: WallTime) -> Result<NewTicket, InviteError> {
         let seeds = seeds(&self.members.borrow());
-        request.issue(&self.authority()?, self.cluster, &self.me, seeds, now)
+        self.me.issue(&self.authority()?, self.cluster, request, seeds, now)
     }
 
     fn authority(&self) -> Result<Authority, CertificateError> {

@@ -4,10 +4,10 @@
 //! *garbage* is the rest of the log. It starts compaction and then delays appends, so overwrites are not refused.
 
 use super::disk::RamDisk;
+use crate::api::MemoryStatus;
 use crate::node::{DiskSpace, NodeConfig};
 use crate::runtime::process::log_throttle::LogThrottle;
 use crate::runtime::settings::{Durability, Settings};
-use crate::runtime::telemetry::status::MemoryStatus;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -1,12 +1,13 @@
 //! Creates, changes and removes users, tokens and namespaces.
 
 use super::attributes::MAX_TTL_MS;
+use crate::api::{Grant, NewToken, Role, TokenRequest, UserRequest};
 use crate::base::WallTime;
 use crate::filter::Pointer;
 use crate::policy::{KeyPrefix, Namespace, PolicyError, namespace_entry_name};
 use crate::runtime::auth::{
-    AccessRules, Authenticator, BearerToken, Grant, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Role, Token,
-    User, policy_of_token, policy_of_user,
+    AccessRules, Authenticator, BearerToken, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Token, User,
+    policy_of_token, policy_of_user,
 };
 use crate::runtime::cluster::clock::ClusterClock;
 use crate::runtime::cluster::control_handle::ControlHandle;
@@ -44,51 +45,6 @@ const MAX_NOTE_BYTES: usize = 200;
 pub struct AccessAdmin {
     control: ControlHandle,
     authenticator: Arc<Authenticator>,
-}
-
-/// The settings of a user. An omitted field keeps its current value.
-#[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct UserRequest {
-    /// The new password. A user without a password can authenticate only with a client certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(min_length = 1, max_length = 1024)]
-    pub password: Option<String>,
-    /// The user's permissions. Required for a new user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grants: Option<Vec<Grant>>,
-}
-
-impl UserRequest {
-    /// Returns a copy for logging, with the password replaced by `...`.
-    pub fn redacted(&self) -> UserRequest {
-        UserRequest { password: self.password.as_ref().map(|_| "...".into()), grants: self.grants.clone() }
-    }
-}
-
-/// The settings of a new token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TokenRequest {
-    /// The token's permissions.
-    pub grants: Vec<Grant>,
-    /// The lifetime in milliseconds. Without it, the token is valid until it is revoked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1)]
-    pub ttl_ms: Option<u64>,
-    /// A description of the token's purpose.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    #[schema(max_length = 200)]
-    pub note: String,
-}
-
-/// A newly created token. This is the only time that its secret is available.
-#[derive(Serialize, Deserialize, ToSchema)]
-pub struct NewToken {
-    /// The public id, used to list and revoke the token.
-    pub id: String,
-    /// The value to send as `Authorization: Bearer`.
-    pub token: String,
 }
 
 /// Users and tokens as they are stored, with the hashes of their passwords and secrets.

@@ -3,6 +3,7 @@
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::request::RequestOptions;
+use crate::api::Consistency;
 use crate::base::{Key, KeyPrefix, WallTime};
 use crate::causal::{Actor, Dot};
 use crate::control::LiveLayouts;
@@ -11,7 +12,6 @@ use crate::replication::{
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use crate::runtime::auth::Caller;
-use crate::runtime::settings::Consistency;
 use crate::store::{KeyPage, KeyQuery, PageEnd};
 use arc_swap::ArcSwap;
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! The channel between the request handlers and the shard drivers.
 
 use super::consistency::ConsistencyMap;
+use crate::api::ClusterStatus;
 use crate::node::{Input, Sharding};
 use crate::replication::{
     ChangesCommand, Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
 };
-use crate::runtime::telemetry::status::ClusterStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -10,14 +10,14 @@ use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::token_secrets::TokenSecrets;
+use crate::api::{Consistency, Role};
 use crate::base::limits::MAX_INLINE_VALUE_BYTES;
 use crate::base::{Key, WallTime};
 use crate::causal::{DotSet, Token};
 use crate::policy::{BlindWrites, Namespace};
 use crate::replication::{self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult};
-use crate::runtime::auth::{Authenticator, Caller, Role};
+use crate::runtime::auth::{Authenticator, Caller};
 use crate::runtime::cluster::clock::ClusterClock;
-use crate::runtime::settings::Consistency;
 use crate::runtime::telemetry::metrics::Metrics;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};

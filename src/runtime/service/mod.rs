@@ -26,7 +26,7 @@ mod spans;
 mod token_secrets;
 mod transactions;
 
-pub use access_admin::{AccessAdmin, AccessError, NewToken, StoredCredentials, TokenRequest, UserRequest};
+pub use access_admin::{AccessAdmin, AccessError, StoredCredentials};
 pub use attributes::{
     AttributeError, DEFAULT_CONTENT_TYPE, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_TTL_MS, Ttl, ValueAttributes,
 };

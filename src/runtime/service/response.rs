@@ -5,10 +5,10 @@ use super::error::ServiceError;
 use super::key_view::{KeyView, Sibling};
 use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
+use crate::api::Consistency;
 use crate::base::{Key, WallTime};
 use crate::causal::{Actor, Token, TokenSecret};
 use crate::replication::{Explanation, WriteResult};
-use crate::runtime::settings::Consistency;
 use std::fmt;
 
 /// The result of a request for one key, with diagnostics that accompany both success and failure.

@@ -7,13 +7,13 @@ use super::key_view::KeyView;
 use super::preconditions::Preconditions;
 use super::request::{Operation, Selection};
 use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+use crate::api::{Consistency, Role};
 use crate::base::{Key, KeyPrefix};
 use crate::replication::{
     Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Outcome, StrongCommand,
     StrongOperation, StrongOutcome, Transaction, TransactionId,
 };
-use crate::runtime::auth::{Caller, Role};
-use crate::runtime::settings::Consistency;
+use crate::runtime::auth::Caller;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -29,8 +29,8 @@ pub use host_port::{HostPort, HostPortError};
 pub use sources::{KEY_VARIABLE, Sources};
 pub use spec::{Bounds, SettingSpec, Shape};
 pub use table::{
-    Cluster, DEFAULT_MAX_BATCH_OPERATIONS, Defaults, Limits, Log, MAX_BATCH_OPERATIONS, Membership, Node, Repair,
-    SECTIONS, SETTING_SPECS, Settings, Storage, Tls,
+    Cluster, DEFAULT_MAX_BATCH_OPERATIONS, Defaults, Limits, Log, Membership, Node, Repair, SECTIONS, SETTING_SPECS,
+    Settings, Storage, Tls,
 };
-pub use types::{Consistency, LogFormat, LogLevel, ShardCount};
+pub use types::{LogFormat, LogLevel, ShardCount};
 pub use units::{Size, duration_text, parse_duration};

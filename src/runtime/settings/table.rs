@@ -2,7 +2,8 @@
 
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
-use super::{Consistency, HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
+use super::{HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
+use crate::api::{Consistency, MAX_BATCH_OPERATIONS};
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
 use crate::base::{ClusterId, NodeId};
 use crate::control::ActorGcMode;
@@ -17,9 +18,6 @@ use std::time::Duration;
 
 /// Default and smallest allowed value of `limits.max_batch_operations`. Larger batches do not improve throughput.
 pub const DEFAULT_MAX_BATCH_OPERATIONS: usize = 1000;
-
-/// Largest allowed value of `limits.max_batch_operations`. All operations of a batch are held in memory at once.
-pub const MAX_BATCH_OPERATIONS: usize = 10_000;
 
 /// Maximum number of banned nodes. The list is checked for every connection.
 const MAX_BANNED: u64 = 1024;

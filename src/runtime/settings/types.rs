@@ -5,6 +5,7 @@ use super::host_port::HostPort;
 use super::spec::list_items;
 use super::value::{Input, Setting};
 use super::{Bounds, Shape};
+use crate::api::Consistency;
 use crate::base::{ClusterId, NodeId};
 use crate::control::ActorGcMode;
 use crate::replication::{Quorum, Sloppiness};
@@ -77,17 +78,6 @@ pub enum LogFormat {
 /// A type whose values are chosen by name.
 trait Choice: Copy + 'static {
     const CHOICES: &'static [(&'static str, Self)];
-}
-
-/// The consistency model of a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Consistency {
-    /// Writable without a majority. Concurrent writes can become siblings.
-    #[default]
-    Eventual,
-    /// Linearizable, with transactions. Needs a majority of the replicas.
-    Strong,
 }
 
 impl Choice for Consistency {

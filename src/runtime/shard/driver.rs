@@ -423,6 +423,7 @@ impl ShardDriver {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::ClusterStatus;
     use crate::base::{ClusterId, NodeId, Random};
     use crate::control::{LayoutReplicator, LayoutState, LayoutTimings};
     use crate::node::Sharding;
@@ -436,7 +437,6 @@ mod tests {
     use crate::runtime::storage::backend::NodeDisk;
     use crate::runtime::storage::flusher::FlushRequest;
     use crate::runtime::telemetry::metrics::Metrics;
-    use crate::runtime::telemetry::status::ClusterStatus;
     use crate::runtime::tls::certificates::{Authority, TlsFiles};
     use crate::runtime::transport::{Transport, TransportConfig};
     use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, open};

@@ -1,7 +1,7 @@
 //! Merges the status of all shards into the status of the node.
 
+use crate::api::PartitionStatus;
 use crate::node::NodeStatus;
-use crate::runtime::telemetry::status::PartitionStatus;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 

@@ -1,6 +1,10 @@
 //! Builds the [`ClusterStatus`] and decides whether the node is ready for clients.
 
 use super::vote_readiness::VoteReadiness;
+use crate::api::{
+    BootstrapStatus, ClusterStatus, Consistency, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
+    PartitionStatus, TransferStatus,
+};
 use crate::base::NodeId;
 use crate::causal::Actor;
 use crate::control::{LayoutFreshness, StoreCheck, View};
@@ -8,12 +12,7 @@ use crate::membership::Member;
 use crate::node::{PartitionReport, Transfer};
 use crate::ring::{LayoutNode, PartitionId};
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
-use crate::runtime::settings::Consistency;
 use crate::runtime::telemetry::progress::{ProgressTracker, time_left};
-use crate::runtime::telemetry::status::{
-    BootstrapStatus, ClusterStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
-    PartitionStatus, TransferStatus,
-};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

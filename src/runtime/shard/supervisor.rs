@@ -2,6 +2,7 @@
 
 use super::context::ShardContext;
 use super::status_builder::StatusBuilder;
+use crate::api::ClusterStatus;
 use crate::causal::Actor;
 use crate::control::{ControlInput, View};
 use crate::node::DiskSpace;
@@ -10,7 +11,6 @@ use crate::runtime::maintenance::handle::StopOnDrop;
 use crate::runtime::memory::MemoryMeter;
 use crate::runtime::storage::backend::NodeDisk;
 use crate::runtime::storage::space_monitor::SpaceMonitor;
-use crate::runtime::telemetry::status::ClusterStatus;
 use std::sync::Arc;
 use tokio::sync::watch;
 

@@ -1,6 +1,7 @@
 //! Proposes the layouts that change the strong keys.
 
 use super::error::StrongAdminError;
+use crate::api::Consistency;
 use crate::base::KeyPrefix;
 use crate::control::{ApplyError, View};
 use crate::register::revision_at;
@@ -12,7 +13,7 @@ use crate::runtime::cluster::layout_service::{LayoutServiceError, unless_disk_fu
 use crate::runtime::cluster::snapshot::ClusterSnapshot;
 use crate::runtime::process::error::ServeError;
 use crate::runtime::service::{KeyValueService, ListItem, ListRequest, RequestOptions, ServiceError};
-use crate::runtime::settings::{Consistency, Durability, Settings};
+use crate::runtime::settings::{Durability, Settings};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;

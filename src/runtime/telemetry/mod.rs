@@ -2,4 +2,3 @@
 
 pub mod metrics;
 pub(crate) mod progress;
-pub mod status;

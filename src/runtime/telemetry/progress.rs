@@ -1,6 +1,6 @@
 //! Derives the speed and the time left of bootstrap and hinted handoff from successive statuses, and logs them.
 
-use super::status::{BootstrapStatus, HintStatus};
+use crate::api::{BootstrapStatus, HintStatus};
 use crate::base::NodeId;
 use crate::node::{BootstrapProgress, NodeStatus, Volume, transfer_cost};
 use std::collections::{BTreeMap, VecDeque};

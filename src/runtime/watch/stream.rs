@@ -1,10 +1,11 @@
 //! An authorized watch of a prefix, with its events in the form of listing items.
 
 use super::node_io::NodeIo;
+use crate::api::Role;
 use crate::base::Key;
 use crate::node::{Watch, WatchEvent, WatchStart};
 use crate::replication::Failure;
-use crate::runtime::auth::{Caller, Role};
+use crate::runtime::auth::Caller;
 use crate::runtime::service::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
 use crate::runtime::telemetry::metrics::ActiveWatcher;
 use bytes::Bytes;

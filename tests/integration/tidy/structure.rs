@@ -13,7 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/core/base"],
     &["src/core/causal", "src/core/ring", "src/core/paxos", "src/core/policy", "src/core/filter"],
     &["src/core/register", "src/core/membership"],
-    &["src/core/store"],
+    &["src/core/store", "src/api"],
     &["src/core/replication"],
     &["src/core/control", "src/core/large"],
     &["src/core/node"],

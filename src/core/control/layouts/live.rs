@@ -2,8 +2,8 @@
 
 use super::state::LayoutFreshness;
 use crate::base::{NodeId, Nodes};
+pub use crate::ring::TransferMode;
 use crate::ring::{Layout, PartitionId};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -36,17 +36,6 @@ pub struct LiveLayouts {
     pub transfers: TransferMode,
     /// Whether these layouts are known to be current. If not, this node sends no requests to peers.
     pub freshness: LayoutFreshness,
-}
-
-/// Whether the data transfers of layout changes may run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum TransferMode {
-    /// Transfers run.
-    #[default]
-    Running,
-    /// An operator has paused transfers. Client requests are unaffected.
-    Paused,
 }
 
 impl LiveLayouts {

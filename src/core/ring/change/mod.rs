@@ -6,6 +6,6 @@ mod plan;
 mod staged;
 
 pub use impact::{ALL_COPIES, FailureImpact, Impact};
-pub use moves::{Move, moves};
+pub use moves::{Move, TransferMode, moves};
 pub use plan::{BeforeAfter, ChangePlan, DataAtRisk, Estimates, NodePlan, Ownership, TransferLink, ZonePlan};
 pub use staged::{Change, ChangeError, Departure, MAX_STAGED, StagedChanges};

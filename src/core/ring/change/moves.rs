@@ -2,6 +2,7 @@
 
 use crate::base::NodeId;
 use crate::ring::{Layout, PartitionId};
+use serde::{Deserialize, Serialize};
 
 /// One copy that a node must receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +20,17 @@ pub fn moves(from: &Layout, to: &Layout) -> Vec<Move> {
         gainers.map(move |&node| Move { partition, node })
     };
     to.partitioning.all().flat_map(gained).collect()
+}
+
+/// Whether the data transfers of layout changes may run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TransferMode {
+    /// Transfers run.
+    #[default]
+    Running,
+    /// An operator has paused transfers. Client requests are unaffected.
+    Paused,
 }
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
 //! `/admin/namespaces`, `/admin/users` and `/admin/tokens`.
 
 use super::strong;
+use crate::api::{
+    Code, NamespaceInfo, NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo,
+    UserRequest, Users,
+};
 use crate::policy::{KeyPrefix, Namespace, PolicyError};
 use crate::replication::Failure;
 use crate::runtime::http::audit::with_change;
-use crate::runtime::http::json::admin::{
-    NamespaceInfo, NamespaceRequest, Namespaces, TokenInfo, Tokens, UserInfo, Users,
-};
-use crate::runtime::http::json::timestamp::Timestamp;
 use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::service::{AccessAdmin, AccessError, NewToken, TokenRequest, UserRequest};
+use crate::runtime::service::{AccessAdmin, AccessError};
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde::de::DeserializeOwned;

@@ -1,9 +1,9 @@
 //! `/admin/credentials` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
 
 use super::access::{credential_admin, parse_json};
+use crate::api::{RestoreRequest, RestoreStatus};
 use crate::policy::MAX_DOCUMENT_BYTES;
 use crate::runtime::http::audit::with_change;
-use crate::runtime::http::json::admin::{RestoreRequest, RestoreStatus};
 use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;

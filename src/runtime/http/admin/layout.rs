@@ -1,14 +1,14 @@
 //! `/admin/tickets` and `/admin/layout`: inviting nodes, and staging, planning and applying layout changes.
 
+use crate::api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Plan, Staged, TicketRequest, Transfers};
 use crate::control::{ApplyError, TransferMode};
 use crate::ring::ChangeError;
-use crate::runtime::cluster::layout_service::{ChangeRequest, LayoutReport, LayoutService, LayoutServiceError};
+use crate::runtime::cluster::layout_service::{LayoutService, LayoutServiceError};
 use crate::runtime::http::audit::with_change;
-use crate::runtime::http::json::admin::{Applied, Plan, Staged, Transfers};
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::join::{InviteError, NewTicket, TicketRequest};
+use crate::runtime::join::InviteError;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::json;
@@ -72,7 +72,7 @@ pub(super) async fn discard_changes(request: ApiRequest) -> Result<Response, Pro
     (status = 200, description = "The data that each node would send and receive", body = Plan),
 ))]
 pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
-    Ok(response::json(StatusCode::OK, &Plan::from(layouts(&request)?.plan()?)))
+    Ok(response::json(StatusCode::OK, &Plan(layouts(&request)?.plan()?)))
 }
 
 /// Apply the staged changes

@@ -1,9 +1,8 @@
 //! The operator routes, with their roles and error codes.
 
 use super::{access, backup, layout, status, strong};
-use crate::runtime::auth::Role;
+use crate::api::{Code, Role};
 use crate::runtime::http::protocol::endpoint::{Endpoint, KEY};
-use crate::runtime::http::protocol::problem::Code;
 use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
 use utoipa_axum::routes;
 

@@ -1,14 +1,14 @@
 //! Health checks, metrics and the node's view of the cluster.
 
-use crate::runtime::http::json::status::{CallerInfo, KeyPlacement, Live, Partitions, Ready, Ring, RingPartition};
-use crate::runtime::http::json::value::text_or_base64;
+use crate::api::{
+    CallerInfo, ClusterStatus, Code, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring, RingPartition,
+    text_or_base64,
+};
 use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, RETRY_AFTER_SECONDS, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::telemetry::metrics::CONTENT_TYPE as OPEN_METRICS;
-use crate::runtime::telemetry::metrics::report::NodeReports;
-use crate::runtime::telemetry::status::ClusterStatus;
 use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
 

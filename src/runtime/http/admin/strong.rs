@@ -1,14 +1,13 @@
 //! The consistency of namespaces, and `POST /admin/recover`.
 
 use super::access::parse_json;
+use crate::api::{Code, Consistency, NamespaceInfo, Recovered, RecoveryRequest};
 use crate::policy::{BlindWrites, KeyPrefix, Namespace};
 use crate::runtime::http::audit::with_change;
-use crate::runtime::http::json::admin::{NamespaceInfo, Recovered, RecoveryRequest};
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::service::KeyValueService;
-use crate::runtime::settings::Consistency;
 use crate::runtime::strong::{StrongAdmin, StrongAdminError};
 use hyper::StatusCode;
 use serde_json::json;

@@ -1,11 +1,11 @@
 //! The compatibility routes and their handlers.
 
 use super::input::{CompatRequest, Input};
-use super::output::{CompatResponse, Shape, all_pairs, large_value};
+use super::output::{Shape, all_pairs, key_body, large_value, respond, value_body};
+use crate::api::{Code, CompatResponse, Role};
 use crate::base::Key;
-use crate::runtime::auth::Role;
 use crate::runtime::http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::Response;
 use crate::runtime::http::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
 use crate::runtime::service::{
@@ -142,7 +142,7 @@ async fn compat_add_value(request: ApiRequest) -> Result<Response, Problem> {
     } else {
         state.large.append(&input.caller, &input.upload_name(), &key, part).await?;
     }
-    Ok(CompatResponse::of_key(&key).into_response())
+    Ok(respond(&key_body(&key)))
 }
 
 /// Read a value as an array of strings
@@ -181,7 +181,7 @@ async fn get(request: &ApiRequest, input: &Input<'_>, shape: Shape) -> Result<Re
         )
         .await;
     }
-    Ok(CompatResponse::of_key(&read.key).with_value(content, shape).into_response())
+    Ok(respond(&value_body(&read.key, content, shape)))
 }
 
 async fn put(request: &ApiRequest, input: &Input<'_>, if_match: Option<EntityTags>) -> Result<Response, Problem> {
@@ -189,7 +189,7 @@ async fn put(request: &ApiRequest, input: &Input<'_>, if_match: Option<EntityTag
     let attributes = attributes(&value)?;
     let prepared = state.service.prepare_put(&input.caller, write_request(&key, if_match))?;
     match state.large.put(prepared, attributes, value).await.result {
-        Ok(_) => Ok(CompatResponse::of_key(&key).into_response()),
+        Ok(_) => Ok(respond(&key_body(&key))),
         Err(ServiceError::PreconditionFailed { .. }) => Err(not_found()),
         Err(error) => Err(error.into()),
     }
@@ -198,7 +198,7 @@ async fn put(request: &ApiRequest, input: &Input<'_>, if_match: Option<EntityTag
 async fn delete(request: &ApiRequest, input: &Input<'_>) -> Result<Response, Problem> {
     let key = input.key()?;
     request.state.service.delete(&input.caller, write_request(&key, None)).await.result?;
-    Ok(CompatResponse::of_key(&key).into_response())
+    Ok(respond(&key_body(&key)))
 }
 
 fn write_request(key: &Key, if_match: Option<EntityTags>) -> WriteRequest {

@@ -1,12 +1,13 @@
 //! Reads the key, the value and the user from the query or the JSON body of a request.
 
+use crate::api::header::TRANSACTION;
+use crate::api::{Code, Role};
 use crate::base::Key;
-use crate::runtime::auth::{Caller, Credentials, Role};
+use crate::runtime::auth::{Caller, Credentials};
 use crate::runtime::http::protocol::body::Received;
 use crate::runtime::http::protocol::endpoint::Endpoint;
 use crate::runtime::http::protocol::path::{parse_key, percent_decoded};
-use crate::runtime::http::protocol::problem::{Code, Problem};
-use crate::runtime::http::protocol::response::TRANSACTION;
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::routing::ApiRequest;
 use bytes::Bytes;
 use serde::Deserialize;

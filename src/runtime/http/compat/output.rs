@@ -1,8 +1,8 @@
 //! The JSON responses of the compatibility routes. Those that can be large are streamed.
 
+use crate::api::{CompatResponse, text_or_base64};
 use crate::base::Key;
 use crate::causal::Content;
-use crate::runtime::http::json::value::text_or_base64;
 use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response, to_json};
 use crate::runtime::large::ValueReader;
@@ -12,33 +12,11 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
 use hyper::StatusCode;
 use percent_encoding::{CONTROLS, percent_encode};
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io;
-use utoipa::ToSchema;
 
 /// The number of keys that the listing of all pairs reads at a time.
 const PAGE_KEYS: usize = 256;
-
-/// The key of a compatibility request and, after a read, its newest value.
-#[derive(Debug, Default, Serialize, ToSchema)]
-pub(super) struct CompatResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_b64: Option<String>,
-    /// A string, or for `get_value` an array of strings whose concatenation is the value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<Value>,
-    /// Replaces `value` if the bytes are not UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_b64: Option<Value>,
-    /// The size in bytes of a value that is omitted because it is above 1 MiB and not text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    size: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    truncated: Option<bool>,
-}
 
 /// The JSON type of a returned value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,21 +25,19 @@ pub(super) enum Shape {
     Array,
 }
 
-impl CompatResponse {
-    pub(super) fn of_key(key: &Key) -> CompatResponse {
-        let (key, key_b64) = text_or_base64(key.as_bytes());
-        CompatResponse { key, key_b64, ..CompatResponse::default() }
-    }
+pub(super) fn key_body(key: &Key) -> CompatResponse {
+    let (key, key_b64) = text_or_base64(key.as_bytes());
+    CompatResponse { key, key_b64, ..CompatResponse::default() }
+}
 
-    pub(super) fn with_value(self, content: &Content, shape: Shape) -> CompatResponse {
-        let shaped = |text: String| if shape == Shape::Array { json!([text]) } else { json!(text) };
-        let (value, value_b64) = text_or_base64(&content.value);
-        CompatResponse { value: value.map(shaped), value_b64: value_b64.map(shaped), ..self }
-    }
+pub(super) fn value_body(key: &Key, content: &Content, shape: Shape) -> CompatResponse {
+    let shaped = |text: String| if shape == Shape::Array { json!([text]) } else { json!(text) };
+    let (value, value_b64) = text_or_base64(&content.value);
+    CompatResponse { value: value.map(shaped), value_b64: value_b64.map(shaped), ..key_body(key) }
+}
 
-    pub(super) fn into_response(self) -> Response {
-        json_response(to_json(&self))
-    }
+pub(super) fn respond(body: &CompatResponse) -> Response {
+    json_response(to_json(body))
 }
 
 fn json_response(body: impl Into<Body>) -> Response {
@@ -88,10 +64,10 @@ pub(super) async fn large_value(
     size: u64,
     shape: Shape,
 ) -> Result<Response, Problem> {
-    let (mut start, mut pending) = (CompatResponse::of_key(key), Vec::new());
+    let (mut start, mut pending) = (key_body(key), Vec::new());
     let Ok(first) = take_text(&mut pending, &reader.next().await.transpose()?.unwrap_or_default()) else {
         (start.size, start.truncated) = (Some(size), Some(true));
-        return Ok(start.into_response());
+        return Ok(respond(&start));
     };
     let (open, separator, end) = if shape == Shape::Array { ("[\"", "\",\"", "\"]}") } else { ("\"", "", "\"}") };
     let mut start = to_json(&start);

@@ -1,10 +1,10 @@
 //! `/`, `/ui` and `/ui/`.
 
 use super::files;
-use crate::runtime::auth::Role;
+use crate::api::{Code, Role};
 use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::{ApiRequest, ResponseHeader, Route};
 use hyper::StatusCode;

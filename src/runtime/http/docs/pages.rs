@@ -1,8 +1,8 @@
 //! `/openapi.json`, `/docs` and `/redoc`.
 
-use crate::runtime::auth::Role;
+use crate::api::{Code, Role};
 use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::{ApiRequest, OpenApiDocument, Route};
 use axum::extract::State;

@@ -4,10 +4,10 @@ use super::key_response::{KeyResponse, Payload};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
-use crate::runtime::http::json::batch::{Batch, BatchOperation, BatchResult, BatchResults, TimeToLive};
+use crate::api::{Batch, BatchOperation, BatchResult, BatchResults, Code, TimeToLive};
 use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::service::{
@@ -194,7 +194,9 @@ fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &Valu
     let bytes = match &response.payload {
         Payload::Value(content) => content.value.len(),
         Payload::Problem(problem) if response.status == StatusCode::CONFLICT => {
-            Some(response::to_json(&problem.0).len()).filter(|bytes| *bytes > MAX_UNCOUNTED_CONFLICT_BYTES).unwrap_or(0)
+            Some(response::to_json(&problem.details).len())
+                .filter(|bytes| *bytes > MAX_UNCOUNTED_CONFLICT_BYTES)
+                .unwrap_or(0)
         }
         _ => 0,
     };

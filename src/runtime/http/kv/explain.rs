@@ -1,34 +1,10 @@
 //! The `Dunlin-Explain` header, which lists the calls to replicas that a request made.
 
+use crate::api::header::EXPLAIN;
+use crate::api::{Call, ClusterStatus, ExplainHeader};
 use crate::replication::{CallKind, CallResult, Explanation, ReplicaCall};
-use crate::runtime::http::protocol::response::{self, EXPLAIN, Response};
+use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::service::KeyValueService;
-use crate::runtime::telemetry::status::ClusterStatus;
-use serde::Serialize;
-
-#[derive(Serialize)]
-struct ExplainHeader {
-    coordinator: String,
-    took_us: u64,
-    replicas: Vec<Call>,
-}
-
-#[derive(Serialize)]
-struct Call {
-    node: String,
-    #[serde(rename = "asked")]
-    kind: &'static str,
-    #[serde(rename = "asked_us")]
-    sent_us: u64,
-    #[serde(rename = "answered_us")]
-    responded_us: Option<u64>,
-    #[serde(rename = "answer")]
-    result: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hint_for: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    versions: Option<Vec<String>>,
-}
 
 /// Sets the header if there is an explanation.
 pub(super) fn set(response: &mut Response, explanation: Option<Explanation>, service: &KeyValueService) {

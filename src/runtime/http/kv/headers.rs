@@ -1,9 +1,10 @@
 //! Parsing of the request headers of a key: context, conditions and value attributes.
 
 use super::query;
+use crate::api::Code;
+use crate::api::header::{CONTEXT, META_PREFIX, TRANSACTION, TTL};
 use crate::replication::TransactionId;
-use crate::runtime::http::protocol::problem::{Code, Problem};
-use crate::runtime::http::protocol::response::{CONTEXT, META_PREFIX, TRANSACTION, TTL};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::service::RequestOptions;
 use crate::runtime::service::{
     AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl, ValueAttributes,
@@ -126,7 +127,7 @@ mod tests {
 
     #[test]
     fn malformed_conditions_and_repeated_context_are_rejected() {
-        let code = |pairs: &[_]| preconditions(&headers(pairs)).unwrap_err().0.code;
+        let code = |pairs: &[_]| preconditions(&headers(pairs)).unwrap_err().code;
         for bad in ["", "x", "\"x", "*, *", "*, \"x\"", ","] {
             assert_eq!(code(&[("if-match", bad)]), Code::ParameterInvalid, "{bad}");
         }
@@ -143,7 +144,7 @@ mod tests {
     #[test]
     fn ttl_comes_from_either_the_header_or_the_query() {
         let parse = |pairs: &[_], ttl_ms: Option<u64>| {
-            attributes(&headers(pairs), ttl_ms.map(Ttl::Millis)).map_err(|problem| problem.0.code)
+            attributes(&headers(pairs), ttl_ms.map(Ttl::Millis)).map_err(|problem| problem.code)
         };
         let with_ttl = |ttl_ms| Ok(ValueAttributes::new(None, BTreeMap::new(), Some(Ttl::Millis(ttl_ms))).unwrap());
         assert_eq!(parse(&[("dunlin-ttl", "600")], None), with_ttl(600_000));

@@ -1,13 +1,11 @@
 //! The response for one key, before it is encoded as an HTTP response or as a batch result.
 
+use crate::api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, SIBLINGS};
+use crate::api::{BatchResult, Timestamp};
 use crate::causal::Content;
-use crate::runtime::http::json::batch::BatchResult;
-use crate::runtime::http::json::timestamp::Timestamp;
-use crate::runtime::http::json::value::{inline_value, metadata_of};
 use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{
-    self, ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, Response, SIBLINGS,
-};
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::protocol::values::{inline_value, metadata_of};
 use crate::runtime::service::{Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse};
 use axum::response::IntoResponse;
 use hyper::StatusCode;
@@ -86,7 +84,7 @@ impl KeyResponse {
             modified: self.modified,
             expires_at: self.expires_at,
             siblings: self.sibling_count,
-            condition: self.condition.map(ConditionMode::name),
+            condition: self.condition.map(|mode| mode.name().into()),
             ..BatchResult::default()
         };
         if let Some(ResponseToken::Context(context)) = self.token {
@@ -99,7 +97,7 @@ impl KeyResponse {
                 result.content_type = Some(content_type_of(&content).to_owned());
                 result.metadata = metadata_of(&content);
             }
-            Payload::Problem(Problem(details)) => result.problem = Some(details),
+            Payload::Problem(Problem { details, .. }) => result.problem = Some(details),
             Payload::Empty | Payload::Encoded { .. } => {}
         }
         result

@@ -4,12 +4,13 @@ use super::headers;
 use super::list_query::{ListQuery, encode_cursor};
 use super::parameters::QUERY;
 use super::query::KeyQuery;
-use crate::runtime::http::json::query::Query;
-use crate::runtime::http::json::value::{Item, Page};
+use crate::api::header::NEXT;
+use crate::api::{Code, Item, Page, Query};
 use crate::runtime::http::protocol::accept::{Accept, NDJSON};
 use crate::runtime::http::protocol::conditions::invalid_at;
-use crate::runtime::http::protocol::problem::{Code, Problem};
-use crate::runtime::http::protocol::response::{self, NEXT, Response};
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::http::protocol::response::{self, Response};
+use crate::runtime::http::protocol::values::item_of;
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::http::state::HttpState;
 use crate::runtime::service::{ListItem, ListPage, Listing, ServiceError};
@@ -82,7 +83,7 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     let plan = is_query.then(|| listing.plan().name()).inspect(|plan| state.service.metrics().count_query(plan));
     let next = first.continue_after.as_ref().map(|last| encode_cursor(last, &prefix));
     let mut response = if !is_ndjson {
-        response::json(StatusCode::OK, &Page { items: items(first.items, &state), next, plan })
+        response::json(StatusCode::OK, &Page { items: items(first.items, &state), next, plan: plan.map(Into::into) })
     } else if next.is_some() && limit.is_none() && head.method != Method::HEAD {
         response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks(state, listing, first)))
     } else {
@@ -97,7 +98,7 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
 
 fn items(items: Vec<ListItem>, state: &HttpState) -> Vec<Item> {
     let status = state.service.core().status();
-    items.into_iter().map(|item| Item::new(item, &status.actors)).collect()
+    items.into_iter().map(|item| item_of(item, &status.actors)).collect()
 }
 
 fn lines(page: Vec<ListItem>, state: &HttpState) -> Bytes {
@@ -136,7 +137,7 @@ fn chunks(state: Arc<HttpState>, listing: Listing, first: ListPage) -> impl Stre
             Ok(ListPage { items, continue_after: None }) => (lines(items, &state), Step::End),
             // Aborting resets the connection, so the client detects the truncation even if this line is lost.
             Err(error) => {
-                (format!("{}\n", json!({"problem": Problem::from(error.clone()).0})).into(), Step::Abort(error))
+                (format!("{}\n", json!({"problem": Problem::from(error.clone()).details})).into(), Step::Abort(error))
             }
         };
         Some((Ok(chunk), (state, listing, next)))

@@ -2,12 +2,13 @@
 
 use super::parameters::LIST;
 use super::query::{digits, invalid_value, set_option};
+use crate::api::Code;
 use crate::base::Key;
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::filter::Filter;
 use crate::runtime::http::protocol::conditions::{Conditions, invalid_at};
 use crate::runtime::http::protocol::path::percent_decoded;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::service::{ListDetail, ListRequest, RequestOptions, successor};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

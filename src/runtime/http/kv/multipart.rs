@@ -1,6 +1,6 @@
 //! The `multipart/mixed` encoding of siblings (RFC 2046).
 
-use crate::runtime::http::json::timestamp::Timestamp;
+use crate::api::Timestamp;
 use crate::runtime::service::Sibling;
 
 /// Encodes one part per sibling. Returns the content type, which includes the boundary, and the body.

@@ -1,7 +1,7 @@
 //! The access rule and the accepted parameters of each key-value endpoint.
 
+use crate::api::Role;
 use crate::replication::MAX_PAGE_KEYS;
-use crate::runtime::auth::Role;
 use crate::runtime::http::protocol::endpoint::Example::{FromResponse, Value};
 use crate::runtime::http::protocol::endpoint::{Endpoint, Example, KEY, Kind, Location, Parameter, Scope};
 

@@ -1,8 +1,8 @@
 //! Parsing of the query parameters of key and batch requests.
 
+use crate::api::Limit;
 use crate::base::limits::MAX_TIMEOUT_MS;
 use crate::replication::{Explain, Quorum, Sloppiness};
-use crate::runtime::http::json::problem::Limit;
 use crate::runtime::http::protocol::endpoint::Endpoint;
 use crate::runtime::http::protocol::path::percent_decoded;
 use crate::runtime::http::protocol::problem::Problem;
@@ -112,11 +112,11 @@ pub(super) fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u
 mod tests {
     use super::super::parameters::{DELETE, GET, PUT};
     use super::*;
-    use crate::runtime::auth::Role;
-    use crate::runtime::http::protocol::problem::Code;
+    use crate::api::Code;
+    use crate::api::Role;
 
     fn parse(query: &str, endpoint: Endpoint) -> Result<KeyQuery, Code> {
-        KeyQuery::parse(&endpoint, Some(query)).map_err(|problem| problem.0.code)
+        KeyQuery::parse(&endpoint, Some(query)).map_err(|problem| problem.code)
     }
 
     #[test]
@@ -145,7 +145,7 @@ mod tests {
             assert_eq!(parse(query, endpoint), Err(Code::ParameterUnknown), "{query}");
         }
         let problem = KeyQuery::parse(&DELETE, Some("R=1")).unwrap_err();
-        assert_eq!(problem.0.allowed, Some(["r", "w", "sloppy", "timeout", "explain"].into()));
+        assert_eq!(problem.details.allowed, Some(["r", "w", "sloppy", "timeout", "explain"].into()));
     }
 
     #[test]

@@ -2,11 +2,11 @@
 
 use super::key_response::{KeyResponse, Payload, ResponseToken, content_type_of};
 use super::multipart;
-use crate::runtime::http::json::timestamp::Timestamp;
-use crate::runtime::http::json::value::{Siblings, ValueEncoding};
+use crate::api::{Code, Siblings, Timestamp};
 use crate::runtime::http::protocol::accept::{Accept, Format, MULTIPART, SIBLINGS_JSON};
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::to_json;
+use crate::runtime::http::protocol::values::{ValueEncoding, siblings_of};
 use crate::runtime::service::{KeyValueService, ReadResponse, ReadStatus, Selection, Sibling};
 use hyper::StatusCode;
 
@@ -112,7 +112,7 @@ fn siblings_json(
 ) -> Siblings {
     let included = within_limit(read.selected(), max_bytes);
     let context = read.context(included.iter().copied());
-    Siblings::new(&read.key, context, read.selected(), &included, encoding, &service.core().status().actors)
+    siblings_of(&read.key, context, read.selected(), &included, encoding, &service.core().status().actors)
 }
 
 /// Takes siblings in order, skipping each one whose value is chunked or would bring the total above `max_bytes`.
@@ -137,7 +137,7 @@ mod tests {
         let all = [sibling(2, b"\xff\x00"), sibling(1, b"text")];
         let nodes = BTreeMap::from([(Actor(1), "n1".to_owned())]);
         let (key, included) = (Key::new(vec![0xff]).unwrap(), within_limit(&all, 100));
-        let body = json!(Siblings::new(&key, "t".into(), &all, &included, ValueEncoding::TextOrBase64, &nodes));
+        let body = json!(siblings_of(&key, "t".into(), &all, &included, ValueEncoding::TextOrBase64, &nodes));
         assert_eq!((&body["key_b64"], &body["context"]), (&json!("/w=="), &json!("t")));
         assert_eq!(body["siblings"][0]["value_b64"], json!("/wA="));
         assert_eq!(body["siblings"][1]["value"], json!("text"));
@@ -154,7 +154,7 @@ mod tests {
         let included = within_limit(&all, 5);
         assert_eq!(included.iter().map(|sibling| sibling.dot.counter).collect::<Vec<_>>(), [3, 1]);
         let key = Key::new("k").unwrap();
-        let body = json!(Siblings::new(&key, "t".into(), &all, &included, ValueEncoding::Base64, &BTreeMap::new()));
+        let body = json!(siblings_of(&key, "t".into(), &all, &included, ValueEncoding::Base64, &BTreeMap::new()));
         assert_eq!((&body["truncated"], &body["siblings"][1]["truncated"]), (&json!(true), &json!(true)));
         assert_eq!((&body["siblings"][1]["value_b64"], &body["siblings"][1]["size"]), (&Value::Null, &json!(6)));
     }

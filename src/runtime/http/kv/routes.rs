@@ -2,7 +2,7 @@
 
 use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, QUERY, TRANSACTIONS, TXN};
 use super::{batch, list, transactions, txn, value};
-use crate::runtime::http::protocol::problem::Code;
+use crate::api::Code;
 use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use utoipa_axum::routes;
 

@@ -3,14 +3,13 @@
 use super::batch::decode;
 use super::parameters::TRANSACTIONS;
 use super::query::{KeyQuery, duration_ms};
+use crate::api::{
+    BeginRequest, Begun, Code, Depth, OpenTransactions, TimeToLive, Timestamp, TransactionInfo, text_or_base64,
+};
 use crate::base::KeyPrefix;
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::replication::{OpenTransaction, TransactionId};
-use crate::runtime::http::json::batch::TimeToLive;
-use crate::runtime::http::json::timestamp::Timestamp;
-use crate::runtime::http::json::transaction::{BeginRequest, Begun, Depth, OpenTransactions, TransactionInfo};
-use crate::runtime::http::json::value::text_or_base64;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::service::{TransactionStep, Transactions};

@@ -5,19 +5,18 @@ use super::key_response::KeyResponse;
 use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
+use crate::api::header::TRANSACTION;
+use crate::api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use crate::base::Key;
 use crate::replication::Comparison;
-use crate::runtime::http::json::batch::{BatchOperation, BatchResult};
-use crate::runtime::http::json::transaction::{Txn, TxnComparison, TxnResults};
 use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::{Code, Problem};
-use crate::runtime::http::protocol::response::{self, Response, TRANSACTION};
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::service::{
     Operation, OperationReply, RequestOptions, TransactionRequest, TransactionResponse, Transactions,
 };
-use crate::runtime::settings::MAX_BATCH_OPERATIONS;
 use hyper::StatusCode;
 use serde_json::json;
 

@@ -1,10 +1,11 @@
 //! The checks that run before a handler: cross-site protection, shutdown, authentication and authorization.
 
 use super::host::check_host;
-use crate::runtime::auth::{Caller, Credentials, Role};
+use crate::api::{Code, Role};
+use crate::runtime::auth::{Caller, Credentials};
 use crate::runtime::http::peer::Peer;
 use crate::runtime::http::protocol::endpoint::{Endpoint, Scope};
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -3,7 +3,8 @@
 //! A web page can make its own host name resolve to a node's address. The browser then treats the node as part of that
 //! page's site and lets the page use the API. Such a request has no credentials, and its `Host` is the attacker's name.
 
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::api::Code;
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::state::HttpState;
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::request::Parts;

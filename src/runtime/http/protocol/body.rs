@@ -1,7 +1,8 @@
 //! Reads request bodies within size, time and memory limits.
 
 use super::body_budget::{BodyBudget, PartialBodyGuard};
-use super::problem::{Code, Problem};
+use super::problem::Problem;
+use crate::api::Code;
 use crate::runtime::http::connections::{Stage, in_stage};
 use crate::runtime::service::ServiceError;
 use bytes::{Bytes, BytesMut};

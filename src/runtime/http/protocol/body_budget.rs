@@ -1,6 +1,7 @@
 //! A memory budget for request bodies. When it is exhausted, stalled uploads are evicted in favor of active ones.
 
-use super::problem::{Code, Problem};
+use super::problem::Problem;
+use crate::api::Code;
 use crate::replication::Failure;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

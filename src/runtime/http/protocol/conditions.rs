@@ -1,6 +1,7 @@
 //! Parsing of the `where` list of a query.
 
-use super::problem::{Code, Problem};
+use super::problem::Problem;
+use crate::api::Code;
 use crate::filter::{MAX_CONDITIONS, Operator, Pointer, ValueCondition};
 use serde_json::Value;
 

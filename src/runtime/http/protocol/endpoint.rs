@@ -1,7 +1,7 @@
 //! The properties of an endpoint that apply before its handler runs: required role, metrics label and accepted parameters.
 
-use super::problem::{Code, Problem};
-use crate::runtime::auth::Role;
+use super::problem::Problem;
+use crate::api::{Code, Role};
 
 /// The access rule, metrics label and parameters of a route.
 #[derive(Debug, Clone, Copy)]

@@ -8,3 +8,4 @@ pub(super) mod endpoint;
 pub(super) mod path;
 pub(super) mod problem;
 pub(super) mod response;
+pub(super) mod values;

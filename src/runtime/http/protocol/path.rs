@@ -1,6 +1,7 @@
 //! Decoding of keys in request paths.
 
-use super::problem::{Code, Problem};
+use super::problem::Problem;
+use crate::api::Code;
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{Key, KeyError};
 
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     fn decoded(raw: &str) -> Result<Vec<u8>, Code> {
-        decode_key(raw).map(|key| key.as_bytes().to_vec()).map_err(|problem| problem.0.code)
+        decode_key(raw).map(|key| key.as_bytes().to_vec()).map_err(|problem| problem.code)
     }
 
     #[test]

@@ -1,16 +1,14 @@
 //! Error responses, and the mapping of service errors to them.
 
 use super::response::{self, RETRY_AFTER_SECONDS, Response};
+use crate::api::{Code, Limit, ProblemDetails, Role, Siblings};
 use crate::base::KeyPrefix;
 use crate::base::limits::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, MAX_UPLOAD_PARTS,
 };
 use crate::large::UploadError;
 use crate::replication::{Failure, TransactionError};
-use crate::runtime::auth::{AccessDenied, AuthError, Role};
-pub(crate) use crate::runtime::http::json::problem::Code;
-use crate::runtime::http::json::problem::{Limit, ProblemDetails};
-use crate::runtime::http::json::value::Siblings;
+use crate::runtime::auth::{AccessDenied, AuthError};
 use crate::runtime::service::ServiceError;
 use axum::response::IntoResponse;
 use hyper::StatusCode;
@@ -25,11 +23,14 @@ const SAFE_TO_RETRY: &str = "it is safe to retry the request";
 
 /// An error that is sent to the client as `application/problem+json`. Boxed to keep `Result`s small.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Problem(pub(crate) Box<ProblemDetails>);
+pub(crate) struct Problem {
+    pub(crate) code: Code,
+    pub(crate) details: Box<ProblemDetails>,
+}
 
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Into<String>) -> Problem {
-        Problem(Box::new(ProblemDetails::new(code, detail.into())))
+        Problem { code, details: Box::new(ProblemDetails::new(code, detail.into())) }
     }
 
     /// Returns a problem for a request that had no effect and may succeed if it is sent again.
@@ -51,7 +52,7 @@ impl Problem {
 
     /// Sets optional fields.
     pub(crate) fn with(mut self, set: impl FnOnce(&mut ProblemDetails)) -> Problem {
-        set(&mut self.0);
+        set(&mut self.details);
         self
     }
 
@@ -83,11 +84,14 @@ impl Problem {
     pub(crate) fn siblings(self, siblings: Siblings) -> Problem {
         let Siblings { key, key_b64, context, siblings, truncated } = siblings;
         let (context, siblings) = (Some(context), Some(siblings));
-        Problem(Box::new(ProblemDetails { key, key_b64, context, siblings, truncated, ..*self.0 }))
+        Problem {
+            code: self.code,
+            details: Box::new(ProblemDetails { key, key_b64, context, siblings, truncated, ..*self.details }),
+        }
     }
 
     pub(crate) fn status(&self) -> StatusCode {
-        self.0.code.describe().1
+        self.code.describe().1
     }
 
     fn quorum(self, required: usize, acks: usize) -> Problem {
@@ -97,7 +101,8 @@ impl Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let mut response = response::with_body(self.status(), "application/problem+json", response::to_json(&self.0));
+        let mut response =
+            response::with_body(self.status(), "application/problem+json", response::to_json(&self.details));
         match self.status() {
             StatusCode::UNAUTHORIZED => response::set(&mut response, WWW_AUTHENTICATE, CHALLENGE),
             StatusCode::LOCKED | StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
@@ -130,9 +135,9 @@ impl From<AccessDenied> for Problem {
         match denied {
             AccessDenied::NotSynchronized | AccessDenied::SavedRules => Problem::transient(Code::NotReady, detail),
             AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
-            AccessDenied::Forbidden { role, .. } => {
-                Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(role.name())).not_retryable()
-            }
+            AccessDenied::Forbidden { role, .. } => Problem::new(Code::Forbidden, detail)
+                .with(|details| details.role = Some(role.name().into()))
+                .not_retryable(),
         }
     }
 }
@@ -251,7 +256,7 @@ impl From<TransactionError> for Problem {
             TransactionError::Conflict => Problem::new(Code::TransactionConflict, detail),
             TransactionError::NotFound => Problem::new(Code::TransactionNotFound, detail),
             TransactionError::Forbidden => {
-                Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(Role::Write.name()))
+                Problem::new(Code::Forbidden, detail).with(|details| details.role = Some(Role::Write.name().into()))
             }
             TransactionError::NotExclusive => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("prefix".into()))
@@ -279,7 +284,7 @@ mod tests {
     /// Returns the status, body and `Retry-After` header of the response to a failure.
     fn respond(failure: Failure) -> (u16, Value, Option<String>) {
         let problem = Problem::from(failure);
-        let body = json!(problem.0);
+        let body = json!(problem.details);
         let response = problem.into_response();
         let retry = response.headers().get(RETRY_AFTER).map(|value| value.to_str().unwrap().to_owned());
         (response.status().as_u16(), body, retry)

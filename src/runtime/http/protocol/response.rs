@@ -1,4 +1,4 @@
-//! Response constructors and the names of Dunlin's headers.
+//! Response constructors.
 
 use crate::runtime::service::DEFAULT_CONTENT_TYPE;
 use axum::body::Body;
@@ -8,23 +8,6 @@ use hyper::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use serde::Serialize;
-
-pub(crate) const ACKS: HeaderName = HeaderName::from_static("dunlin-acks");
-pub(crate) const CONDITION: HeaderName = HeaderName::from_static("dunlin-condition");
-pub(crate) const CONSISTENCY: HeaderName = HeaderName::from_static("dunlin-consistency");
-pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("dunlin-context");
-pub(crate) const EXPIRES_AT: HeaderName = HeaderName::from_static("dunlin-expires-at");
-pub(crate) const EXPLAIN: HeaderName = HeaderName::from_static("dunlin-explain");
-pub(crate) const HINTED: HeaderName = HeaderName::from_static("dunlin-hinted");
-pub(crate) const NEXT: HeaderName = HeaderName::from_static("dunlin-next");
-pub(crate) const NODE: HeaderName = HeaderName::from_static("dunlin-node");
-pub(crate) const REVISION: HeaderName = HeaderName::from_static("dunlin-revision");
-pub(crate) const SIBLINGS: HeaderName = HeaderName::from_static("dunlin-siblings");
-pub(crate) const TRANSACTION: HeaderName = HeaderName::from_static("dunlin-transaction");
-pub(crate) const TTL: HeaderName = HeaderName::from_static("dunlin-ttl");
-
-/// The prefix of the headers that carry user metadata.
-pub(crate) const META_PREFIX: &str = "dunlin-meta-";
 
 /// The `Retry-After` value in seconds. One second is the shortest delay that the header can express.
 pub(crate) const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");

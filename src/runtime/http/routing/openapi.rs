@@ -4,11 +4,9 @@
 //! response headers, links and the HEAD variant of each GET.
 
 use super::route::{ResponseHeader, Route};
+use crate::api::{Code, ProblemDetails, Siblings};
 use crate::base::limits::MAX_KEY_BYTES;
-use crate::runtime::http::json::problem::ProblemDetails;
-use crate::runtime::http::json::value::Siblings;
 use crate::runtime::http::protocol::endpoint::{Example, Kind, Location, Parameter};
-use crate::runtime::http::protocol::problem::Code;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use utoipa::OpenApi;

@@ -1,8 +1,9 @@
 //! The extractor that gives a handler its admitted request.
 
+use crate::api::Code;
 use crate::runtime::auth::Caller;
 use crate::runtime::http::protocol::body::Received;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::state::HttpState;
 use axum::extract::FromRequestParts;
 use hyper::body::Incoming;

@@ -1,7 +1,7 @@
 //! The description of one route.
 
+use crate::api::Code;
 use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::problem::Code;
 use axum::routing::MethodRouter;
 use bytes::Bytes;
 use utoipa::openapi::{HttpMethod, RefOr, Schema, path::Operation};

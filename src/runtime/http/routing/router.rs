@@ -3,11 +3,12 @@
 use super::openapi;
 use super::request::{ApiRequest, SharedBody};
 use super::route::{OpenApiDocument, Route};
-use crate::runtime::auth::{Caller, Role};
+use crate::api::{Code, Role};
+use crate::runtime::auth::Caller;
 use crate::runtime::http::middleware::admission;
 use crate::runtime::http::peer::Peer;
 use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::state::HttpState;
 use axum::body::Body;

@@ -1,13 +1,15 @@
 //! Takes one request to its handler, and does the work that follows every response.
 
-use crate::runtime::auth::{Caller, Role};
+use crate::api::Role;
+use crate::api::header::NODE;
+use crate::runtime::auth::Caller;
 use crate::runtime::http::audit::{AuditEntry, Change};
 use crate::runtime::http::middleware::admission;
 #[cfg(feature = "otlp")]
 use crate::runtime::http::middleware::traces;
 use crate::runtime::http::peer::Peer;
 use crate::runtime::http::protocol::body;
-use crate::runtime::http::protocol::response::{self, NODE, Response};
+use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::{Api, Routed, SharedBody};
 use crate::runtime::http::state::HttpState;
 use crate::runtime::http::{admin, compat, console, docs, kv, uploads, watch};

@@ -1,8 +1,9 @@
 //! Sends a large value, or a range of any value.
 
 use super::range::{Selected, select};
+use crate::api::Code;
 use crate::causal::Content;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::state::HttpState;
 use crate::runtime::service::ReadResponse;

@@ -1,15 +1,15 @@
 //! The handlers of `/uploads`. Each requires write access to the key of the upload.
 
+use crate::api::header::{TRANSACTION, TTL};
+use crate::api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or_base64};
 use crate::base::limits::MAX_UPLOAD_PARTS;
 use crate::causal::UploadId;
 use crate::large::{Upload, UploadError};
 use crate::replication::Quorum;
-use crate::runtime::http::json::upload::{PartInfo, UploadBegun, UploadInfo, UploadRequest};
-use crate::runtime::http::json::value::text_or_base64;
 use crate::runtime::http::kv::{self, COMPLETE_UPLOAD, KeyQuery, UPLOADS};
 use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::{Code, Problem};
-use crate::runtime::http::protocol::response::{self, Response, TRANSACTION, TTL};
+use crate::runtime::http::protocol::problem::Problem;
+use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::ApiRequest;
 use crate::runtime::http::streaming;
 use crate::runtime::large::ClusterStore;

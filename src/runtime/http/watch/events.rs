@@ -1,8 +1,9 @@
 //! Encodes a watch in the `text/event-stream` format (HTML Living Standard, section 9.2).
 
-use crate::runtime::http::json::value::{Item, NodeNames, text_or_base64};
+use crate::api::{DeletedKey, text_or_base64};
 use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::to_json;
+use crate::runtime::http::protocol::values::{NodeNames, item_with_expiry};
 use crate::runtime::http::state::HttpState;
 use crate::runtime::watch::{Event, EventStream};
 use bytes::Bytes;
@@ -44,7 +45,7 @@ impl EventBody {
                 () = state.interrupted() => "the node is shutting down or has too many connections".to_owned(),
                 chunk = body.next_chunk() => match chunk {
                     Ok(chunk) => return Some((chunk, Some(body))),
-                    Err(problem) => json!(problem.0).to_string(),
+                    Err(problem) => json!(problem.details).to_string(),
                 },
             };
             Some((format!(": closed: {reason}\n\n").into(), None))
@@ -88,11 +89,11 @@ impl EventBody {
 /// cannot start another field.
 fn name_and_data(event: Event, nodes: &NodeNames) -> (&'static str, Vec<u8>) {
     match event {
-        Event::Put(item) => ("put", to_json(&Item::with_expiry(item, nodes))),
-        Event::Delete(key) => match text_or_base64(key.as_bytes()) {
-            (Some(text), _) => ("delete", to_json(&json!({"key": text}))),
-            (None, encoded) => ("delete", to_json(&json!({"key_b64": encoded}))),
-        },
+        Event::Put(item) => ("put", to_json(&item_with_expiry(item, nodes))),
+        Event::Delete(key) => {
+            let (key, key_b64) = text_or_base64(key.as_bytes());
+            ("delete", to_json(&DeletedKey { key, key_b64 }))
+        }
         Event::Synced => ("synced", b"{}".to_vec()),
         Event::Reset => ("reset", b"{}".to_vec()),
     }

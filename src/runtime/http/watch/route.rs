@@ -1,12 +1,12 @@
 //! The route `GET /watch` and its parameters.
 
 use super::events::EventBody;
+use crate::api::{Code, Role};
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::node::{WatchCursor, WatchStart};
-use crate::runtime::auth::Role;
 use crate::runtime::http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
 use crate::runtime::http::protocol::path::percent_decoded;
-use crate::runtime::http::protocol::problem::{Code, Problem};
+use crate::runtime::http::protocol::problem::Problem;
 use crate::runtime::http::protocol::response::{self, Response};
 use crate::runtime::http::routing::{ApiRequest, Route};
 use crate::runtime::service::ListDetail;

@@ -1,6 +1,6 @@
 //! Metrics for the wall clocks of the members.
 
-use crate::runtime::telemetry::status::ClusterStatus;
+use crate::api::ClusterStatus;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

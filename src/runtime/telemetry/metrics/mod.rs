@@ -15,7 +15,7 @@ mod watches;
 
 pub use watches::{ActiveWatcher, WatchMetrics};
 
-use super::status::{ClusterStatus, MemberState};
+use crate::api::{ClusterStatus, MemberState};
 use crate::node::NodeEvent;
 use crate::replication::Outcome;
 use crate::runtime::transport::TransportCounters;
@@ -454,9 +454,9 @@ fn snake_case(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::{HintStatus, PartitionStatus};
     use crate::base::NodeId;
     use crate::replication::Failure;
-    use crate::runtime::telemetry::status::{HintStatus, PartitionStatus};
     use std::sync::Arc;
 
     #[test]

@@ -2,6 +2,10 @@
 
 use crate::support::fake_core::{FakeCore, http_state};
 use crate::support::process::runtime;
+use dunlin::api::{
+    BootstrapStatus, ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
+    PartitionStatus, TransferStatus,
+};
 use dunlin::base::NodeId;
 use dunlin::causal::Actor;
 use dunlin::client::{Client, Method, Request, Response};
@@ -11,10 +15,6 @@ use dunlin::runtime::auth::{AnonymousAccess, Authenticator};
 use dunlin::runtime::http::{BodyBudget, HttpLimits, HttpState, serve};
 use dunlin::runtime::process::wall_clock::system_wall_clock;
 use dunlin::runtime::service::{CoreHandle, CoreRequest};
-use dunlin::runtime::telemetry::status::{
-    BootstrapStatus, ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
-    PartitionStatus, TransferStatus,
-};
 use hyper::header::HeaderName;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -2,11 +2,11 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
+use dunlin::api::ClusterStatus;
 use dunlin::base::{Key, NodeId};
 use dunlin::client::{Method, Request};
 use dunlin::replication::{Failure, Outcome, Quorum};
 use dunlin::runtime::process::reserved_port::ReservedPort;
-use dunlin::runtime::telemetry::status::ClusterStatus;
 use serde_json::json;
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 #[path = "../../../../integration/support/fake_core.rs"]
 mod fake_core;
 
+use dunlin::api::ClusterStatus;
 use dunlin::base::WallTime;
 use dunlin::policy::Policies;
 use dunlin::replication::Command;
@@ -10,7 +11,6 @@ use dunlin::runtime::auth::{AnonymousAccess, Authenticator};
 use dunlin::runtime::http::{HttpLimits, HttpState, serve_stream};
 use dunlin::runtime::process::wall_clock::WallClock;
 use dunlin::runtime::service::CoreHandle;
-use dunlin::runtime::telemetry::status::ClusterStatus;
 use dunlin::store::KeyQuery;
 use fake_core::{FakeCore, http_state};
 use std::mem::take;

@@ -1,0 +1,39 @@
+//! The value of the `Dunlin-Explain` header.
+
+use serde::Serialize;
+
+/// The trace of one request.
+#[derive(Serialize)]
+pub struct ExplainHeader {
+    /// Name of the coordinating node.
+    pub coordinator: String,
+    /// Duration of the request in microseconds.
+    pub took_us: u64,
+    /// The calls to replicas.
+    pub replicas: Vec<Call>,
+}
+
+/// One call from the coordinator to a replica.
+#[derive(Serialize)]
+pub struct Call {
+    /// Name of the called node.
+    pub node: String,
+    /// `state`, `copy` or `hint`.
+    #[serde(rename = "asked")]
+    pub kind: &'static str,
+    /// Microseconds from the start of the request to the call.
+    #[serde(rename = "asked_us")]
+    pub sent_us: u64,
+    /// Microseconds from the start of the request to the response, if there was one.
+    #[serde(rename = "answered_us")]
+    pub responded_us: Option<u64>,
+    /// `versions`, `same`, `stored` or `refused`, if there was a response.
+    #[serde(rename = "answer")]
+    pub result: Option<&'static str>,
+    /// Names of the nodes that a hint is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint_for: Option<Vec<String>>,
+    /// Some of the replica's live dots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub versions: Option<Vec<String>>,
+}

@@ -1,0 +1,33 @@
+//! The names of Dunlin's HTTP headers.
+
+use http::HeaderName;
+
+/// The number of replicas that responded, as `count/N`.
+pub const ACKS: HeaderName = HeaderName::from_static("dunlin-acks");
+/// How the condition of a write was checked.
+pub const CONDITION: HeaderName = HeaderName::from_static("dunlin-condition");
+/// `strong` if the key is in a strong namespace.
+pub const CONSISTENCY: HeaderName = HeaderName::from_static("dunlin-consistency");
+/// The context token of a read or write.
+pub const CONTEXT: HeaderName = HeaderName::from_static("dunlin-context");
+/// The expiry time of the value.
+pub const EXPIRES_AT: HeaderName = HeaderName::from_static("dunlin-expires-at");
+/// The calls to replicas, as an [`ExplainHeader`](super::ExplainHeader).
+pub const EXPLAIN: HeaderName = HeaderName::from_static("dunlin-explain");
+/// The number of fallback nodes that responded.
+pub const HINTED: HeaderName = HeaderName::from_static("dunlin-hinted");
+/// The cursor for the next page of an NDJSON listing.
+pub const NEXT: HeaderName = HeaderName::from_static("dunlin-next");
+/// The name of the node that sent the response.
+pub const NODE: HeaderName = HeaderName::from_static("dunlin-node");
+/// The revision of a strong key.
+pub const REVISION: HeaderName = HeaderName::from_static("dunlin-revision");
+/// The number of concurrent values, if the newest was chosen.
+pub const SIBLINGS: HeaderName = HeaderName::from_static("dunlin-siblings");
+/// The id of the transaction that the request is part of.
+pub const TRANSACTION: HeaderName = HeaderName::from_static("dunlin-transaction");
+/// The time to live of the written value.
+pub const TTL: HeaderName = HeaderName::from_static("dunlin-ttl");
+
+/// The prefix of the headers that carry user metadata.
+pub const META_PREFIX: &str = "dunlin-meta-";

@@ -1,0 +1,14 @@
+//! The value of the `--consistency` options.
+
+use crate::api::Consistency;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+
+/// Returns a parser that also describes the values in `--help`.
+pub(crate) fn consistency_parser() -> impl TypedValueParser<Value = Consistency> {
+    let values = [
+        PossibleValue::new("eventual").help("Writable without a majority. Concurrent writes can become siblings"),
+        PossibleValue::new("strong").help("Linearizable, with transactions. Needs a majority of the replicas"),
+    ];
+    PossibleValuesParser::new(values)
+        .map(|name| if name == "strong" { Consistency::Strong } else { Consistency::Eventual })
+}
