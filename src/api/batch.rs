@@ -202,3 +202,9 @@ pub(super) fn bounded_operations<'de, D: Deserializer<'de>>(deserializer: D) -> 
     }
     deserializer.deserialize_seq(Operations)
 }
+
+impl From<String> for TimeToLive {
+    fn from(text: String) -> TimeToLive {
+        TimeToLive::Text(DurationText(text))
+    }
+}

@@ -153,9 +153,9 @@ async fn check_reachable(nodes: &[Node]) -> Result<(), String> {
 async fn placement(client: &Client) -> Result<Placement, String> {
     let mut names = Vec::with_capacity(client.nodes());
     for node in 0..client.nodes() {
-        names.push(client.fetch::<Cluster>(node, "/cluster").await?.node.name);
+        names.push(client.fetch::<Cluster>(node, "/cluster").await.map_err(|error| error.to_string())?.node.name);
     }
-    Placement::fetch(client, 0, &names).await
+    Placement::fetch(client, 0, &names).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

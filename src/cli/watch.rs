@@ -75,13 +75,10 @@ impl WatchCommand {
         match event {
             WatchEvent::Put { key, .. } if self.keys_only => format!("put {}", word(key)),
             WatchEvent::Put { key, value: Some(value), .. } => format!("put {} {}", word(key), printable(value)),
-            WatchEvent::Put { key, value: None, item } => {
-                let number = |name| item.get(name).and_then(Value::as_u64).unwrap_or_default();
-                match number("siblings") {
-                    1 => format!("put {} ({} bytes)", word(key), number("size")),
-                    siblings => format!("put {} ({siblings} siblings)", word(key)),
-                }
-            }
+            WatchEvent::Put { key, value: None, item } => match item.siblings {
+                1 => format!("put {} ({} bytes)", word(key), item.size),
+                siblings => format!("put {} ({siblings} siblings)", word(key)),
+            },
             WatchEvent::Delete { key } => format!("delete {}", word(key)),
             WatchEvent::Synced => "synced".into(),
             WatchEvent::Reset => "reset".into(),
@@ -91,7 +88,8 @@ impl WatchCommand {
 
 fn json_of(event: WatchEvent) -> Value {
     match event {
-        WatchEvent::Put { mut item, .. } => {
+        WatchEvent::Put { item, .. } => {
+            let mut item = json!(item);
             if let Some(fields) = item.as_object_mut() {
                 fields.insert("event".into(), "put".into());
             }

@@ -102,7 +102,7 @@ impl Cluster {
     /// Reads all values of a key into memory. For a value above 64 MiB, use [`Download`](super::Download).
     pub async fn get(&self, key: &[u8]) -> Result<ReadResult, RequestError> {
         let response = self.send(Request::get(key)).await?;
-        ReadResult::parse(&response).map_err(|why| RequestError::OutcomeUnknown(format!("invalid response: {why}")))
+        Ok(ReadResult::parse(&response)?)
     }
 
     /// Writes a value, replacing the key's current values.

@@ -4,9 +4,10 @@ use super::connection::{Client, ClientError};
 use super::placement::Placement;
 use super::request::Request;
 use super::security::Security;
+use crate::api::{ClusterStatus, MemberState, MemberStatus};
+use crate::base::NodeId;
 use futures_util::future::join_all;
 use rand::seq::SliceRandom;
-use serde::Deserialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -39,34 +40,7 @@ pub(super) struct ClusterMap {
 struct Node {
     url: String,
     name: String,
-    id: String,
-}
-
-/// The fields of `GET /cluster` that discovery needs.
-#[derive(Deserialize)]
-struct ClusterStatus {
-    node: NodeIdentity,
-    members: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-struct NodeIdentity {
-    id: String,
-    name: String,
-}
-
-/// A member in the response to `GET /cluster`.
-#[derive(Deserialize)]
-pub(crate) struct Member {
-    pub(crate) id: String,
-    pub(crate) name: String,
-    pub(crate) state: String,
-    pub(crate) addresses: Addresses,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Addresses {
-    pub(crate) http: String,
+    id: Option<NodeId>,
 }
 
 impl ClusterMap {
@@ -91,7 +65,7 @@ impl ClusterMap {
             let is_seed = seeds.contains(&candidate.url);
             match page.filter(|page| candidate.matches(page)) {
                 Some(page) => {
-                    nodes.push(Node { url: candidate.url, name: page.node.name, id: page.node.id });
+                    nodes.push(Node { url: candidate.url, name: page.node.name, id: Some(page.node.id) });
                     members.extend(page.members);
                 }
                 None if is_seed => nodes.push(candidate),
@@ -174,7 +148,7 @@ impl ClusterMap {
 impl Node {
     /// Returns whether `page` came from this node. A node of another cluster may have taken over the address.
     fn matches(&self, page: &ClusterStatus) -> bool {
-        self.id.is_empty() || self.id == page.node.id
+        self.id.is_none_or(|id| id == page.node.id)
     }
 }
 
@@ -186,7 +160,7 @@ async fn pages(nodes: &[Node], security: &Security) -> Result<Vec<Option<Cluster
 
 /// Returns the live members that have not been queried yet. Returns none if credentials would be sent over plain HTTP,
 /// because the user has only approved sending them to the seeds.
-fn others(members: Vec<Member>, nodes: &[Node], seeds: &[String], security: &Security) -> Vec<Node> {
+fn others(members: Vec<MemberStatus>, nodes: &[Node], seeds: &[String], security: &Security) -> Vec<Node> {
     let is_safe = seeds.iter().all(|url| url.starts_with("https:"));
     if !is_safe && security.authorization().is_some() {
         return Vec::new();
@@ -194,10 +168,10 @@ fn others(members: Vec<Member>, nodes: &[Node], seeds: &[String], security: &Sec
     // All nodes of a cluster use the same scheme.
     let scheme = if is_safe { "https" } else { "http" };
     let mut others: Vec<Node> = Vec::new();
-    for Member { id, name, state, addresses } in members {
-        let is_known = nodes.iter().chain(&others).any(|node| node.id == id);
-        if state == "alive" && !addresses.http.is_empty() && !is_known {
-            others.push(Node { url: format!("{scheme}://{}", addresses.http), name, id });
+    for MemberStatus { id, name, state, addresses, .. } in members {
+        let is_known = nodes.iter().chain(&others).any(|node| node.id == Some(id));
+        if state == MemberState::Alive && !addresses.http.is_empty() && !is_known {
+            others.push(Node { url: format!("{scheme}://{}", addresses.http), name, id: Some(id) });
         }
     }
     others
@@ -206,6 +180,7 @@ fn others(members: Vec<Member>, nodes: &[Node], seeds: &[String], security: &Sec
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::{MemberAddresses, NodeStatus};
     use serde_json::{Value, json};
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
@@ -230,8 +205,20 @@ mod tests {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
         let urls = addresses.each_ref().map(|address| format!("http://{address}"));
-        let member = |at: usize| json!({"id": at.to_string(), "name": at.to_string(), "state": "alive", "addresses": {"http": addresses[at]}});
-        let page = |at: usize| json!({"node": {"id": at.to_string(), "name": at.to_string()}, "members": [member(0), member(1)]});
+        let identity = |at: usize| NodeStatus { id: NodeId(at as u64), name: at.to_string() };
+        let member = |at: usize| MemberStatus {
+            id: identity(at).id,
+            name: identity(at).name,
+            state: MemberState::Alive,
+            addresses: MemberAddresses { http: addresses[at].clone(), ..MemberAddresses::default() },
+            incarnation: 0,
+            zone: String::new(),
+            capacity: 1,
+            version: String::new(),
+            clock_skew_ms: None,
+        };
+        let page =
+            |at| json!(ClusterStatus { node: identity(at), members: vec![member(0), member(1)], ..Default::default() });
         let [seed, other] = listeners;
         // Each discovery ends with one extra request, for the ring. The fake nodes do not return a valid ring.
         let (seed, other) = (node(seed, page(0), 2), node(other, page(1), 3));

@@ -1,11 +1,11 @@
 //! The low-level client, which sends each request once over pooled connections.
 
-use super::request::{Request, Response};
+use super::request::{InvalidResponse, Request, Response};
 use super::security::Security;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_LENGTH, ETAG, HeaderValue};
-use hyper::{Method, Uri};
+use hyper::{Method, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -87,6 +87,20 @@ pub enum ClientError {
         /// The timeout in milliseconds.
         timeout_ms: u128,
     },
+}
+
+/// The reason why [`Client::fetch`] failed.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchError {
+    /// The request received no response.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The path, status and body of a response other than 2xx.
+    #[error("{0}: {status} {body}", status = .1.as_u16(), body = String::from_utf8_lossy(.2))]
+    Status(String, StatusCode, bytes::Bytes),
+    /// The response for this path is malformed.
+    #[error("{0}: {1}")]
+    Invalid(String, InvalidResponse),
 }
 
 impl Client {
@@ -179,12 +193,12 @@ impl Client {
     }
 
     /// Sends `GET path` to the node with index `node` and parses the JSON response. Any status but 2xx is an error.
-    pub async fn fetch<T: DeserializeOwned>(&self, node: usize, path: &str) -> Result<T, String> {
-        let response = self.send(Request::raw(Method::GET, path).at(node)).await.map_err(|error| error.to_string())?;
+    pub async fn fetch<T: DeserializeOwned>(&self, node: usize, path: &str) -> Result<T, FetchError> {
+        let response = self.send(Request::raw(Method::GET, path).at(node)).await?;
         if !response.status.is_success() {
-            return Err(format!("{path}: {} {}", response.status.as_u16(), String::from_utf8_lossy(&response.body)));
+            return Err(FetchError::Status(path.into(), response.status, response.body));
         }
-        serde_json::from_slice(&response.body).map_err(|error| format!("{path}: {error}"))
+        response.parse().map_err(|error| FetchError::Invalid(path.into(), error))
     }
 
     /// Reads a key.

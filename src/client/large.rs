@@ -5,12 +5,12 @@ use super::connection::ResponseBody;
 use super::request::{Request, Response, escaped};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
+use crate::api::{UploadBegun, UploadInfo, UploadRequest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::header::{IF_RANGE, RANGE};
 use hyper::{Method, StatusCode};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -24,16 +24,13 @@ const MIN_PART_BYTES: u64 = 8 << 20;
 const MAX_RESUMES_WITHOUT_PROGRESS: u32 = 8;
 
 /// The attributes of a value that is uploaded in parts.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UploadOptions {
     /// The value's content type. The default is `application/octet-stream`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// The value's metadata, keyed by name without the `Dunlin-Meta-` prefix.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
     /// The value's time to live from the completion on, such as `10m` or `none`. The default is that of its namespace.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<String>,
 }
 
@@ -83,22 +80,6 @@ pub struct DownloadPosition {
     pub offset: u64,
 }
 
-#[derive(Deserialize)]
-struct Created {
-    id: String,
-}
-
-#[derive(Deserialize)]
-struct Listed {
-    parts: Vec<Part>,
-}
-
-#[derive(Deserialize)]
-struct Part {
-    number: u32,
-    size: u64,
-}
-
 impl Upload {
     /// Returns a part size in bytes with which a value of `size` bytes stays within the limit of 10,000 parts.
     pub fn part_size(size: u64) -> u64 {
@@ -107,13 +88,12 @@ impl Upload {
 
     /// Creates an upload for `key`. Requires write access to the key.
     pub async fn begin(cluster: &Cluster, key: &[u8], options: &UploadOptions) -> Result<Upload, RequestError> {
-        let mut body = serde_json::json!(options);
-        body.as_object_mut()
-            .into_iter()
-            .for_each(|fields| fields.extend([("key_b64".into(), STANDARD.encode(key).into())]));
+        let UploadOptions { content_type, metadata, ttl } = options.clone();
+        let (key_b64, ttl) = (Some(STANDARD.encode(key)), ttl.map(Into::into));
+        let body = UploadRequest { key: None, key_b64, content_type, ttl, metadata };
         let unnamed = Upload::resume(cluster, "");
-        let response = unnamed.cluster.send(Request::raw(Method::POST, "/uploads").body(body.to_string())).await?;
-        Ok(Upload { id: parse::<Created>(&response)?.id, ..unnamed })
+        let response = unnamed.cluster.send(Request::raw(Method::POST, "/uploads").json(&body)).await?;
+        Ok(Upload { id: response.parse::<UploadBegun>()?.id, ..unnamed })
     }
 
     /// Returns the upload with this [`id`](Self::id). Sends no request; [`Self::parts`] shows which parts it has.
@@ -133,7 +113,9 @@ impl Upload {
         if response.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
-        Ok(Some(parse::<Listed>(&response)?.parts.into_iter().map(|part| (part.number, part.size)).collect()))
+        Ok(Some(
+            response.parse::<UploadInfo>()?.parts.into_iter().map(|part| (part.number.into(), part.size)).collect(),
+        ))
     }
 
     /// Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently.
@@ -228,10 +210,6 @@ impl Download {
         }
         Ok(None)
     }
-}
-
-fn parse<T: DeserializeOwned>(response: &Response) -> Result<T, RequestError> {
-    serde_json::from_slice(&response.body).map_err(|error| invalid(&error.to_string()))
 }
 
 fn invalid(reason: &str) -> RequestError {

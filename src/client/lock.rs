@@ -4,6 +4,7 @@ use super::cluster::{Cluster, RetryPolicy};
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
+use crate::api::header;
 use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
 use std::time::Duration;
@@ -121,7 +122,7 @@ impl Drop for Lock {
 impl Lease {
     async fn read(&self) -> Result<Response, RequestError> {
         let response = self.cluster.send(Request::get(&self.key)).await?;
-        if response.header("dunlin-consistency") == Some("strong") {
+        if response.header(header::CONSISTENCY) == Some("strong") {
             return Ok(response);
         }
         let detail = "a lock needs a key in a strong namespace; create one with `dunlin namespace set PREFIX --consistency strong`";
@@ -149,7 +150,7 @@ impl Lease {
         let lost_at = Instant::now() + (self.ttl - self.ttl / RENEWALS_PER_TTL);
         let request = Request::put(&self.key, self.holder.clone()).query("ttl", &format!("{}ms", self.ttl.as_millis()));
         let written = self.cluster.send(request.context(current.context().unwrap_or_default())).await?;
-        let revision = written.header("dunlin-revision").and_then(|text| text.parse().ok());
+        let revision = written.header(header::REVISION).and_then(|text| text.parse().ok());
         Ok((revision.ok_or_else(|| RequestError::OutcomeUnknown("the response has no revision".into()))?, lost_at))
     }
 

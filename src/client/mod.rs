@@ -24,10 +24,9 @@ mod watch;
 
 pub use crate::filter::Operator;
 pub use cluster::{Cluster, RetryPolicy};
-#[cfg(feature = "runtime")]
-pub(crate) use cluster_map::Member;
 pub use connection::{
-    Client, ClientError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, ResponseBody,
+    Client, ClientError, FetchError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT,
+    ResponseBody,
 };
 pub use hyper::header::HeaderName;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
@@ -36,7 +35,7 @@ pub use lock::Lock;
 pub use placement::Placement;
 pub use query::{Condition, ConditionError, Found, Query, QueryPage};
 pub use read_result::{OmittedSibling, ReadResult, Sibling};
-pub use request::{Request, Response, escaped, key_path};
+pub use request::{InvalidResponse, Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};
 pub use retry::InDoubt;
 pub use security::Security;

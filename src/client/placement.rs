@@ -1,9 +1,10 @@
 //! Client-side mapping from keys to their primary replicas.
 
-use super::connection::Client;
+use super::connection::{Client, FetchError};
+use super::request::InvalidResponse;
+use crate::api::Ring;
 use crate::base::Key;
 use crate::ring::Partitioning;
-use serde::Deserialize;
 use smallvec::SmallVec;
 
 /// A snapshot of the ring that maps each key to node indexes of a [`Client`].
@@ -14,24 +15,14 @@ pub struct Placement {
     nodes: Vec<SmallVec<[u16; 4]>>,
 }
 
-/// The fields of `GET /cluster/ring` that routing needs.
-#[derive(Deserialize)]
-struct Ring {
-    partitions: Vec<Row>,
-}
-
-#[derive(Deserialize)]
-struct Row {
-    primaries: Vec<String>,
-}
-
 impl Placement {
     /// Fetches the ring from the node with index `node`. `names` lists the client's nodes in URL order, with an empty
     /// string for an unknown name.
-    pub async fn fetch(client: &Client, node: usize, names: &[String]) -> Result<Placement, String> {
+    pub async fn fetch(client: &Client, node: usize, names: &[String]) -> Result<Placement, FetchError> {
         let ring: Ring = client.fetch(node, "/cluster/ring").await?;
         let partitions = u32::try_from(ring.partitions.len()).unwrap_or(u32::MAX);
-        let partitioning = Partitioning::new(partitions).map_err(|error| format!("/cluster/ring: {error}"))?;
+        let partitioning = Partitioning::new(partitions)
+            .map_err(|_| FetchError::Invalid("/cluster/ring".into(), InvalidResponse::Field("partitions")))?;
         let index = |primary: &String| names.iter().position(|name| name == primary);
         let index = |primary| index(primary).and_then(|at| u16::try_from(at).ok());
         let nodes = ring.partitions.iter().map(|row| row.primaries.iter().filter_map(index).collect());

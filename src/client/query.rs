@@ -1,13 +1,14 @@
 //! Queries that find keys by their values.
 
-use super::request::{Request, Response};
+use super::request::{InvalidResponse, Request, Response};
 use super::request_error::RequestError;
+use crate::api::{self, Item, Page, QueryCondition};
 use crate::filter::{Operator, Pointer, PointerError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Method;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::str::FromStr;
 
 /// The path of the route. A query is a read although its method is POST.
@@ -45,10 +46,7 @@ const SYMBOLS: [(&str, Operator); 10] = [
 /// # }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Query {
-    fields: Map<String, Value>,
-    conditions: Vec<Value>,
-}
+pub struct Query(api::Query);
 
 /// A comparison of a value, or of one of its JSON fields. Values of different types never match.
 ///
@@ -102,61 +100,69 @@ pub struct QueryPage {
 impl Query {
     /// Selects only keys with this prefix.
     pub fn prefix(self, prefix: &[u8]) -> Query {
-        self.set("prefix_b64", STANDARD.encode(prefix))
+        Query(api::Query { prefix_b64: Some(STANDARD.encode(prefix)), ..self.0 })
     }
 
     /// Selects only this key and higher ones.
     pub fn start(self, key: &[u8]) -> Query {
-        self.set("start_b64", STANDARD.encode(key))
+        Query(api::Query { start_b64: Some(STANDARD.encode(key)), ..self.0 })
     }
 
     /// Selects only keys with exactly this value.
     pub fn value(self, value: &[u8]) -> Query {
-        self.set("value_b64", STANDARD.encode(value))
+        Query(api::Query { value_b64: Some(STANDARD.encode(value)), ..self.0 })
     }
 
     /// Adds a condition. All conditions must hold.
     pub fn condition(mut self, Condition { field, operator, operand }: Condition) -> Query {
-        let mut members = Map::from_iter([(operator.name().to_owned(), operand)]);
-        members.extend(field.map(|field| ("field".to_owned(), field.into())));
-        self.conditions.push(members.into());
+        let mut condition = QueryCondition { field, ..QueryCondition::default() };
+        let slot = match operator {
+            Operator::Eq => &mut condition.eq,
+            Operator::Ne => &mut condition.ne,
+            Operator::Lt => &mut condition.lt,
+            Operator::Le => &mut condition.le,
+            Operator::Gt => &mut condition.gt,
+            Operator::Ge => &mut condition.ge,
+            Operator::StartsWith => &mut condition.starts_with,
+            Operator::Contains => &mut condition.contains,
+            Operator::Matches => &mut condition.matches,
+            Operator::Exists => &mut condition.exists,
+        };
+        *slot = Some(operand);
+        self.0.conditions.get_or_insert_default().push(condition);
         self
     }
 
     /// Returns values and context tokens with the keys.
     pub fn with_values(self) -> Query {
-        self.set("values", true)
+        Query(api::Query { values: Some(true), ..self.0 })
     }
 
     /// Sets the maximum number of keys per page, from 1 to 1,000. The default is 100.
     pub fn page_size(self, keys: usize) -> Query {
-        self.set("limit", keys)
+        Query(api::Query { limit: Some(u32::try_from(keys).unwrap_or(u32::MAX)), ..self.0 })
     }
 
     /// Continues at the `next` cursor of a page.
-    pub fn resume(mut self, cursor: &str) -> Query {
-        self.fields.remove("start_b64");
-        self.set("cursor", cursor)
+    pub fn resume(self, cursor: &str) -> Query {
+        Query(api::Query { start_b64: None, cursor: Some(cursor.into()), ..self.0 })
     }
 
     /// Returns the request for the first page.
     pub fn request(&self) -> Request {
-        let body = self.clone().set("where", self.conditions.clone()).fields;
-        Request::raw(Method::POST, QUERY_PATH).body(Value::Object(body).to_string())
+        let mut body = self.0.clone();
+        body.conditions.get_or_insert_default();
+        Request::raw(Method::POST, QUERY_PATH).json(&body)
     }
 
     /// Parses the response to [`Query::request`].
     pub(super) fn page(&self, response: &Response) -> Result<QueryPage, RequestError> {
-        let parse = |page: Value| {
-            let text = |name| page.get(name).and_then(Value::as_str);
-            Some(QueryPage {
-                items: page.get("items")?.as_array()?.iter().map(Found::parse).collect::<Option<_>>()?,
-                next: text("next").map(|cursor| self.clone().resume(cursor)),
-                plan: text("plan")?.to_owned(),
-            })
-        };
-        let page = response.json().and_then(parse);
-        page.ok_or_else(|| RequestError::OutcomeUnknown("invalid response: not a page of keys".into()))
+        let Page { items, next, plan } = response.parse()?;
+        Ok(QueryPage {
+            items: items.into_iter().map(Found::parse).collect::<Option<_>>().ok_or(InvalidResponse::Field("key"))?,
+            next: next.map(|cursor| self.clone().resume(&cursor)),
+            plan: plan.ok_or(InvalidResponse::Field("plan"))?.into_owned(),
+        })
     }
 
     /// Collects all pages, which `send` requests.
@@ -171,11 +177,6 @@ impl Query {
             next = page.next;
         }
         Ok(found)
-    }
-
-    fn set(mut self, name: &str, value: impl Into<Value>) -> Query {
-        self.fields.insert(name.to_owned(), value.into());
-        self
     }
 }
 
@@ -225,17 +226,11 @@ fn split_at_operator(text: &str) -> Option<(&str, Operator, &str)> {
 }
 
 impl Found {
-    fn parse(item: &Value) -> Option<Found> {
-        let bytes = |object: &Value, name: &str| match object.get(name) {
-            Some(text) => Some(Bytes::from(text.as_str()?.to_owned())),
-            None => STANDARD.decode(object.get(format!("{name}_b64"))?.as_str()?).ok().map(Bytes::from),
+    fn parse(item: Item) -> Option<Found> {
+        let values = match item.value_bytes() {
+            Some(value) => vec![value.into()],
+            None => item.versions.iter().flatten().filter_map(api::Sibling::value_bytes).map(Bytes::from).collect(),
         };
-        let siblings = item.get("versions").and_then(Value::as_array).into_iter().flatten();
-        let values = match bytes(item, "value") {
-            Some(value) => vec![value],
-            None => siblings.filter_map(|sibling| bytes(sibling, "value")).collect(),
-        };
-        let context = item.get("context").and_then(Value::as_str).map(str::to_owned);
-        Some(Found { key: bytes(item, "key")?, values, context })
+        Some(Found { key: item.key_bytes()?.into(), values, context: item.context })
     }
 }

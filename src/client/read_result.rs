@@ -1,12 +1,10 @@
 //! The parsed result of reading a key.
 
-use super::request::Response;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use super::request::{InvalidResponse, Response};
+use crate::api::{Siblings, header};
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::CONTENT_TYPE;
-use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// The values of a key: none, one, or several siblings from concurrent writes.
@@ -40,39 +38,24 @@ pub struct OmittedSibling {
     pub size: u64,
 }
 
-/// The body of a 409 `siblings` error.
-#[derive(Deserialize)]
-struct Conflict {
-    context: String,
-    siblings: Vec<SiblingJson>,
-}
-
-#[derive(Deserialize)]
-struct SiblingJson {
-    #[serde(default)]
-    id: String,
-    #[serde(default)]
-    size: u64,
-    /// `None` if the value did not fit in the response.
-    value_b64: Option<String>,
-    content_type: String,
-    #[serde(default)]
-    metadata: BTreeMap<String, String>,
-}
-
 impl ReadResult {
     /// Parses a 200, 404 or 409 response to a GET. Fails if the body of a 409 is malformed.
-    pub fn parse(response: &Response) -> Result<ReadResult, String> {
+    pub fn parse(response: &Response) -> Result<ReadResult, InvalidResponse> {
         let context = || response.context().unwrap_or_default().to_owned();
         match response.status {
             StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: Vec::new(), context: context() }),
             StatusCode::CONFLICT => {
-                let conflict: Conflict = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
-                let omitted = conflict.siblings.iter().filter(|sibling| sibling.value_b64.is_none());
-                let omitted =
-                    omitted.map(|sibling| OmittedSibling { id: sibling.id.clone(), size: sibling.size }).collect();
-                let siblings: Vec<Sibling> =
-                    conflict.siblings.into_iter().filter_map(SiblingJson::sibling).collect::<Result<_, _>>()?;
+                let conflict: Siblings = response.parse()?;
+                let (mut siblings, mut omitted) = (Vec::new(), Vec::new());
+                for sibling in conflict.siblings {
+                    if sibling.value_b64.is_none() {
+                        omitted.push(OmittedSibling { id: sibling.id, size: sibling.size });
+                        continue;
+                    }
+                    let value = sibling.value_bytes().ok_or(InvalidResponse::Field("value_b64"))?.into();
+                    let (content_type, metadata) = (sibling.content_type, sibling.metadata.unwrap_or_default());
+                    siblings.push(Sibling { value, content_type, metadata });
+                }
                 Ok(ReadResult { omitted, siblings, context: conflict.context })
             }
             _ => Ok(ReadResult { siblings: vec![single_value(response)], omitted: Vec::new(), context: context() }),
@@ -88,20 +71,12 @@ impl ReadResult {
     }
 }
 
-impl SiblingJson {
-    fn sibling(self) -> Option<Result<Sibling, String>> {
-        let SiblingJson { value_b64, content_type, metadata, .. } = self;
-        let value = STANDARD.decode(value_b64?).map_err(|error| error.to_string());
-        Some(value.map(|value| Sibling { value: value.into(), content_type, metadata }))
-    }
-}
-
 fn single_value(response: &Response) -> Sibling {
     let text = |value: &hyper::header::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let named = response
         .headers
         .iter()
-        .filter_map(|(name, value)| Some((name.as_str().strip_prefix("dunlin-meta-")?.to_owned(), text(value))));
+        .filter_map(|(name, value)| Some((name.as_str().strip_prefix(header::META_PREFIX)?.to_owned(), text(value))));
     let content_type = response.headers.get(CONTENT_TYPE).map(text).unwrap_or_default();
     Sibling { value: response.body.clone(), content_type, metadata: named.collect() }
 }

@@ -1,9 +1,12 @@
 //! Request and response types.
 
+use crate::api::{ProblemDetails, header};
 use bytes::Bytes;
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{AsHeaderName, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Escapes everything except alphanumerics and `-_~`. Dots are escaped so that proxies do not normalize `..` in keys.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
@@ -33,6 +36,17 @@ pub struct Response {
     pub headers: HeaderMap,
     /// The response body.
     pub body: Bytes,
+}
+
+/// The body of a response does not have the format that the API specifies.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidResponse {
+    /// The body is not the expected JSON.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The named field is missing or has an invalid value.
+    #[error("{0} is missing or invalid")]
+    Field(&'static str),
 }
 
 /// Returns the `/kv/...` path of a key.
@@ -89,6 +103,15 @@ impl Request {
         self
     }
 
+    /// Sets the body to the JSON form of a type from [`crate::api`].
+    ///
+    /// # Panics
+    ///
+    /// If `body` has no JSON form, such as a map whose keys are not strings.
+    pub fn json(self, body: &impl Serialize) -> Request {
+        self.body(serde_json::to_vec(body).expect("the body has a JSON form"))
+    }
+
     /// Appends a query parameter and percent-encodes its value.
     pub fn query(self, name: &str, value: &str) -> Request {
         self.query_bytes(name, value.as_bytes())
@@ -115,7 +138,7 @@ impl Request {
 
     /// Sets the `Dunlin-Context` header to a token from an earlier response.
     pub fn context(self, token: &str) -> Request {
-        self.header(HeaderName::from_static("dunlin-context"), token)
+        self.header(header::CONTEXT, token)
     }
 
     /// Pins the request to the node with this index (modulo the number of nodes) instead of using round-robin.
@@ -127,13 +150,13 @@ impl Request {
 
 impl Response {
     /// Returns a header's value, or `None` if it is absent or not visible ASCII.
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: impl AsHeaderName) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
     /// Returns the `Dunlin-Context` token.
     pub fn context(&self) -> Option<&str> {
-        self.header("dunlin-context")
+        self.header(header::CONTEXT)
     }
 
     /// Returns the body parsed as JSON, or `None` if it is not JSON.
@@ -141,15 +164,32 @@ impl Response {
         serde_json::from_slice(&self.body).ok()
     }
 
+    /// Parses the body as a type from [`crate::api`].
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, InvalidResponse> {
+        Ok(serde_json::from_slice(&self.body)?)
+    }
+
+    /// Returns the body of an error response, or `None` if it has another format. Missing text fields are empty.
+    pub fn problem(&self) -> Option<ProblemDetails> {
+        self.parse().ok()
+    }
+
     /// Returns the `code` field of an error response.
     pub fn code(&self) -> Option<String> {
-        self.json()?.get("code")?.as_str().map(str::to_owned)
+        Some(self.problem()?.code.into_owned()).filter(|code| !code.is_empty())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn problem_may_have_an_unknown_code_and_unknown_fields() {
+        let body = Bytes::from_static(br#"{"code": "new_code", "new_field": 1}"#);
+        let response = Response { status: StatusCode::BAD_REQUEST, headers: HeaderMap::new(), body };
+        assert_eq!(response.code().as_deref(), Some("new_code"));
+    }
 
     #[test]
     fn key_is_percent_encoded() {

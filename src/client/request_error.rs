@@ -1,6 +1,7 @@
 //! Errors returned by [`Cluster`](super::Cluster) once it has stopped retrying.
 
-use super::request::Response;
+use super::request::{InvalidResponse, Response};
+use crate::api::ProblemDetails;
 use hyper::StatusCode;
 
 /// A failed request, classified by whether a write may have been applied and whether a retry can help.
@@ -33,9 +34,14 @@ pub struct Problem {
 impl Problem {
     /// Parses an error response. If the body has no `detail` field, the whole body is used instead.
     pub(super) fn parse(response: &Response) -> Problem {
-        let members = response.json();
-        let member = |name| members.as_ref().and_then(|members| members.get(name)?.as_str().map(str::to_owned));
-        let detail = member("detail").unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());
-        Problem { status: response.status, code: member("code").unwrap_or_default(), detail }
+        let ProblemDetails { code, detail, .. } = response.problem().unwrap_or_default();
+        let detail = if detail.is_empty() { String::from_utf8_lossy(&response.body).into_owned() } else { detail };
+        Problem { status: response.status, code: code.into_owned(), detail }
+    }
+}
+
+impl From<InvalidResponse> for RequestError {
+    fn from(error: InvalidResponse) -> RequestError {
+        RequestError::OutcomeUnknown(format!("invalid response: {error}"))
     }
 }

@@ -6,12 +6,11 @@ use super::read_result::ReadResult;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
+use crate::api::{BeginRequest, Begun, Depth, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
-use serde_json::{Map, Value};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -60,18 +59,18 @@ pub struct Transaction {
 impl Transaction {
     /// Begins a transaction.
     pub async fn begin(cluster: &Cluster, options: &TransactionOptions) -> Result<Transaction, RequestError> {
-        let (mut settings, policy) = (Map::new(), cluster.retry_policy());
-        settings.extend(options.ttl.map(|ttl| ("ttl".into(), format!("{}ms", ttl.as_millis()).into())));
-        settings
-            .extend(options.exclusive.iter().map(|prefix| ("exclusive_b64".into(), STANDARD.encode(prefix).into())));
+        let policy = cluster.retry_policy();
+        let settings = BeginRequest {
+            ttl: options.ttl.map(|ttl| format!("{}ms", ttl.as_millis()).into()),
+            exclusive: None,
+            exclusive_b64: options.exclusive.as_ref().map(|prefix| STANDARD.encode(prefix)),
+        };
         let attempt_timeout =
             policy.attempt_timeout.max(options.exclusive.as_ref().map_or(Duration::ZERO, |_| EXCLUSIVE_TIMEOUT));
         // A transaction whose id was not received just expires.
         let beginning = cluster.with_retry_policy(RetryPolicy { attempt_timeout, in_doubt: InDoubt::Retry, ..policy });
-        let begun = beginning
-            .send(Request::raw(Method::POST, "/transactions").body(Value::Object(settings).to_string()))
-            .await?;
-        let id = field(&begun, "id", |id| id.as_str().map(str::to_owned))?;
+        let begun = beginning.send(Request::raw(Method::POST, "/transactions").json(&settings)).await?;
+        let Begun { id, .. } = begun.parse()?;
         let cluster = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..policy });
         Ok(Transaction { cluster, id, failure: OnceLock::new() })
     }
@@ -112,7 +111,7 @@ impl Transaction {
 
     /// Reads a key, including the writes of this transaction.
     pub async fn get(&self, key: &[u8]) -> Result<ReadResult, RequestError> {
-        ReadResult::parse(&self.send(Request::get(key)).await?).map_err(|why| invalid_response(&why))
+        Ok(ReadResult::parse(&self.send(Request::get(key)).await?)?)
     }
 
     /// Writes a value at the commit.
@@ -133,14 +132,13 @@ impl Transaction {
 
     /// Like [`Cluster::send`], for a key, batch or listing request that is part of this transaction.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        let result =
-            match self.cluster.send(request.header(HeaderName::from_static("dunlin-transaction"), &self.id)).await {
-                // The 404 of a key without a value has a context.
-                Ok(response) if response.status == StatusCode::NOT_FOUND && response.context().is_none() => {
-                    Err(RequestError::Refused(Problem::parse(&response)))
-                }
-                result => result,
-            };
+        let result = match self.cluster.send(request.header(header::TRANSACTION, &self.id)).await {
+            // The 404 of a key without a value has a context.
+            Ok(response) if response.status == StatusCode::NOT_FOUND && response.context().is_none() => {
+                Err(RequestError::Refused(Problem::parse(&response)))
+            }
+            result => result,
+        };
         let is_fatal = |error: &&RequestError| match error {
             RequestError::Refused(problem) => problem.status == StatusCode::NOT_FOUND,
             RequestError::OutcomeUnknown(_) => true,
@@ -154,12 +152,12 @@ impl Transaction {
 
     /// Opens a nested transaction, and returns the new depth. At most 64 levels can be open.
     pub async fn begin_nested(&self) -> Result<u64, RequestError> {
-        field(&self.send(self.step("begin")).await?, "depth", Value::as_u64)
+        Ok(self.send(self.step("begin")).await?.parse::<Depth>()?.depth as u64)
     }
 
     /// Discards the innermost transaction, and returns the new depth. At depth 0 the transaction has ended.
     pub async fn rollback(&self) -> Result<u64, RequestError> {
-        field(&self.send(self.step("rollback")).await?, "depth", Value::as_u64)
+        Ok(self.send(self.step("rollback")).await?.parse::<Depth>()?.depth as u64)
     }
 
     /// Commits all levels. Only [`RequestError::OutcomeUnknown`] means that the writes may have taken effect. A conflict
@@ -221,15 +219,4 @@ fn can_run_again(error: &RequestError) -> bool {
         RequestError::Unavailable(_) => true,
         RequestError::OutcomeUnknown(_) => false,
     }
-}
-
-fn field<T>(response: &Response, name: &str, parse: impl FnOnce(&Value) -> Option<T>) -> Result<T, RequestError> {
-    response
-        .json()
-        .and_then(|body| parse(body.get(name)?))
-        .ok_or_else(|| invalid_response(&format!("{name} is missing")))
-}
-
-fn invalid_response(why: &str) -> RequestError {
-    RequestError::OutcomeUnknown(format!("invalid response: {why}"))
 }

@@ -4,12 +4,10 @@ use super::cluster::Cluster;
 use super::connection::{ClientError, MAX_RESPONSE_BYTES, ResponseBody};
 use super::request::Request;
 use super::request_error::{Problem, RequestError};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use crate::api::{DeletedKey, Item, bytes_of};
 use bytes::{Bytes, BytesMut};
 use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
-use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -40,7 +38,7 @@ pub enum WatchEvent {
         /// The value. `None` without [`WatchOptions::values`], for conflicting siblings, and for a large value.
         value: Option<Bytes>,
         /// The whole listing item, with fields such as `size`, `context`, `revision` and `versions`.
-        item: Value,
+        item: Box<Item>,
     },
     /// A key has no value.
     Delete {
@@ -172,24 +170,23 @@ impl Connection {
 
 /// Returns `None` for a heartbeat, and for an event that this client does not know.
 fn parse_event(name: Option<&str>, data: Option<&str>) -> Result<Option<WatchEvent>, RequestError> {
-    let item: Value = data.and_then(|data| serde_json::from_str(data).ok()).unwrap_or_default();
-    let key = || {
-        let (status, detail) = (StatusCode::OK, "invalid response: an event has no key".to_owned());
-        bytes_field(&item, "key").ok_or(RequestError::Refused(Problem { status, code: String::new(), detail }))
+    let data = data.unwrap_or_default();
+    let invalid = |reason: &dyn std::fmt::Display| {
+        let (status, detail) = (StatusCode::OK, format!("invalid response: {reason}"));
+        RequestError::Refused(Problem { status, code: String::new(), detail })
     };
+    let required = |key: Option<Vec<u8>>| key.map(Bytes::from).ok_or_else(|| invalid(&"an event has no key"));
     Ok(match name {
-        Some("put") => Some(WatchEvent::Put { key: key()?, value: bytes_field(&item, "value"), item }),
-        Some("delete") => Some(WatchEvent::Delete { key: key()? }),
+        Some("put") => {
+            let item: Box<Item> = serde_json::from_str(data).map_err(|error| invalid(&error))?;
+            Some(WatchEvent::Put { key: required(item.key_bytes())?, value: item.value_bytes().map(Bytes::from), item })
+        }
+        Some("delete") => {
+            let DeletedKey { key, key_b64 } = serde_json::from_str(data).map_err(|error| invalid(&error))?;
+            Some(WatchEvent::Delete { key: required(bytes_of(key.as_deref(), key_b64.as_deref()))? })
+        }
         Some("synced") => Some(WatchEvent::Synced),
         Some("reset") => Some(WatchEvent::Reset),
         _ => None,
     })
-}
-
-/// Returns the bytes in the field `name` or `name_b64`.
-fn bytes_field(item: &Value, name: &str) -> Option<Bytes> {
-    match item.get(name).and_then(Value::as_str) {
-        Some(text) => Some(text.to_owned().into()),
-        None => STANDARD.decode(item.get(format!("{name}_b64"))?.as_str()?).ok().map(Bytes::from),
-    }
 }

@@ -27,6 +27,12 @@ pub(super) struct Namespace {
     pub(super) settings: Map<String, Value>,
 }
 
+/// Like [`crate::api::Namespaces`], with the settings that this version does not know.
+#[derive(Deserialize)]
+struct Namespaces {
+    namespaces: Vec<Namespace>,
+}
+
 impl Namespace {
     pub(super) fn is_strong(&self) -> bool {
         self.settings.get("consistency").is_some_and(|consistency| consistency == "strong")
@@ -62,8 +68,8 @@ impl Manifest {
     pub(super) async fn fetch(session: &Session) -> Result<Manifest, String> {
         Ok(Manifest {
             created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
-            credentials: fetch_json(session, "/admin/credentials", "").await?,
-            namespaces: fetch_json(session, "/admin/namespaces", "/namespaces").await?,
+            credentials: fetch_json(session, "/admin/credentials").await?,
+            namespaces: fetch_json::<Namespaces>(session, "/admin/namespaces").await?.namespaces,
         })
     }
 
@@ -82,9 +88,10 @@ impl fmt::Display for Contents {
     }
 }
 
-/// Sends `GET path` and parses the part of the response that the JSON `pointer` selects.
-pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str, pointer: &str) -> Result<T, String> {
+/// Sends `GET path` and parses the response.
+pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str) -> Result<T, String> {
     let response = session.fetch(Request::raw(Method::GET, path)).await.map_err(|error| format!("{path}: {error}"))?;
-    let part = response.json().and_then(|body| T::deserialize(body.pointer(pointer)?).ok());
-    part.ok_or_else(|| format!("{path}: unexpected response; check that --url points to a Dunlin node of this version"))
+    response
+        .parse()
+        .map_err(|_| format!("{path}: unexpected response; check that --url points to a Dunlin node of this version"))
 }

@@ -10,6 +10,7 @@
 
 use super::archive::ArchiveReader;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json};
+use crate::api::{ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
 use crate::cli::data::entry::Line;
 use crate::cli::data::import::{Summary, import_lines};
 use crate::cli::data::pages::{Pages, RangeArgs};
@@ -20,7 +21,7 @@ use crate::runtime::service::StoredCredentials;
 use crate::store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, Seek};
@@ -78,7 +79,7 @@ impl VerifiedBackup {
     pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary, String> {
         let VerifiedBackup { id, manifest, line_count, lines, .. } = self;
         let target = Manifest::fetch(session).await?;
-        let restoring: Option<String> = fetch_json(session, "/admin/restore", "/backup").await?;
+        let RestoreStatus { backup: restoring } = fetch_json(session, "/admin/restore").await?;
         if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session).await? {
             return Err(
                 "the cluster is not empty, so nothing was written. Restore into a new cluster, or pass --force \
@@ -87,12 +88,12 @@ impl VerifiedBackup {
             );
         }
         let incomplete = |error: String| format!("{error}; the restore is incomplete, so run the same command again");
-        send_json(session, Method::PUT, "/admin/restore", &json!({"backup": id})).await?;
+        send_json(session, Method::PUT, "/admin/restore", &RestoreRequest { backup: id }).await?;
         let has_strong_keys = manifest.namespaces.iter().any(Namespace::is_strong);
         restore_namespaces(session, manifest.namespaces, &target.namespaces, existing).await.map_err(incomplete)?;
         if has_strong_keys {
             // A recovery loses nothing in a cluster whose quorums are intact.
-            let confirmation = json!({"accept_data_loss": true});
+            let confirmation = RecoveryRequest { accept_data_loss: true };
             send_json(session, Method::POST, "/admin/recover", &confirmation).await.map_err(incomplete)?;
         }
 
@@ -133,7 +134,7 @@ async fn restore_namespaces(
     present: &[Namespace],
     existing: Existing,
 ) -> Result<(), String> {
-    let replicas: usize = fetch_json(session, "/cluster", "/replicas").await?;
+    let ClusterStatus { replicas, .. } = fetch_json(session, "/cluster").await?;
     for mut namespace in namespaces {
         let contains = |outer: &Namespace| namespace.prefix.as_bytes().starts_with(outer.prefix.as_bytes());
         if present.iter().any(|outer| outer.is_strong() && contains(outer)) {
@@ -187,7 +188,6 @@ fn report_kept(kind: &str, name: &str) {
 }
 
 async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<(), String> {
-    let body = serde_json::to_vec(body).map_err(|error| error.to_string())?;
-    let response = session.fetch(Request::raw(method, path).body(body)).await;
+    let response = session.fetch(Request::raw(method, path).json(body)).await;
     response.map(drop).map_err(|error| format!("{path}: {error}"))
 }

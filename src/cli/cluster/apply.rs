@@ -3,13 +3,13 @@
 use super::progress::Progress;
 use super::sharding::ShardingFile;
 use super::stage_shards::Members;
-use crate::api::{ChangeRequest, LayoutReport};
+use crate::api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, MemberState, Staged};
 use crate::cli::process::exit::Failure;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::{Method, StatusCode};
 use crate::ring::Change;
 use crate::runtime::settings::{duration_text, parse_duration};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -69,11 +69,11 @@ impl Apply {
             let report = self.report()?;
             // Applying an empty change would add the waiting nodes instead of the named ones.
             if !has_staged(&report) {
-                return self.admin.show(&json!({"layout_version": report.layout.version}), "nothing to apply\n");
+                return self.admin.show(&Applied { layout_version: report.layout.version }, "nothing to apply\n");
             }
         }
-        let response: Value = self.admin.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
-        let version = response.get("layout_version").map(Value::to_string).unwrap_or_default();
+        let response: Applied = self.admin.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
+        let version = response.layout_version;
         let text = format!("applied layout {version}; follow its progress with `dunlin cluster apply --wait`\n");
         self.admin.show(&response, &text)
     }
@@ -96,7 +96,7 @@ impl Apply {
                 }
             }
         };
-        let _: Value = self.admin.request(Method::POST, "/admin/layout/changes", Some(json!(request).to_string()))?;
+        let _: Staged = self.admin.request(Method::POST, "/admin/layout/changes", Some(json!(request).to_string()))?;
         eprintln!("{}", file.fault_tolerance());
         Ok(())
     }
@@ -161,10 +161,8 @@ impl Apply {
     }
 
     fn is_alive(&self, name: &str) -> Result<bool, Failure> {
-        let status: Value = self.admin.request(Method::GET, "/cluster", None)?;
-        let mut members = status.get("members").and_then(Value::as_array).into_iter().flatten();
-        let has = |member: &Value, field: &str, value: &str| member.get(field).is_some_and(|found| found == value);
-        Ok(members.any(|member| has(member, "name", name) && has(member, "state", "alive")))
+        let status: ClusterStatus = self.admin.request(Method::GET, "/cluster", None)?;
+        Ok(status.members.iter().any(|member| member.name == name && member.state == MemberState::Alive))
     }
 
     /// Stages `--add` and `--remove`. Changes that are already staged or applied are skipped, so that the command can
@@ -189,7 +187,7 @@ impl Apply {
         }
         for change in changes {
             let body = json!(change).to_string();
-            let _: Value = self.admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
+            let _: Staged = self.admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
         }
         Ok(())
     }
@@ -201,9 +199,7 @@ impl Apply {
         loop {
             let response = self.admin.send(Method::POST, path, Some(String::new()))?;
             if response.status != StatusCode::SERVICE_UNAVAILABLE || first_attempt.elapsed() > RETRY_TIMEOUT {
-                let applied: Value = self.admin.parse(path, &response)?;
-                let version = applied.get("layout_version").and_then(Value::as_u64);
-                return version.ok_or_else(|| Failure::new(format!("{path}: the response has no layout version")));
+                return Ok(self.admin.parse::<Applied>(path, &response)?.layout_version);
             }
             let report = self.report()?;
             if report.live.len() > 1 {

@@ -1,14 +1,13 @@
 //! The `dunlin cluster` subcommands that stage and monitor layout changes.
 
 use super::show_plan::{plan_table, staged_table};
-use crate::api::{ChangeRequest, LayoutReport, NodeProgress};
+use crate::api::{ChangeRequest, LayoutReport, NodeProgress, Staged, Transfers};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::table::columns;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
 use crate::control::TransferMode;
 use crate::ring::ChangePlan;
-use serde_json::Value;
 
 /// Stage adding a member to the layout, so that it stores data
 #[derive(clap::Args)]
@@ -165,21 +164,21 @@ impl ShowPlan {
 
 impl Abort {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let response: Value = self.admin.request(Method::DELETE, "/admin/layout/changes", None)?;
+        let response: Staged = self.admin.request(Method::DELETE, "/admin/layout/changes", None)?;
         self.admin.show(&response, "discarded the staged changes\n")
     }
 }
 
 impl Pause {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let response: Value = self.admin.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
+        let response: Transfers = self.admin.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
         self.admin.show(&response, "transfers paused; continue with `dunlin cluster resume`\n")
     }
 }
 
 impl Resume {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let response: Value = self.admin.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
+        let response: Transfers = self.admin.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
         self.admin.show(&response, "transfers resumed\n")
     }
 }
@@ -193,7 +192,7 @@ impl ShowLayout {
 
 pub(super) fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<(), Failure> {
     let body = serde_json::to_string(request).map_err(|error| Failure::new(error.to_string()))?;
-    let _: Value = admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
+    let _: Staged = admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
     let report = report(admin)?;
     let staged = report.staged.as_ref().map(|staged| staged_table(staged, &report.layout)).unwrap_or_default();
     let text = format!("{staged}preview with `dunlin cluster plan`, then run `dunlin cluster apply`\n");

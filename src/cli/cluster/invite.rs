@@ -1,7 +1,7 @@
 //! `dunlin cluster invite`: creates a join ticket.
 
 use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
-use crate::api::{NewTicket, TicketRequest};
+use crate::api::{ClusterStatus, MemberState, MemberStatus, NewTicket, TicketRequest};
 use crate::base::NodeId;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
@@ -14,7 +14,7 @@ use crate::runtime::join::TicketIssuer;
 use crate::runtime::process::wall_clock::system_wall_clock;
 use crate::runtime::settings::{HostPort, duration_text, parse_duration};
 use crate::runtime::tls::certificates::Authority;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -93,7 +93,7 @@ impl Invite {
             Authority::load(layout.cluster, &directory.join(AUTHORITY_FILE), &directory.join(AUTHORITY_KEY_FILE));
         let authority = authority.map_err(|error| Failure::new(format!("{}: {error}", directory.display())))?;
         let known = match &self.url {
-            Some(url) => members(url, &self.login, &["alive"])?,
+            Some(url) => members(url, &self.login, &[MemberState::Alive])?,
             None => nodes(&layout),
         };
         let name = self.issuer_name(directory, &layout).map_err(Failure::new)?;
@@ -141,12 +141,12 @@ fn nodes(layout: &Layout) -> Vec<Member> {
 /// Returns the id of the member called `name`, according to the node at `url`. It may be down, because a lost node needs a
 /// certificate for its old id.
 pub(crate) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Option<NodeId>, Failure> {
-    let members = members(url, login, &["alive", "suspect", "down", "left"])?;
+    let members = members(url, login, &MemberState::ALL)?;
     Ok(members.into_iter().find(|member| member.name == name).map(|member| member.id))
 }
 
 /// Returns the members that the node at `url` reports in one of `states`, in the order of `states`.
-fn members(url: &str, login: &LoginArgs, states: &[&str]) -> Result<Vec<Member>, Failure> {
+fn members(url: &str, login: &LoginArgs, states: &[MemberState]) -> Result<Vec<Member>, Failure> {
     let failed = |error: String| Failure::new(format!("{url}/cluster: {error}"));
     let client = login.client([url]).map_err(|error| failed(error.to_string()))?;
     let response =
@@ -155,20 +155,15 @@ fn members(url: &str, login: &LoginArgs, states: &[&str]) -> Result<Vec<Member>,
     if response.status != StatusCode::OK {
         return Err(failed(response.status.to_string()));
     }
-    let status: Value = response.json().ok_or_else(|| failed("the response is not JSON".into()))?;
-    let members = status.get("members").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-    let in_state =
-        |state| members.iter().filter(move |member| member.get("state").and_then(Value::as_str) == Some(state));
-    let known = |member: &Value| {
-        let text = |path: &str| member.pointer(path).and_then(Value::as_str).map(str::to_owned);
-        Some(Member {
-            name: text("/name")?,
-            id: text("/id")?.parse().ok()?,
-            address: text("/addresses/peer")?,
-            membership_address: text("/addresses/membership")?,
-        })
+    let status: ClusterStatus = response.parse().map_err(|error| failed(format!("invalid response: {error}")))?;
+    let in_state = |state| status.members.iter().filter(move |member| member.state == state).cloned();
+    let known = |MemberStatus { name, id, addresses, .. }| Member {
+        name,
+        id,
+        address: addresses.peer,
+        membership_address: addresses.membership,
     };
-    Ok(states.iter().copied().flat_map(in_state).filter_map(known).collect())
+    Ok(states.iter().copied().flat_map(in_state).map(known).collect())
 }
 
 fn read(path: &Path) -> Result<String, String> {

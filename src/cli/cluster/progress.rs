@@ -1,11 +1,10 @@
 //! The progress bar of a layout change, on standard error.
 
-use crate::api::{LayoutReport, NodeProgress};
+use crate::api::{ClusterStatus, LayoutReport, NodeProgress};
 use crate::cli::remote::admin::AdminArgs;
 use crate::control::TransferMode;
 use crate::runtime::telemetry::progress::rounded_time;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -57,12 +56,12 @@ impl Progress {
 
     /// Formats the progress. `statuses` has the `/cluster` response of each node that could be asked. Any other node
     /// counts as 0% until it has all its data.
-    fn line(&mut self, report: &LayoutReport, statuses: &BTreeMap<String, Value>) -> String {
+    fn line(&mut self, report: &LayoutReport, statuses: &BTreeMap<String, ClusterStatus>) -> String {
         for node in &report.nodes {
             let status = statuses.get(&node.name);
             if node.synced >= self.version {
                 self.received.entry(node.name.clone()).and_modify(|percent| *percent = 100);
-            } else if let Some(percent) = status.and_then(|status| status.pointer("/bootstrap/percent")?.as_u64()) {
+            } else if let Some(percent) = status.and_then(|status| Some(status.bootstrap?.percent)) {
                 self.received.insert(node.name.clone(), percent.min(100));
             } else if status.is_none() {
                 self.received.entry(node.name.clone()).or_insert(0);
@@ -70,7 +69,7 @@ impl Progress {
         }
         let percent = self.received.values().sum::<u64>().checked_div(self.received.len() as u64).unwrap_or(0);
         let percent = if report.nodes.iter().all(|node| node.synced >= self.version) { 100 } else { percent };
-        let seconds_left = statuses.values().filter_map(|status| status.pointer("/bootstrap/seconds_left")?.as_u64());
+        let seconds_left = statuses.values().filter_map(|status| status.bootstrap?.seconds_left);
         let left = seconds_left.max().map(|seconds| format!("about {} left; ", rounded_time(seconds)));
         format!("{} {}{}", self.bar(percent.min(99)), left.unwrap_or_default(), self.phase(report))
     }

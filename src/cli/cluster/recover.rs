@@ -1,9 +1,10 @@
 //! `dunlin cluster recover`: forced recovery of strong keys.
 
+use crate::api::{Recovered, RecoveryRequest};
 use crate::cli::process::exit::Failure;
-use crate::cli::remote::admin::{AdminArgs, text};
+use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{self, IsTerminal};
 
 const WARNING: &str = "\
@@ -35,9 +36,9 @@ impl Recover {
         if !self.force && !is_confirmed()? {
             return Err(Failure::usage("nothing was changed; pass --force to accept the possible loss"));
         }
-        let body = json!({"accept_data_loss": true}).to_string();
-        let recovered: Value = self.admin.request(Method::POST, "/admin/recover", Some(body))?;
-        let revision = recovered.get("base_revision").map(text).unwrap_or_default();
+        let body = json!(RecoveryRequest { accept_data_loss: true }).to_string();
+        let recovered: Recovered = self.admin.request(Method::POST, "/admin/recover", Some(body))?;
+        let revision = recovered.base_revision;
         self.admin.show(&recovered, &format!("recovered; new revisions are above {revision}\n"))
     }
 }

@@ -1,11 +1,11 @@
 //! `dunlin cluster status` and `dunlin cluster ring`: one node's view of the cluster.
 
+use crate::api::{self, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, Ready, TransferStatus};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::table::columns;
-use crate::cli::remote::admin::{AdminArgs, text};
+use crate::cli::remote::admin::AdminArgs;
 use crate::client::key_path;
 use crate::runtime::telemetry::progress::time_left;
-use serde_json::Value;
 use std::fmt::Write;
 
 /// Show one node's view of the members, hints and bootstrap transfers
@@ -30,7 +30,7 @@ pub(crate) struct Ring {
 impl Status {
     pub(super) fn run(self) -> Result<(), Failure> {
         if self.ready {
-            return self.admin.print("/readyz", |_| "ready\n".into());
+            return self.admin.print("/readyz", |_: &Ready| "ready\n".into());
         }
         self.admin.print("/cluster", status_table)
     }
@@ -49,75 +49,57 @@ impl Ring {
     }
 }
 
-fn array<'a>(value: &'a Value, name: &str) -> &'a [Value] {
-    value.get(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
-fn field(value: &Value, path: &str) -> String {
-    value.pointer(path).map(text).unwrap_or_default()
-}
-
-fn clock_skew(member: &Value) -> String {
-    let skew_ms = member.get("clock_skew_ms").and_then(Value::as_f64);
-    skew_ms.map_or("-".into(), |skew_ms| format!("{:+.3}s", skew_ms / 1_000.0))
-}
-
-fn status_table(status: &Value) -> String {
+fn status_table(status: &ClusterStatus) -> String {
     let header = ["NAME", "STATE", "ID", "HTTP", "PEER", "ZONE", "INCARNATION", "VERSION", "CLOCK SKEW"];
     let mut rows = vec![header.map(String::from).to_vec()];
-    for member in array(status, "members") {
-        let of = |path: &str| field(member, path);
-        let addresses = (of("/addresses/http"), of("/addresses/peer"));
+    for member in &status.members {
         rows.push(vec![
-            of("/name"),
-            of("/state"),
-            of("/id"),
-            addresses.0,
-            addresses.1,
-            of("/zone"),
-            of("/incarnation"),
-            of("/version"),
-            clock_skew(member),
+            member.name.clone(),
+            member.state.name().into(),
+            member.id.to_string(),
+            member.addresses.http.clone(),
+            member.addresses.peer.clone(),
+            member.zone.clone(),
+            member.incarnation.to_string(),
+            member.version.clone(),
+            member.clock_skew_ms.map_or("-".into(), |skew_ms| format!("{:+.3}s", skew_ms as f64 / 1_000.0)),
         ]);
     }
     let mut out = columns(&rows);
-    let (node, layout) = (field(status, "/node/name"), field(status, "/layout_version"));
-    let (partitions, replicas) = (field(status, "/partitions"), field(status, "/replicas"));
-    let ready = if status.get("ready") == Some(&Value::Bool(true)) { "ready" } else { "not ready" };
+    let (node, layout) = (&status.node.name, status.layout_version);
+    let (partitions, replicas) = (status.partitions, status.replicas);
+    let ready = if status.ready { "ready" } else { "not ready" };
     let _ =
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
-    for reason in array(status, "reasons") {
-        let _ = writeln!(out, "not ready: {}", text(reason));
+    for reason in &status.reasons {
+        let _ = writeln!(out, "not ready: {reason}");
     }
-    let bootstrapping = array(status, "partitions_filling").len();
+    let bootstrapping = status.partitions_filling.len();
     let _ = writeln!(out, "partitions bootstrapping on this node: {bootstrapping}");
     out.push_str(&bootstrap_progress(status));
     out.push_str(&transfers(status));
-    if let Some(missing) = status.get("missing_votes").and_then(Value::as_u64).filter(|missing| *missing > 0) {
+    if let missing @ 1.. = status.missing_votes {
         let remedy = "if this lasts while all nodes are up, most voters are lost: see `dunlin cluster recover --help`";
         let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing} ({remedy})");
     }
-    if let Some(memory) = status.get("memory").filter(|memory| !memory.is_null()) {
-        let [data, limit] = ["data_bytes", "limit_bytes"]
-            .map(|name| bytesize::ByteSize(memory.get(name).and_then(Value::as_u64).unwrap_or_default()));
+    if let Some(memory) = status.memory {
+        let [data, limit] = [memory.data_bytes, memory.limit_bytes].map(bytesize::ByteSize);
         let _ = writeln!(out, "in-memory mode: this node has {data} of data, and refuses puts at {limit}");
     }
-    array(status, "hints").iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
+    status.hints.iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
     out
 }
 
-fn bootstrap_progress(status: &Value) -> String {
-    let Some(progress) = status.get("bootstrap").filter(|progress| !progress.is_null()) else { return String::new() };
-    let [percent, done, total, speed] =
-        ["/percent", "/keys_done", "/keys_total", "/keys_per_second"].map(|path| field(progress, path));
-    let left = time_left(progress.get("seconds_left").and_then(Value::as_u64));
+fn bootstrap_progress(status: &ClusterStatus) -> String {
+    let Some(progress) = status.bootstrap else { return String::new() };
+    let BootstrapStatus { percent, keys_done: done, keys_total: total, keys_per_second: speed, .. } = progress;
+    let left = time_left(progress.seconds_left);
     format!("bootstrap: {percent}%, {done} of about {total} keys, {speed} keys/s, {left}\n")
 }
 
-fn hint_backlog(hint: &Value) -> String {
-    let [name, count, bytes, speed] =
-        ["/name", "/count", "/bytes", "/drained_per_second"].map(|path| field(hint, path));
-    let progress = match hint.get("seconds_left").and_then(Value::as_u64) {
+fn hint_backlog(hint: &HintStatus) -> String {
+    let HintStatus { name, count, bytes, drained_per_second: speed, .. } = hint;
+    let progress = match hint.seconds_left {
         None => "not shrinking".into(),
         left => format!("{speed} fewer per second, {}", time_left(left)),
     };
@@ -125,50 +107,46 @@ fn hint_backlog(hint: &Value) -> String {
 }
 
 /// Formats the transfer statistics of each source node. They are shown only during a bootstrap or after an error.
-fn transfers(status: &Value) -> String {
+fn transfers(status: &ClusterStatus) -> String {
     let mut out = String::new();
-    let bootstrapping = !array(status, "partitions_filling").is_empty();
-    for of in array(status, "transfers") {
-        let error = of.get("last_error").and_then(Value::as_str);
+    let bootstrapping = !status.partitions_filling.is_empty();
+    for TransferStatus { owner, copies, objects, bytes, retries, last_error: error } in &status.transfers {
         if !bootstrapping && error.is_none() {
             continue;
         }
-        let received = [field(of, "/copies"), field(of, "/objects"), field(of, "/bytes")];
-        let [copies, objects, bytes] = received;
-        let _ = write!(out, "from {}: {copies} transfers, {objects} objects, {bytes} bytes", field(of, "/owner"));
+        let _ = write!(out, "from {owner}: {copies} transfers, {objects} objects, {bytes} bytes");
         let _ = match error {
-            Some(error) => writeln!(out, "; {} retries, last error: {error}", field(of, "/retries")),
+            Some(error) => writeln!(out, "; {retries} retries, last error: {error}"),
             None => writeln!(out),
         };
     }
-    let idle = field(status, "/transfer_idle_seconds");
-    if !matches!(idle.as_str(), "" | "0") {
+    let idle = status.transfer_idle_seconds;
+    if idle > 0 {
         let _ = writeln!(out, "transfers have made no progress for {idle} s");
     }
     out
 }
 
-fn ring_table(ring: &Value) -> String {
+fn ring_table(ring: &api::Ring) -> String {
     let mut rows = vec![vec!["PARTITION".to_owned(), "PRIMARIES".to_owned()]];
-    let has_shards = ring.pointer("/partitions/0/shard").is_some();
+    let has_shards = ring.partitions.first().is_some_and(|row| row.shard.is_some());
     rows.iter_mut().for_each(|header| header.extend(has_shards.then(|| "SHARD".to_owned())));
-    for row in array(ring, "partitions") {
-        let primaries: Vec<String> = array(row, "primaries").iter().map(text).collect();
-        let cells = [field(row, "/partition"), primaries.join(" ")];
-        rows.push(cells.into_iter().chain(row.get("shard").map(text)).collect());
+    for row in &ring.partitions {
+        let cells = [row.partition.to_string(), row.primaries.join(" ")];
+        rows.push(cells.into_iter().chain(row.shard.clone()).collect());
     }
     columns(&rows)
 }
 
-fn preference_table(key: &Value) -> String {
+fn preference_table(key: &KeyPlacement) -> String {
     let mut rows = vec![["ROLE", "NAME", "ID", "UP"].map(String::from).to_vec()];
-    for (role, name) in [("primary", "primaries"), ("fallback", "fallbacks")] {
-        for node in array(key, name) {
-            rows.push(vec![role.to_owned(), field(node, "/name"), field(node, "/id"), field(node, "/up")]);
+    for (role, nodes) in [("primary", &key.primaries), ("fallback", &key.fallbacks)] {
+        for node in nodes {
+            rows.push(vec![role.to_owned(), node.name.clone(), node.id.to_string(), node.up.to_string()]);
         }
     }
-    let shard = key.get("shard").map(|name| format!(", shard {}", text(name))).unwrap_or_default();
-    format!("partition {}{shard}\n{}", field(key, "/partition"), columns(&rows))
+    let shard = key.shard.as_ref().map(|name| format!(", shard {name}")).unwrap_or_default();
+    format!("partition {}{shard}\n{}", key.partition, columns(&rows))
 }
 
 #[cfg(test)]
@@ -178,19 +156,21 @@ mod tests {
 
     #[test]
     fn status_shows_members_hints_transfers_and_readiness() {
+        let id = "0000000000000001";
         let status = json!({
-            "node": {"name": "a"}, "layout_version": 1, "partitions": 8, "replicas": 3, "ready": false,
+            "node": {"id": id, "name": "a"}, "layout_version": 1, "partitions": 8, "replicas": 3, "ready": false,
             "reasons": ["1 of 3 nodes can be reached"], "partitions_filling": [1, 2],
-            "hints": [{"name": "b", "count": 4, "bytes": 99, "drained_per_second": 2, "seconds_left": 2},
-                      {"name": "c", "count": 1, "bytes": 9, "drained_per_second": 0, "seconds_left": null}],
-            "bootstrap": {"percent": 10, "keys_done": 90, "keys_total": 900, "keys_per_second": 3, "seconds_left": 270},
-            "transfer_idle_seconds": 75,
+            "hints": [{"target": id, "name": "b", "count": 4, "bytes": 99, "drained_per_second": 2, "seconds_left": 2},
+                      {"target": id, "name": "c", "count": 1, "bytes": 9, "drained_per_second": 0, "seconds_left": null}],
+            "bootstrap": {"percent": 10, "keys_done": 90, "keys_total": 900, "keys_per_second": 3, "seconds_left": 270,
+                          "partitions_done": 0, "partitions_total": 2, "bytes_done": 0, "bytes_total": 0, "bytes_per_second": 0},
+            "transfer_idle_seconds": 75, "missing_votes": 0, "field_of_a_newer_server": 1,
             "transfers": [{"owner": "b", "copies": 3, "objects": 5, "bytes": 70, "retries": 2, "last_error": "it is down"}],
-            "members": [{"name": "a", "id": "01", "state": "alive", "incarnation": 7, "zone": "", "version": "0.1.0",
-                         "clock_skew_ms": -3_600_000,
-                         "addresses": {"http": "h:1", "peer": "p:2"}}],
+            "members": [{"name": "a", "id": id, "state": "alive", "incarnation": 7, "zone": "", "version": "0.1.0",
+                         "clock_skew_ms": -3_600_000, "capacity": 1,
+                         "addresses": {"http": "h:1", "peer": "p:2", "membership": "p:3"}}],
         });
-        let table = status_table(&status);
+        let table = status_table(&serde_json::from_value(status).unwrap());
         let copied = "from b: 3 transfers, 5 objects, 70 bytes; 2 retries, last error: it is down";
         let stalled = "no progress for 75 s";
         let parts = [

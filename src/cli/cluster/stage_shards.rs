@@ -2,13 +2,12 @@
 
 use super::change::stage;
 use super::sharding::{ShardNode, ShardingFile, normalized};
-use crate::api::{ChangeRequest, ShardRequest};
+use crate::api::{ChangeRequest, ClusterStatus, MemberState, MemberStatus, ShardRequest};
 use crate::base::NodeId;
 use crate::cli::process::exit::Failure;
 use crate::cli::remote::admin::AdminArgs;
-use crate::client::{Member, Method};
+use crate::client::Method;
 use crate::ring::ReplicaGroup;
-use serde::Deserialize;
 use std::path::PathBuf;
 
 /// Stage the static shards of a sharding file
@@ -23,11 +22,8 @@ pub(crate) struct Shards {
     admin: AdminArgs,
 }
 
-/// The fields of `GET /cluster` that map HTTP addresses to nodes.
-#[derive(Deserialize)]
-pub(super) struct Members {
-    members: Vec<Member>,
-}
+/// Maps HTTP addresses to nodes.
+pub(super) struct Members(Vec<MemberStatus>);
 
 impl Shards {
     pub(super) fn run(self) -> Result<(), Failure> {
@@ -38,7 +34,7 @@ impl Shards {
 
 impl Members {
     pub(super) fn fetch(admin: &AdminArgs) -> Result<Self, Failure> {
-        admin.request(Method::GET, "/cluster", None)
+        admin.request(Method::GET, "/cluster", None).map(|status: ClusterStatus| Members(status.members))
     }
 
     /// Returns the request that stages `file`. Fails unless each address belongs to one member.
@@ -54,15 +50,16 @@ impl Members {
 
     fn id_of(&self, ShardNode { address, position }: &ShardNode) -> Result<NodeId, String> {
         let wanted = normalized(address);
-        let is_there = |member: &&Member| member.addresses.http.parse().is_ok_and(|http| normalized(&http) == wanted);
-        let mut found: Vec<&Member> = self.members.iter().filter(is_there).collect();
+        let is_there =
+            |member: &&MemberStatus| member.addresses.http.parse().is_ok_and(|http| normalized(&http) == wanted);
+        let mut found: Vec<&MemberStatus> = self.0.iter().filter(is_there).collect();
         // A new node may have taken the address of a lost one.
-        let is_running = |member: &&Member| matches!(member.state.as_str(), "alive" | "suspect");
+        let is_running = |member: &&MemberStatus| matches!(member.state, MemberState::Alive | MemberState::Suspect);
         if found.iter().any(is_running) {
             found.retain(is_running);
         }
         match found.as_slice() {
-            [member] => member.id.parse().map_err(|_| format!("/cluster: invalid node id {:?}", member.id)),
+            [member] => Ok(member.id),
             [] => Err(format!(
                 "{position}: no member has the HTTP address {address}. Start a new node there with `dunlin serve \
                  --join TICKET --node-http-address {address}`; `dunlin cluster status` lists the known addresses"

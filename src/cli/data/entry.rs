@@ -3,6 +3,7 @@
 //! A large value has `size` in place of `value_b64`, and its bytes are in part lines that precede the line of its key.
 //! No line is therefore much larger than a part, and an export that is cut off cannot yield half a value.
 
+use crate::api::{self, Item, bytes_of};
 use crate::client::{Upload, UploadOptions};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -125,58 +126,63 @@ impl EncodedSibling {
     }
 }
 
-/// Returns the versions of a listing item that an export contains.
-pub(super) fn versions_of(item: &Value) -> &[Value] {
+/// Returns the versions of a listing item that an export contains. The value of the item itself has an empty id.
+pub(super) fn versions_of(item: &Item) -> Vec<api::Sibling> {
     // An item has a value of its own if a GET returns one. Importing its other versions would create a conflict.
-    let is_conflict = ["value", "value_b64", "truncated"].iter().all(|name| item.get(name).is_none());
-    let versions = item.get("versions").and_then(Value::as_array).filter(|_| is_conflict);
-    versions.map_or(std::slice::from_ref(item), Vec::as_slice)
+    let is_conflict = item.value.is_none() && item.value_b64.is_none() && item.truncated.is_none();
+    let Item { value, value_b64, truncated, size, content_type, modified, expires_at, metadata, versions, .. } =
+        item.clone();
+    let (id, node) = (String::new(), None);
+    let own =
+        api::Sibling { id, value, value_b64, truncated, size, content_type, modified, expires_at, node, metadata };
+    versions.filter(|_| is_conflict).unwrap_or_else(|| vec![own])
 }
 
 /// Converts a version into a sibling of a line. The value becomes base64, and cluster-specific fields are dropped. A
 /// large value, which a listing omits, has its size instead.
-pub(super) fn encode_version(version: &Value) -> Map<String, Value> {
-    let mut encoded = fields_of(version, &["value_b64", "content_type", "metadata", "modified", "expires_at"]);
-    if let Some(text) = version.get("value").and_then(Value::as_str) {
-        encoded.insert("value_b64".into(), STANDARD.encode(text).into());
-    } else if !encoded.contains_key("value_b64") {
-        encoded.extend(fields_of(version, &["size"]));
-    }
-    encoded
+pub(super) fn encode_version(version: &api::Sibling) -> Map<String, Value> {
+    let value_b64 = version.value.as_ref().map(|text| STANDARD.encode(text)).or_else(|| version.value_b64.clone());
+    present([
+        ("size", json!(value_b64.is_none().then_some(version.size))),
+        ("value_b64", value_b64.into()),
+        ("content_type", json!(version.content_type)),
+        ("metadata", json!(version.metadata)),
+        ("modified", json!(version.modified)),
+        ("expires_at", json!(version.expires_at)),
+    ])
 }
 
 /// Returns the line of a listing item with its encoded `siblings`.
-pub(super) fn key_line(item: &Value, siblings: Vec<Value>) -> Value {
+pub(super) fn key_line(item: &Item, siblings: Vec<Value>) -> Value {
     line_with(item, "siblings", siblings.into())
 }
 
 /// Returns the line for the `bytes` at `offset` of `version`, which is at `position` among the item's siblings.
-pub(super) fn part_line(item: &Value, version: &Value, position: usize, offset: u64, bytes: &[u8]) -> Value {
-    let mut part = fields_of(version, &["content_type", "metadata"]);
-    let fields =
-        [("sibling", position.into()), ("offset", offset.into()), ("bytes_b64", STANDARD.encode(bytes).into())];
-    part.extend(fields.map(|(name, value): (&str, Value)| (name.to_owned(), value)));
+pub(super) fn part_line(item: &Item, version: &api::Sibling, position: usize, offset: u64, bytes: &[u8]) -> Value {
+    let part = present([
+        ("content_type", json!(version.content_type)),
+        ("metadata", json!(version.metadata)),
+        ("sibling", position.into()),
+        ("offset", offset.into()),
+        ("bytes_b64", STANDARD.encode(bytes).into()),
+    ]);
     line_with(item, "part", part.into())
 }
 
-fn line_with(item: &Value, name: &str, value: Value) -> Value {
-    let mut line = fields_of(item, &["key", "key_b64"]);
-    line.insert(name.into(), value);
-    Value::Object(line)
+fn line_with(item: &Item, name: &str, value: Value) -> Value {
+    present([("key", json!(item.key)), ("key_b64", json!(item.key_b64)), (name, value)]).into()
 }
 
-/// Returns those of the named fields that are neither null nor an empty object.
-fn fields_of(object: &Value, names: &[&str]) -> Map<String, Value> {
-    let field = |name: &str| object.get(name).filter(|field| !field.is_null() && **field != json!({}));
-    names.iter().filter_map(|name| Some(((*name).to_owned(), field(name)?.clone()))).collect()
+/// Returns the fields that are neither null nor an empty object.
+fn present<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Value> {
+    let fields = fields.into_iter().filter(|(_, field)| !field.is_null() && *field != json!({}));
+    fields.map(|(name, field)| (name.to_owned(), field)).collect()
 }
 
-/// Returns the key of a listing item or a line.
-pub(super) fn key_bytes(item: &Value) -> Option<Vec<u8>> {
-    match item.get("key").and_then(Value::as_str) {
-        Some(key) => Some(key.as_bytes().to_vec()),
-        None => STANDARD.decode(item.get("key_b64")?.as_str()?).ok(),
-    }
+/// Returns the key of a line.
+fn key_bytes(line: &Value) -> Option<Vec<u8>> {
+    let text = |name| line.get(name).and_then(Value::as_str);
+    bytes_of(text("key"), text("key_b64"))
 }
 
 #[cfg(test)]
@@ -184,24 +190,28 @@ mod tests {
     use super::*;
 
     fn line_of(item: &Value) -> Value {
+        let item = &Item::deserialize(item).unwrap();
         key_line(item, versions_of(item).iter().map(|version| encode_version(version).into()).collect())
     }
 
     #[test]
     fn export_line_has_base64_values_and_no_context() {
+        let (old, new) = ("2026-01-01T00:00:00.123Z", "2027-01-01T00:00:00.000Z");
         let one = json!({"key": "k", "size": 1, "siblings": 1, "context": "t", "value": "x",
-            "content_type": "text/plain", "modified": "m", "metadata": {"a": "b"}});
+            "content_type": "text/plain", "modified": old, "metadata": {"a": "b"}});
         let sibling =
-            json!({"value_b64": "eA==", "content_type": "text/plain", "modified": "m", "metadata": {"a": "b"}});
+            json!({"value_b64": "eA==", "content_type": "text/plain", "modified": old, "metadata": {"a": "b"}});
         assert_eq!(line_of(&one), json!({"key": "k", "siblings": [sibling]}));
-        let two = json!({"key_b64": "/w==", "siblings": 2, "versions": [
-            {"id": "1", "value_b64": "/w==", "content_type": "t", "modified": "m", "expires_at": null, "node": "n"},
-            {"id": "2", "value": "", "content_type": "t", "modified": "n", "expires_at": "e"}]});
+        let two = json!({"key_b64": "/w==", "siblings": 2, "size": 1, "content_type": "t", "modified": old, "versions": [
+            {"id": "1", "size": 1, "value_b64": "/w==", "content_type": "t", "modified": old, "expires_at": null, "node": "n"},
+            {"id": "2", "size": 0, "value": "", "content_type": "t", "modified": new, "expires_at": new}]});
         let line = line_of(&two);
-        assert_eq!(line["siblings"][0], json!({"value_b64": "/w==", "content_type": "t", "modified": "m"}));
-        assert_eq!((&line["siblings"][1]["value_b64"], &line["siblings"][1]["expires_at"]), (&json!(""), &json!("e")));
+        assert_eq!(line["siblings"][0], json!({"value_b64": "/w==", "content_type": "t", "modified": old}));
+        assert_eq!((&line["siblings"][1]["value_b64"], &line["siblings"][1]["expires_at"]), (&json!(""), &json!(new)));
         assert_eq!(key_bytes(&line), Some(vec![0xff]));
-        assert_eq!(line_of(&json!({"key": "k", "size": 9, "truncated": true}))["siblings"], json!([{"size": 9}]));
+        let large =
+            json!({"key": "k", "size": 9, "truncated": true, "siblings": 1, "content_type": "t", "modified": old});
+        assert_eq!(line_of(&large)["siblings"], json!([{"size": 9, "content_type": "t", "modified": old}]));
     }
 
     #[test]

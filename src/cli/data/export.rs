@@ -1,12 +1,12 @@
 //! `dunlin list` and `dunlin export`.
 
-use super::entry::key_bytes;
 use super::exporter::{ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
 use super::pages::{Pages, RangeArgs};
 use super::session::ClusterArgs;
+use crate::api::Item;
 use clap::Args;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io;
 
 /// List keys in byte order, one per line
@@ -73,9 +73,12 @@ pub(super) enum ItemFormat {
 }
 
 /// Prints an item of a listing as one line.
-pub(super) fn print_item(output: &mut Output<'_>, item: &Value, format: ItemFormat) -> io::Result<()> {
-    let line =
-        if format == ItemFormat::Json { item.to_string().into_bytes() } else { key_bytes(item).unwrap_or_default() };
+pub(super) fn print_item(output: &mut Output<'_>, item: &Item, format: ItemFormat) -> io::Result<()> {
+    let line = if format == ItemFormat::Json {
+        json!(item).to_string().into_bytes()
+    } else {
+        item.key_bytes().unwrap_or_default()
+    };
     output.stdout.write_all(&[line.as_slice(), b"\n"].concat())
 }
 

@@ -1,9 +1,10 @@
 //! Produces the lines of an export, for `dunlin export` and `dunlin backup`.
 
-use super::entry::{encode_version, key_bytes, key_line, part_line, versions_of};
+use super::entry::{encode_version, key_line, part_line, versions_of};
 use super::files::has_changed;
 use super::pages::{Pages, RangeArgs};
 use super::session::Session;
+use crate::api::{Item, Sibling};
 use crate::client::{Download, Request, RequestError, Upload};
 use clap::Args;
 use hyper::header::IF_MATCH;
@@ -76,8 +77,8 @@ impl<'a> Exporter<'a> {
         Pages::new(self.session, range, &[("values", "true"), r, sloppy])
     }
 
-    async fn export_key(&mut self, mut item: Value) -> Result<(), ExportError> {
-        let key = key_bytes(&item).ok_or_else(|| ExportError::Cluster("a listing item has no key".into()))?;
+    async fn export_key(&mut self, mut item: Item) -> Result<(), ExportError> {
+        let key = item.key_bytes().ok_or_else(|| ExportError::Cluster("a listing item has no key".into()))?;
         let mut has_written_parts = false;
         for _ in 0..MAX_READS_OF_A_KEY {
             if let Some(siblings) = self.export_versions(&key, &item, &mut has_written_parts).await? {
@@ -98,7 +99,7 @@ impl<'a> Exporter<'a> {
     async fn export_versions(
         &mut self,
         key: &[u8],
-        item: &Value,
+        item: &Item,
         has_written_parts: &mut bool,
     ) -> Result<Option<Vec<Value>>, ExportError> {
         let (mut siblings, mut is_incomplete) = (Vec::new(), false);
@@ -128,12 +129,12 @@ impl<'a> Exporter<'a> {
     }
 
     /// Returns the request for one version of a listed key. It fails if the key has changed since it was listed.
-    fn request_for(&self, key: &[u8], item: &Value, version: &Value) -> Request {
-        let context = item.get("context").and_then(Value::as_str).unwrap_or_default();
+    fn request_for(&self, key: &[u8], item: &Item, version: &Sibling) -> Request {
+        let context = item.context.as_deref().unwrap_or_default();
         let request = self.session.with_timeout(Request::get(key)).header(IF_MATCH, &format!("\"{context}\""));
         // Strong keys, which have a revision, take no quorum.
-        let quorum = self.quorum.into_iter().filter(|_| item.get("revision").is_none());
-        let sibling = version.get("id").and_then(Value::as_str).map(|id| ("sibling", id));
+        let quorum = self.quorum.into_iter().filter(|_| item.revision.is_none());
+        let sibling = (!version.id.is_empty()).then_some(("sibling", version.id.as_str()));
         quorum.chain(sibling).fold(request, |request, (name, value)| request.query(name, value))
     }
 
@@ -164,11 +165,11 @@ impl<'a> Exporter<'a> {
     }
 
     /// Returns the current listing item of `key`, or `None` if it has no value any more.
-    async fn list_again(&self, key: &[u8]) -> Result<Option<Value>, String> {
+    async fn list_again(&self, key: &[u8]) -> Result<Option<Item>, String> {
         let mut pages = self.pages(&RangeArgs::starting_with(key));
         // If the key has a value, it is the first key that starts with it.
         let first = pages.next(1).await?.and_then(|items| items.into_iter().next());
-        Ok(first.filter(|item| key_bytes(item).is_some_and(|listed| listed == key)))
+        Ok(first.filter(|item| item.key_bytes().is_some_and(|listed| listed == key)))
     }
 }
 

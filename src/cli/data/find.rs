@@ -4,6 +4,7 @@ use super::export::{ItemFormat, failed, print_item};
 use super::kv::{Exit, Output};
 use super::pages::parse_page;
 use super::session::ClusterArgs;
+use crate::api::Page;
 use crate::client::{Condition, Query};
 use crate::replication::MAX_PAGE_KEYS;
 use clap::{ArgGroup, Args};
@@ -74,7 +75,7 @@ pub(super) async fn find(args: &FindArgs, mut output: Output<'_>) -> io::Result<
     while let Some(query) = next.filter(|_| left > 0) {
         let query = query.page_size(left.min(MAX_PAGE_KEYS));
         let response = session.fetch(session.with_timeout(query.request())).await;
-        let (items, cursor) = match response.and_then(|response| parse_page(&response)) {
+        let Page { items, next: cursor, .. } = match response.and_then(|response| parse_page(&response)) {
             Ok(page) => page,
             Err(error) => return failed(&mut output, &error),
         };

@@ -1,6 +1,7 @@
 //! `dunlin put`, `get` and `delete`.
 
 use super::files::{self, Sender, TransferError};
+use crate::api::{ProblemDetails, Sibling, header};
 use crate::cli::remote::DEFAULT_URL;
 use crate::cli::remote::login::LoginArgs;
 use crate::client::{
@@ -10,7 +11,7 @@ use crate::client::{
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use hyper::header::{CONTENT_TYPE, RANGE};
+use hyper::header::{CONTENT_TYPE, LAST_MODIFIED, RANGE};
 use serde_json::{Map, Value, json};
 use std::ffi::OsString;
 use std::fs::File;
@@ -337,12 +338,10 @@ fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Re
         ignore_broken_pipe(stdout.write_all(&response.body).and_then(|()| stdout.flush()))?;
         return Ok(Exit::Done);
     }
-    let problem = response.json().unwrap_or_default();
-    let text = |name: &str| problem.get(name).and_then(|text| text.as_str()).unwrap_or_default().to_owned();
-    let (title, detail) = (text("title"), text("detail"));
+    let ProblemDetails { title, detail, siblings, .. } = response.problem().unwrap_or_default();
     let _ = writeln!(stderr, "dunlin: {}: {title}: {detail}", response.status.as_u16());
     if response.status == StatusCode::CONFLICT {
-        for sibling in problem.get("siblings").and_then(|list| list.as_array()).into_iter().flatten() {
+        for sibling in siblings.iter().flatten() {
             let _ = writeln!(stderr, "{}", summary(sibling));
         }
         let _ = writeln!(stderr, "context {}", response.context().unwrap_or("unknown"));
@@ -371,17 +370,17 @@ fn exit_of(status: StatusCode) -> Exit {
 fn as_json(response: &Response) -> Value {
     let mut fields = Map::from_iter([("status".to_owned(), response.status.as_u16().into())]);
     let headers = [
-        ("context", "dunlin-context"),
-        ("acks", "dunlin-acks"),
-        ("hinted", "dunlin-hinted"),
-        ("modified", "last-modified"),
-        ("expires_at", "dunlin-expires-at"),
-        ("content_type", "content-type"),
+        ("context", header::CONTEXT),
+        ("acks", header::ACKS),
+        ("hinted", header::HINTED),
+        ("modified", LAST_MODIFIED),
+        ("expires_at", header::EXPIRES_AT),
+        ("content_type", CONTENT_TYPE),
     ];
     for (name, header) in headers {
         fields.extend(response.header(header).map(|text| (name.to_owned(), text.into())));
     }
-    for (name, header) in [("siblings", "dunlin-siblings"), ("revision", "dunlin-revision")] {
+    for (name, header) in [("siblings", header::SIBLINGS), ("revision", header::REVISION)] {
         let number = response.header(header).and_then(|number| number.parse::<u64>().ok());
         fields.extend(number.map(|number| (name.to_owned(), number.into())));
     }
@@ -399,11 +398,8 @@ fn as_json(response: &Response) -> Value {
 }
 
 /// Formats a one-line summary of a sibling.
-fn summary(sibling: &Value) -> String {
-    let text = |name: &str| sibling.get(name).and_then(|text| text.as_str()).unwrap_or("-").to_owned();
-    let size = sibling.get("size").and_then(|size| size.as_u64()).unwrap_or_default();
-    let (id, modified, node) = (text("id"), text("modified"), text("node"));
-    format!("sibling {id} {modified} node {node} {size} bytes {}", text("content_type"))
+fn summary(Sibling { id, modified, node, size, content_type, .. }: &Sibling) -> String {
+    format!("sibling {id} {modified} node {} {size} bytes {content_type}", node.as_deref().unwrap_or("-"))
 }
 
 #[cfg(test)]
@@ -439,10 +435,11 @@ mod tests {
 
     #[test]
     fn siblings_are_listed_on_stderr() {
-        let body = r#"{"title":"t","detail":"d","siblings":[{"id":"a-1","size":3,"node":null}]}"#;
+        let body = r#"{"title":"t","detail":"d","siblings":[{"id":"a-1","size":3,"node":null,
+            "modified":"2026-01-01T00:00:00.000Z","content_type":"a/b"}]}"#;
         let (exit, stdout, stderr) = finished(409, body);
         assert_eq!((exit.code(), stdout.as_str()), (2, ""));
-        assert!(stderr.contains("sibling a-1 - node - 3 bytes -\ncontext abc\n"), "{stderr}");
+        assert!(stderr.contains("sibling a-1 2026-01-01T00:00:00.000Z node - 3 bytes a/b\ncontext abc\n"), "{stderr}");
     }
 
     #[test]

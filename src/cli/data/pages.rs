@@ -1,10 +1,10 @@
 //! Paginated key listing for `list`, `export` and `backup`.
 
 use super::session::Session;
+use crate::api::{Item, Page};
 use crate::client::{Method, Request, Response};
 use crate::replication::MAX_PAGE_KEYS;
 use clap::Args;
-use serde_json::Value;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
@@ -52,7 +52,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Returns the next page of at most `limit` items, or `None` after the last page. A page may be empty.
-    pub(crate) async fn next(&mut self, limit: usize) -> Result<Option<Vec<Value>>, String> {
+    pub(crate) async fn next(&mut self, limit: usize) -> Result<Option<Vec<Item>>, String> {
         let (request, limit) = (self.request.clone(), limit.min(MAX_PAGE_KEYS));
         let request = match &self.cursor {
             Cursor::Start(start) => request.query_bytes("start", start),
@@ -60,17 +60,13 @@ impl<'a> Pages<'a> {
             Cursor::End => return Ok(None),
         };
         let response = self.session.fetch(request.query("limit", &limit.to_string())).await?;
-        let (items, next) = parse_page(&response)?;
+        let Page { items, next, .. } = parse_page(&response)?;
         self.cursor = next.map_or(Cursor::End, Cursor::Next);
         Ok(Some(items))
     }
 }
 
-/// Returns the items of a page and the cursor of the next one.
-pub(super) fn parse_page(response: &Response) -> Result<(Vec<Value>, Option<String>), String> {
-    let mut page = response.json().ok_or("the response is not JSON; check that --url points to a Dunlin node")?;
-    match page.get_mut("items").map(Value::take) {
-        Some(Value::Array(items)) => Ok((items, page.get("next").and_then(Value::as_str).map(str::to_owned))),
-        _ => Err("the response has no items field".into()),
-    }
+/// Parses the response to a listing or a query.
+pub(super) fn parse_page(response: &Response) -> Result<Page, String> {
+    response.parse().map_err(|error| format!("invalid response: {error}; check that --url points to a Dunlin node"))
 }

@@ -5,6 +5,7 @@
 
 use super::entry::{Content, Entry, Sibling};
 use super::session::{Session, describe_problem};
+use crate::api::header;
 use crate::base::limits::MAX_SIBLINGS;
 use crate::client::{Request, Response, StatusCode};
 use crate::runtime::service::{MAX_TTL_MS, ValueAttributes};
@@ -71,7 +72,7 @@ impl KeyWriter<'_> {
     async fn write_all(&self, live: &[&Sibling]) -> Result<Replaced, ReplaceError> {
         let key = self.key;
         if let [newest, _, ..] = live
-            && self.send(|| Request::head(key)).await?.header("dunlin-consistency") == Some("strong")
+            && self.send(|| Request::head(key)).await?.header(header::CONSISTENCY) == Some("strong")
         {
             // A strong key has one value, and readers must not see the older ones in passing.
             return self.write_first(newest).await.map(|()| Replaced::NewestOnly);
@@ -157,7 +158,8 @@ fn put(key: &[u8], sibling: &Sibling) -> Request {
     let request = Request::put(key, value).query("ttl", &ttl).header(CONTENT_TYPE, &sibling.content_type);
     // `replace` has checked that the names are valid.
     let metadata = sibling.metadata.iter();
-    let headers =
-        metadata.filter_map(|(name, value)| Some((HeaderName::try_from(format!("dunlin-meta-{name}")).ok()?, value)));
+    let headers = metadata.filter_map(|(name, value)| {
+        Some((HeaderName::try_from(format!("{}{name}", header::META_PREFIX)).ok()?, value))
+    });
     headers.fold(request, |request, (name, value)| request.header(name, value))
 }

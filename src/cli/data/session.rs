@@ -5,7 +5,6 @@ use crate::cli::remote::DEFAULT_URL;
 use crate::cli::remote::login::LoginArgs;
 use crate::client::{Client, ClientError, Cluster, Request, Response, StatusCode};
 use clap::Args;
-use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -108,7 +107,6 @@ fn is_transient(status: StatusCode) -> bool {
 
 /// Formats an error response as `status: title: detail`.
 pub(super) fn describe_problem(response: &Response) -> String {
-    let Some(problem) = response.json() else { return response.status.to_string() };
-    let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
-    format!("{}: {}: {}", response.status.as_u16(), text("title"), text("detail"))
+    let Some(problem) = response.problem() else { return response.status.to_string() };
+    format!("{}: {}: {}", response.status.as_u16(), problem.title, problem.detail)
 }

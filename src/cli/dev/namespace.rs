@@ -2,8 +2,8 @@
 
 use super::directory::DevNode;
 use super::readiness::authorized;
+use crate::api::{Consistency, NamespaceRequest, Namespaces};
 use crate::client::{Client, Method, Request, escaped};
-use serde_json::Value;
 use std::time::Duration;
 
 /// The strong namespace of a cluster that was started without `--consistency`.
@@ -19,20 +19,18 @@ pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<(), Stri
     let mut reason = String::new();
     for _ in 0..MAX_ATTEMPTS {
         let listed = client.send(authorized(Request::raw(Method::GET, "/admin/namespaces"), node)).await;
-        let listed = listed.map_err(|error| error.to_string())?.json().unwrap_or_default();
-        let mut namespaces = listed.get("namespaces").and_then(Value::as_array).into_iter().flatten();
-        let existing = namespaces.find(|namespace| namespace.get("prefix").is_some_and(|found| found == prefix));
-        let mut settings = existing.and_then(Value::as_object).cloned().unwrap_or_default();
-        settings.remove("prefix");
-        settings.insert("consistency".into(), "strong".into());
+        let listed = listed.map_err(|error| error.to_string())?.parse::<Namespaces>();
+        let mut namespaces = listed.into_iter().flat_map(|listed| listed.namespaces);
+        let existing = namespaces.find(|namespace| namespace.prefix.as_bytes() == prefix.as_bytes());
+        let settings = existing.map(|namespace| namespace.settings).unwrap_or_default();
+        let body = NamespaceRequest { consistency: Some(Consistency::Strong), settings };
         let request = Request::raw(Method::PUT, format!("/admin/namespaces/{}", escaped(prefix.as_bytes())));
-        let request = authorized(request.body(Value::Object(settings).to_string()), node);
+        let request = authorized(request.json(&body), node);
         let response = client.send(request).await.map_err(|error| error.to_string())?;
         if response.status.is_success() {
             return Ok(());
         }
-        let problem = response.json().unwrap_or_default();
-        reason = problem.get("detail").and_then(Value::as_str).unwrap_or_default().to_owned();
+        reason = response.problem().unwrap_or_default().detail;
         if response.status != 503 {
             break;
         }

@@ -1,9 +1,9 @@
 //! Waits until every node is ready and reports all nodes as alive.
 
 use super::directory::DevNode;
+use crate::api::{ClusterStatus, MemberState};
 use crate::client::{Client, ClientError, Method, Request, Response, StatusCode};
 use hyper::header::AUTHORIZATION;
-use serde::Deserialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -15,17 +15,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval between messages about nodes that are not ready yet.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The fields of `GET /cluster` that the readiness check needs.
-#[derive(Deserialize)]
-struct ClusterView {
-    members: Vec<MemberView>,
-}
-
-#[derive(Deserialize)]
-struct MemberView {
-    state: String,
-}
 
 /// Creates a client whose node indexes match `nodes`.
 pub(super) fn client(nodes: &[DevNode]) -> Result<Client, String> {
@@ -60,8 +49,9 @@ async fn is_ready(client: &Client, index: usize, node: &DevNode) -> Result<(), S
         return Err(format!("{} {}", ready.status.as_u16(), String::from_utf8_lossy(&ready.body).trim()));
     }
     let response = get(client, index, node, "/cluster").await?;
-    let view: ClusterView = serde_json::from_slice(&response.body).map_err(|error| format!("/cluster: {error}"))?;
-    let (alive, nodes) = (view.members.iter().filter(|member| member.state == "alive").count(), client.nodes());
+    let view: ClusterStatus = response.parse().map_err(|error| format!("/cluster: {error}"))?;
+    let (alive, nodes) =
+        (view.members.iter().filter(|member| member.state == MemberState::Alive).count(), client.nodes());
     if alive == nodes { Ok(()) } else { Err(format!("only {alive} of {nodes} members are alive")) }
 }
 

@@ -2,6 +2,7 @@
 
 use super::DEFAULT_URL;
 use super::login::LoginArgs;
+use crate::api::{ClusterStatus, MemberStatus, Ready};
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
@@ -9,7 +10,6 @@ use crate::client::{Method, Request, Response, StatusCode};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -36,9 +36,10 @@ impl AdminArgs {
     }
 
     /// Fetches `path` and prints the response, formatted by `table` unless `--json` was given.
-    pub(crate) fn print(&self, path: &str, table: fn(&Value) -> String) -> Result<(), Failure> {
-        let response: Value = self.request(Method::GET, path, None)?;
-        self.format.print(&response, &table(&response))
+    pub(crate) fn print<T: DeserializeOwned>(&self, path: &str, table: fn(&T) -> String) -> Result<(), Failure> {
+        let response = self.send(Method::GET, path, None)?;
+        // The JSON output keeps the fields that this version does not know.
+        self.format.print(&response.json(), &table(&self.parse(path, &response)?))
     }
 
     /// Prints the response as JSON if `--json` was given, and `text` otherwise.
@@ -71,18 +72,17 @@ impl AdminArgs {
 
     /// Returns the `/cluster` response of each named member that responds within a second. The others are omitted,
     /// because a member's HTTP address need not be reachable from here.
-    pub(crate) fn status_of_members(&self, names: &[&str]) -> BTreeMap<String, Value> {
-        let Ok(status) = self.request::<Value>(Method::GET, "/cluster", None) else { return BTreeMap::new() };
+    pub(crate) fn status_of_members(&self, names: &[&str]) -> BTreeMap<String, ClusterStatus> {
+        let Ok(status) = self.request::<ClusterStatus>(Method::GET, "/cluster", None) else { return BTreeMap::new() };
         let scheme = self.url.split_once("://").map_or("http", |(scheme, _)| scheme);
-        let members = status.get("members").and_then(Value::as_array).into_iter().flatten();
-        let fetch = async |member: &Value| -> Option<(String, Value)> {
-            let name = member.get("name")?.as_str().filter(|name| names.contains(name))?;
-            let url = format!("{scheme}://{}", member.pointer("/addresses/http")?.as_str()?);
+        let members = status.members.iter().filter(|member| names.contains(&member.name.as_str()));
+        let fetch = async |member: &MemberStatus| -> Option<(String, ClusterStatus)> {
+            let url = format!("{scheme}://{}", member.addresses.http);
             let client = self.login.client([url]).ok()?;
             let response = timeout(MEMBER_TIMEOUT, client.send(Request::raw(Method::GET, "/cluster"))).await;
-            let own = response.ok()?.ok()?.json()?;
+            let own: ClusterStatus = response.ok()?.ok()?.parse().ok()?;
             // A loopback address may lead to another node.
-            (own.pointer("/node/id") == member.get("id")).then(|| (name.to_owned(), own))
+            (own.node.id == member.id).then(|| (member.name.clone(), own))
         };
         let fetched = block_on(async { join_all(members.map(&fetch)).await });
         fetched.unwrap_or_default().into_iter().flatten().collect()
@@ -92,16 +92,12 @@ impl AdminArgs {
     pub(crate) fn parse<T: DeserializeOwned>(&self, path: &str, response: &Response) -> Result<T, Failure> {
         let failed = |error: String| Failure::new(format!("{}{path}: {error}", self.url));
         if !response.status.is_success() {
-            let body = response.json().and_then(|problem| problem.get("detail").or(problem.get("reasons")).map(text));
+            let detail = response.problem().map(|problem| problem.detail).filter(|detail| !detail.is_empty());
+            let body = detail.or_else(|| serde_json::to_string(&response.parse::<Ready>().ok()?.reasons).ok());
             let body = body.unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());
             return Err(failed(format!("{}: {body}", response.status)));
         }
         let body = if response.status == StatusCode::NO_CONTENT { &b"null"[..] } else { &response.body };
         serde_json::from_slice(body).map_err(|error| failed(format!("invalid response: {error}")))
     }
-}
-
-/// Formats a JSON value, without quotes if it is a string.
-pub(crate) fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -1,11 +1,13 @@
 //! Executes the commands of `dunlin shell`.
 
+use crate::api::Page;
 use crate::cli::data::find::QueryArgs;
-use crate::client::{Cluster, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions};
+use crate::client::{
+    Cluster, InvalidResponse, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
-use serde_json::Value;
 use std::time::Duration;
 
 /// How long a transaction survives between two commands. A person may type slowly.
@@ -32,7 +34,7 @@ pub(super) enum CommandError {
     #[error("{}", .0.to_string().trim_start_matches("error: ").trim_end())]
     Arguments(#[from] clap::Error),
     #[error("invalid response: {0}")]
-    Response(String),
+    Response(#[from] InvalidResponse),
     #[error(transparent)]
     Request(#[from] RequestError),
 }
@@ -103,8 +105,7 @@ impl Session {
     }
 
     async fn get(&self, key: &str) -> Result<String, CommandError> {
-        let read =
-            ReadResult::parse(&self.send(Request::get(key.as_bytes())).await?).map_err(CommandError::Response)?;
+        let read = ReadResult::parse(&self.send(Request::get(key.as_bytes())).await?)?;
         let values: String =
             read.siblings.iter().map(|one| format!("{}\n", String::from_utf8_lossy(&one.value))).collect();
         Ok(match read.siblings.len() + read.omitted.len() {
@@ -119,13 +120,12 @@ impl Session {
         while let Some(next) = cursor {
             let response =
                 self.send(Request::raw(Method::GET, "/kv").query("prefix", prefix).query("cursor", &next)).await?;
-            let page = response.json().ok_or_else(|| CommandError::Response("the page is not JSON".into()))?;
-            for item in page.get("items").and_then(Value::as_array).into_iter().flatten() {
-                let text = |name| item.get(name).and_then(Value::as_str);
-                let binary = || format!("(base64) {}", text("key_b64").unwrap_or_default());
-                keys.extend([text("key").map_or_else(binary, str::to_owned), "\n".into()]);
+            let page: Page = response.parse()?;
+            for item in page.items {
+                let binary = || format!("(base64) {}", item.key_b64.unwrap_or_default());
+                keys.extend([item.key.unwrap_or_else(binary), "\n".into()]);
             }
-            cursor = page.get("next").and_then(Value::as_str).map(str::to_owned);
+            cursor = page.next;
         }
         Ok(keys)
     }

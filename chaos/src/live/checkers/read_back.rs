@@ -3,6 +3,7 @@
 use crate::live::workload::records::{Record, Records, has_valid_hash};
 use crate::live::workload::stats::RecordState;
 use crate::live::workload::tracker::NodeTracker;
+use dunlin::api::header;
 use dunlin::client::{Client, ClientError, Request, Response};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -193,7 +194,7 @@ fn found(result: &Result<Response, ClientError>, record: &Record) -> Found {
                 equal: response.body == record.value,
                 length: response.body.len(),
                 whole: has_valid_hash(&response.body),
-                acks: response.header("dunlin-acks").unwrap_or("an unknown number of").to_owned(),
+                acks: response.header(header::ACKS).unwrap_or("an unknown number of").to_owned(),
             },
             404 => Found::Nothing,
             409 => Found::Siblings,

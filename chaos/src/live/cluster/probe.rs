@@ -1,8 +1,12 @@
 //! Queries the status endpoints of nodes over HTTP.
 
+use dunlin::api::{
+    ClusterStatus, LayoutReport, MemberState, OpenTransactions, PartitionStatus, Partitions, Ring, TransferStatus,
+};
 use dunlin::client::{Client, Method, ReadResult, Request};
-use serde::de::{DeserializeOwned, IgnoredAny};
-use serde::{Deserialize, Serialize};
+use dunlin::ring::ChangePlan;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,29 +17,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Probe(Client);
 
-/// The fields of `GET /cluster` that the harness uses.
-#[derive(Debug, Deserialize)]
-pub(crate) struct ClusterView {
-    members: Vec<MemberView>,
-    hints: Vec<HintsView>,
-    transfers: Vec<TransferView>,
-}
-
-#[derive(Debug, Deserialize)]
-struct MemberView {
-    state: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct HintsView {
-    count: u64,
-}
-
-#[derive(Debug, Deserialize)]
-struct TransferView {
-    objects: u64,
-    bytes: u64,
-}
+/// Totals over the response to `GET /cluster`.
+#[derive(Debug)]
+pub(crate) struct ClusterView(ClusterStatus);
 
 /// Amount of data sent in partition transfers.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -44,8 +28,8 @@ pub(crate) struct Transferred {
     pub(crate) bytes: u64,
 }
 
-/// The state of one partition on one replica, from `GET /cluster/partitions`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+/// The parts of a [`PartitionStatus`] that must be equal on all replicas.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplicaSummary {
     pub(crate) partition: u32,
     pub(crate) clock: String,
@@ -54,77 +38,20 @@ pub(crate) struct ReplicaSummary {
     pub(crate) keys: u64,
 }
 
-#[derive(Debug, Deserialize)]
-struct PartitionsView {
-    partitions: Vec<ReplicaSummary>,
-}
-
-#[derive(Debug, Deserialize)]
-struct TransactionsView {
-    transactions: Vec<IgnoredAny>,
-}
-
-#[derive(Debug, Deserialize)]
-struct RingView {
-    partitions: Vec<RowView>,
-}
-
-/// The fields of `GET /admin/layout` that the harness uses.
-#[derive(Debug, Deserialize)]
-pub(crate) struct LayoutsView {
-    /// The layout versions that receive writes.
-    pub(crate) live: Vec<u64>,
-    /// The layout version that serves reads.
-    pub(crate) reading: u64,
-}
-
-/// The fields of `GET /admin/layout/plan` that the harness uses.
-#[derive(Debug, Deserialize)]
-pub(crate) struct PlanView {
-    version: StepView,
-    pub(crate) partitions: u64,
-    copies: StepView,
-    /// Number of partition replicas that move.
-    pub(crate) moves: u64,
-}
-
-#[derive(Debug, Deserialize)]
-struct StepView {
-    after: u64,
-}
-
-impl PlanView {
-    /// Returns the version of the planned layout.
-    pub(crate) fn version(&self) -> u64 {
-        self.version.after
-    }
-
-    /// Returns the total number of partition replicas in the planned layout.
-    pub(crate) fn copies(&self) -> u64 {
-        self.partitions * self.copies.after
-    }
-}
-
-#[derive(Debug, Deserialize)]
-struct RowView {
-    partition: u32,
-    primaries: Vec<String>,
-}
-
 impl ClusterView {
     /// Returns the number of members that the node reports as alive.
     pub(crate) fn alive(&self) -> usize {
-        self.members.iter().filter(|member| member.state == "alive").count()
+        self.0.members.iter().filter(|member| member.state == MemberState::Alive).count()
     }
 
     /// Returns the number of hints that the node holds for all targets.
     pub(crate) fn hints(&self) -> u64 {
-        self.hints.iter().map(|hints| hints.count).sum()
+        self.0.hints.iter().map(|hints| hints.count).sum()
     }
 
     /// Returns the objects and bytes that the node has received in partition transfers since it started.
     pub(crate) fn transferred(&self) -> Transferred {
-        let sum = |of: fn(&TransferView) -> u64| self.transfers.iter().map(of).sum();
+        let sum = |of: fn(&TransferStatus) -> u64| self.0.transfers.iter().map(of).sum();
         Transferred { objects: sum(|of| of.objects), bytes: sum(|of| of.bytes) }
     }
 }
@@ -145,33 +72,38 @@ impl Probe {
 
     /// Returns the node's view of the cluster.
     pub(crate) async fn cluster(&self, node: usize) -> Result<ClusterView, String> {
-        self.json(node, "/cluster").await
+        self.json(node, "/cluster").await.map(ClusterView)
     }
 
     /// Returns the state of each partition on the node.
     pub(crate) async fn partitions(&self, node: usize) -> Result<Vec<ReplicaSummary>, String> {
-        Ok(self.json::<PartitionsView>(node, "/cluster/partitions").await?.partitions)
+        let Partitions { partitions } = self.json(node, "/cluster/partitions").await?;
+        let summary = |PartitionStatus { partition, clock, data, complete, keys, .. }| {
+            let [clock, data] = [clock, data].map(|hash| format!("{hash:016x}"));
+            ReplicaSummary { partition, clock, data, complete, keys: keys as u64 }
+        };
+        Ok(partitions.into_iter().map(summary).collect())
     }
 
     /// Returns the names of each partition's primaries.
     pub(crate) async fn ring(&self, node: usize) -> Result<BTreeMap<u32, Vec<String>>, String> {
-        let ring: RingView = self.json(node, "/cluster/ring").await?;
-        Ok(ring.partitions.into_iter().map(|row| (row.partition, row.primaries)).collect())
+        let ring: Ring = self.json(node, "/cluster/ring").await?;
+        Ok(ring.partitions.into_iter().map(|row| (row.partition as u32, row.primaries)).collect())
     }
 
     /// Returns the layout versions that the node uses.
-    pub(crate) async fn layouts(&self, node: usize) -> Result<LayoutsView, String> {
+    pub(crate) async fn layouts(&self, node: usize) -> Result<LayoutReport, String> {
         self.json(node, "/admin/layout").await
     }
 
     /// Returns the plan for the layout changes staged on the node.
-    pub(crate) async fn plan(&self, node: usize) -> Result<PlanView, String> {
+    pub(crate) async fn plan(&self, node: usize) -> Result<ChangePlan, String> {
         self.json(node, "/admin/layout/plan").await
     }
 
     /// Returns the number of open interactive transactions in the cluster.
     pub(crate) async fn open_transactions(&self) -> Result<usize, String> {
-        Ok(self.json::<TransactionsView>(0, "/transactions").await?.transactions.len())
+        Ok(self.json::<OpenTransactions>(0, "/transactions").await?.transactions.len())
     }
 
     /// Returns the value of the metric `name`, which includes any labels, or 0 if the node does not report it.
@@ -190,7 +122,7 @@ impl Probe {
         if !matches!(response.status.as_u16(), 200 | 404 | 409) {
             return Err(format!("a read with r=all failed: {}", response.status));
         }
-        let reading = ReadResult::parse(&response)?;
+        let reading = ReadResult::parse(&response).map_err(|error| error.to_string())?;
         Ok(reading.siblings.len() + reading.omitted.len())
     }
 

@@ -40,26 +40,27 @@ pub(crate) async fn measure_change(harness: &mut Harness, changes: &[&[&str]]) -
         operator.cluster_command(&url, words).await?;
     }
     let planned = harness.probe().plan(at).await?;
+    let (moves, copies) = (planned.moves as u64, u64::from(planned.partitions) * planned.copies.after as u64);
     let what = changes.iter().map(|words| words.join(" ")).collect::<Vec<_>>().join(", ");
-    harness.log_event(&format!("{what}: {} of {} partition replicas move", planned.moves, planned.copies()));
+    harness.log_event(&format!("{what}: {moves} of {copies} partition replicas move"));
     let before = transferred(harness).await?;
     let (begun, first) = (Instant::now(), harness.load.with_stats(|stats| stats.latencies_us.len()));
     operator.cluster_command(&url, &["apply"]).await?;
-    poll_layouts(harness.probe(), harness.cluster.nodes.len(), planned.version())
+    poll_layouts(harness.probe(), harness.cluster.nodes.len(), planned.version.after)
         .await
         .map_err(|why| harness.fail_cluster(why))?;
     let ms = begun.elapsed().as_millis() as u64;
     let puts = harness.load.with_stats(|stats| Latencies::of(&stats.latencies_us[first..], begun.elapsed()));
     let after = transferred(harness).await?;
     let transferred = Transferred { objects: after.objects - before.objects, bytes: after.bytes - before.bytes };
-    let (moves, copies) = (planned.moves, planned.copies());
     let keys = harness.load.with_stats(|stats| stats.acknowledged);
     let ideal = (moves as f64 * keys as f64 / planned.partitions as f64).max(1.0);
     let objects_to_ideal = transferred.objects as f64 / ideal;
     let bytes_to_ideal = transferred.bytes as f64 / (ideal * harness.load.records.mean_bytes());
     let sent =
         format!("transferred {objects_to_ideal:.2} times the minimum in objects, {bytes_to_ideal:.2} times in bytes");
-    harness.log_event(&format!("transition to layout {} finished after {ms} ms; {puts}; {sent}", planned.version()));
+    harness
+        .log_event(&format!("transition to layout {} finished after {ms} ms; {puts}; {sent}", planned.version.after));
     let change = ChangeReport { what, ms, moves, copies, transferred, objects_to_ideal, bytes_to_ideal, puts };
     harness.report.layout.get_or_insert_default().changes.push(change);
     Ok(())
@@ -69,7 +70,7 @@ pub(crate) async fn measure_change(harness: &mut Harness, changes: &[&[&str]]) -
 pub(crate) async fn apply(harness: &mut Harness, at: usize, words: &[&str]) -> Result<u64, String> {
     let (operator, url) = (harness.cluster.operator(), harness.cluster.nodes[at].url());
     operator.cluster_command(&url, words).await?;
-    let version = harness.probe().plan(at).await?.version();
+    let version = harness.probe().plan(at).await?.version.after;
     operator.cluster_command(&url, &["apply"]).await?;
     harness.log_event(&format!("{}: applied layout {version}", words.join(" ")));
     Ok(version)
@@ -101,7 +102,7 @@ pub(crate) async fn race_changes(harness: &mut Harness) -> Result<String, String
     for (url, name) in urls.iter().zip(&leaving) {
         operator.cluster_command(url, &["leave", name]).await?;
     }
-    let version = harness.probe().plan(at_nodes[0]).await?.version();
+    let version = harness.probe().plan(at_nodes[0]).await?.version.after;
     let [one, other] = [&urls[0], &urls[1]].map(|url| operator.cluster_command(url, &["apply"]));
     let (one, other) = tokio::join!(one, other);
     let (winner, message) = match (one, other) {

@@ -15,6 +15,7 @@ use crate::live::workload::history::History;
 use crate::live::workload::load::Load;
 use crate::live::workload::registers::{Disks, Registers};
 use crate::live::workload::tracker::NodeTracker;
+use dunlin::api::header;
 use dunlin::base::Random;
 use dunlin::client::{Cluster, InDoubt, ReadResult, Request, RetryPolicy};
 use std::sync::Arc;
@@ -257,7 +258,7 @@ async fn keeps_siblings(options: &Options, prefix: &str) -> Result<bool, String>
     for value in ["one", "other"] {
         send(Request::put(&key, value).context(&seen)).await?;
     }
-    let read = ReadResult::parse(&send(Request::get(&key)).await?)?;
+    let read = ReadResult::parse(&send(Request::get(&key)).await?).map_err(|error| error.to_string())?;
     Ok(read.siblings.len() == 2 && send(Request::delete(&key)).await?.status.is_success())
 }
 
@@ -265,7 +266,7 @@ async fn keeps_siblings(options: &Options, prefix: &str) -> Result<bool, String>
 async fn replicas(options: &Options, prefix: &str) -> Result<usize, String> {
     let request = Request::put(&first_key(prefix), "begun");
     let response = options.client()?.send(request).await.map_err(|error| error.to_string())?;
-    let acks = response.header("dunlin-acks").and_then(|acks| acks.split_once('/'));
+    let acks = response.header(header::ACKS).and_then(|acks| acks.split_once('/'));
     match acks.and_then(|(_, replicas)| replicas.parse().ok()) {
         Some(replicas) if response.status.is_success() => Ok(replicas),
         _ => Err(format!("the first write failed: {} {}", response.status, String::from_utf8_lossy(&response.body))),

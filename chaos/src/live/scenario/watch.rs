@@ -3,6 +3,7 @@
 use crate::live::faults::{admin, network, process};
 use crate::live::harness::Harness;
 use bytes::Bytes;
+use dunlin::api::{Item, Page};
 use dunlin::base::Random;
 use dunlin::client::{Cluster, InDoubt, Method, Request, RetryPolicy, Watch, WatchEvent, WatchOptions};
 use std::collections::BTreeMap;
@@ -123,8 +124,8 @@ async fn write(cluster: Cluster, mut random: Random) {
     }
 }
 
-fn state_of(item: &serde_json::Value) -> String {
-    format!("{} with {} siblings", item["modified"], item["siblings"])
+fn state_of(item: &Item) -> String {
+    format!("{} with {} siblings", item.modified, item.siblings)
 }
 
 async fn apply_events(mut watch: Watch, copy: latest::Sender<(Contents, usize)>) {
@@ -141,9 +142,9 @@ async fn apply_events(mut watch: Watch, copy: latest::Sender<(Contents, usize)>)
 /// Lists the watched keys, or returns `None` if that fails or takes more than one page.
 async fn list(cluster: &Cluster) -> Option<Contents> {
     let request = Request::raw(Method::GET, "/kv").query("prefix", PREFIX).query("limit", "1000").query("r", "all");
-    let page = cluster.send(request).await.ok()?.json().filter(|page| page["next"].is_null())?;
-    let entry = |item: &serde_json::Value| Some((Bytes::from(item["key"].as_str()?.to_owned()), state_of(item)));
-    page["items"].as_array()?.iter().map(entry).collect()
+    let page = cluster.send(request).await.ok()?.parse::<Page>().ok().filter(|page| page.next.is_none())?;
+    let entry = |item: &Item| Some((Bytes::from(item.key_bytes()?), state_of(item)));
+    page.items.iter().map(entry).collect()
 }
 
 /// Waits until all copies equal the store. Returns a summary, or the remaining difference.

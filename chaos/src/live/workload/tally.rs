@@ -57,7 +57,7 @@ impl fmt::Display for Tally {
 pub(super) fn cause_of(result: &Result<Response, ClientError>) -> String {
     match result {
         Ok(response) => {
-            let coordinator = response.json().and_then(|body| Some(body.get("coordinator")?.as_str()?.to_owned()));
+            let coordinator = response.problem().and_then(|problem| problem.coordinator);
             let forwarded = coordinator.map(|name| format!(", forwarded to {name}")).unwrap_or_default();
             format!("{} {}{forwarded}", response.status.as_u16(), response.code().unwrap_or_default())
         }

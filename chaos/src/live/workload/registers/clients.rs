@@ -11,6 +11,7 @@ use crate::live::workload::history::History;
 use crate::live::workload::outcome::{FailureClass, Observed, Outcome};
 use crate::live::workload::stats::Latency;
 use crate::live::workload::tracker::{Attempt, NodeTracker};
+use dunlin::api::header;
 use dunlin::base::{Key, Random};
 use dunlin::causal::{Token, TokenSecret};
 use dunlin::client::{Client, ClientError, Request, Response};
@@ -341,7 +342,7 @@ impl Registers {
         if !(self.secret.is_some() && self.inner().random.chance(0.5)) {
             let sent = self.send(&name, request.clone(), node).await;
             // The plain format shows only the newest of racing plain writes, but the checkers need all values.
-            if !sent.result.as_ref().is_ok_and(|response| response.header("dunlin-siblings").is_some()) {
+            if !sent.result.as_ref().is_ok_and(|response| response.header(header::SIBLINGS).is_some()) {
                 return (began, sent);
             }
         }

@@ -1,9 +1,9 @@
 //! Parses GET responses into values, dots and a context token.
 
 use bytes::Bytes;
+use dunlin::api::{Sibling, Siblings};
 use dunlin::causal::{Actor, Dot};
 use dunlin::client::{ClientError, ReadResult, Response};
-use serde::Deserialize;
 
 /// Media type of the siblings envelope, which includes the dot of each value (see docs/reference/http-api.md).
 pub(super) const ENVELOPE: &str = "application/vnd.dunlin.siblings+json";
@@ -14,19 +14,6 @@ pub(super) struct View {
     /// Each value, with its dot if the response was a siblings envelope.
     pub(super) values: Vec<(Bytes, Option<Dot>)>,
     pub(super) token: String,
-}
-
-#[derive(Deserialize)]
-struct Envelope {
-    context: String,
-    siblings: Vec<EnvelopeSibling>,
-}
-
-/// One sibling in an envelope. The harness writes only text, so values are never base64-encoded.
-#[derive(Deserialize)]
-struct EnvelopeSibling {
-    id: String,
-    value: String,
 }
 
 /// The reason why a read returned no result.
@@ -54,7 +41,8 @@ impl View {
     }
 
     fn from_plain(response: &Response) -> Result<View, String> {
-        let ReadResult { siblings, omitted: left_out, context } = ReadResult::parse(response)?;
+        let ReadResult { siblings, omitted: left_out, context } =
+            ReadResult::parse(response).map_err(|error| error.to_string())?;
         if !left_out.is_empty() {
             return Err(format!("the response omitted {} siblings although the values are small", left_out.len()));
         }
@@ -62,9 +50,10 @@ impl View {
     }
 
     fn from_envelope(response: &Response) -> Result<View, String> {
-        let Envelope { context, siblings } =
-            serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
-        let value = |EnvelopeSibling { id, value }| {
+        let Siblings { context, siblings, .. } = response.parse().map_err(|error| error.to_string())?;
+        let value = |Sibling { id, value, .. }| {
+            // The harness writes only text, so values are never base64-encoded.
+            let value = value.ok_or_else(|| format!("sibling {id} has no value"))?;
             Ok((value.into(), Some(dot_of(&id).ok_or(format!("{id} is not a valid dot"))?)))
         };
         Ok(View { values: siblings.into_iter().map(value).collect::<Result<_, String>>()?, token: context })

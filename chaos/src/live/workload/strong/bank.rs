@@ -2,9 +2,9 @@
 
 use super::history::{Entry, Group, Operation, amount_of};
 use super::session::{Failure, Session};
-use dunlin::client::{HeaderName, Method, Request, Response};
+use dunlin::api::{BatchOperation, BeginRequest, Begun, Txn, TxnComparison, TxnResults, header};
+use dunlin::client::{Method, Request, Response};
 use dunlin_sim::checkers::ValueId;
-use serde_json::{Value, json};
 
 pub(super) const ACCOUNTS: usize = 10;
 
@@ -48,7 +48,7 @@ pub(super) async fn step(session: &mut Session) -> Result<(), Failure> {
 /// Reads all accounts in one transaction. Returns how many of them have a value.
 pub(super) async fn audit(session: &Session, group: Group) -> Result<usize, Failure> {
     let (mut operation, accounts) = (session.begin(group), Vec::from_iter(0..ACCOUNTS));
-    let body = execute(session, &json!({"then": gets(group, &accounts)})).await?;
+    let body = execute(session, &Txn { then: gets(group, &accounts), ..Txn::default() }).await?;
     operation.reads = values_in(session, &body, &accounts)?;
     let held = operation.reads.iter().filter(|(_, value)| value.is_some()).count();
     session.end(operation, Ok(())).map(|()| held)
@@ -75,24 +75,25 @@ fn transferred(session: &mut Session, [from, to]: [ValueId; 2]) -> [u64; 2] {
     [balance(from) - amount, balance(to) + amount].map(|balance| session.history().new_value(balance))
 }
 
-fn gets(group: Group, accounts: &[usize]) -> Vec<Value> {
-    accounts.iter().map(|account| json!({"op": "get", "key": group.key(*account)})).collect()
+fn gets(group: Group, accounts: &[usize]) -> Vec<BatchOperation> {
+    accounts.iter().map(|account| BatchOperation::Get { key: Some(group.key(*account)), key_b64: None }).collect()
 }
 
-async fn execute(session: &Session, transaction: &Value) -> Result<Value, Failure> {
-    let request = Request::raw(Method::POST, "/txn").body(transaction.to_string());
-    Ok(session.send(request, &[200]).await?.json().unwrap_or_default())
+async fn execute(session: &Session, transaction: &Txn) -> Result<TxnResults, Failure> {
+    let response = session.send(Request::raw(Method::POST, "/txn").json(transaction), &[200]).await?;
+    response.parse().map_err(|error| session.violation(format!("a transaction returned invalid results: {error}")))
 }
 
 /// Returns the results of the gets of `accounts` in a one-shot transaction.
-fn values_in(session: &Session, body: &Value, accounts: &[usize]) -> Result<Vec<Entry>, Failure> {
-    let entry = |(account, position): (&usize, usize)| {
-        let result = &body["results"][position];
-        match (result["status"].as_u64(), result["value"].as_str()) {
-            (Some(200), Some(text)) => Ok((*account, Some(session.parse(text)?))),
-            (Some(404), None) => Ok((*account, None)),
-            _ => Err(session.violation(format!("a transaction returned invalid results: {body}"))),
-        }
+fn values_in(session: &Session, body: &TxnResults, accounts: &[usize]) -> Result<Vec<Entry>, Failure> {
+    let entry = |(account, position): (&usize, usize)| match body
+        .results
+        .get(position)
+        .map(|result| (result.status, result.value.as_deref()))
+    {
+        Some((200, Some(text))) => Ok((*account, Some(session.parse(text)?))),
+        Some((404, None)) => Ok((*account, None)),
+        _ => Err(session.violation(format!("a transaction returned invalid results: {body:?}"))),
     };
     accounts.iter().zip(0..).map(entry).collect()
 }
@@ -102,18 +103,31 @@ async fn transfer_in_one_shot(session: &mut Session, group: Group, accounts: [us
     let before = [session.read(group, accounts[0]).await?.value, session.read(group, accounts[1]).await?.value];
     let after = transferred(session, before);
     let keys = accounts.map(|account| group.key(account));
-    let comparisons = [0, 1].map(|side| match before[side] {
-        Some(value) => json!({"key": keys[side], "value": value.to_string()}),
-        None => json!({"key": keys[side], "exists": false}),
+    let comparisons = [0, 1].map(|side| TxnComparison {
+        key: Some(keys[side].clone()),
+        value: before[side].map(|value| value.to_string()),
+        exists: before[side].is_none().then_some(false),
+        ..TxnComparison::default()
     });
-    let puts = [0, 1].map(|side| json!({"op": "put", "key": keys[side], "value": after[side].to_string()}));
+    let puts = [0, 1].map(|side| BatchOperation::Put {
+        key: Some(keys[side].clone()),
+        value: Some(after[side].to_string()),
+        key_b64: None,
+        value_b64: None,
+        content_type: None,
+        ttl: None,
+        metadata: Default::default(),
+        context: None,
+        if_match: None,
+        if_none_match: None,
+    });
     let mut operation = with_transfer(session.begin(group), accounts, before, after);
-    let transaction = json!({"if": comparisons, "then": puts, "else": gets(group, &accounts)});
+    let transaction = Txn { comparisons: comparisons.into(), then: puts.into(), otherwise: gets(group, &accounts) };
     let result = execute(session, &transaction).await.and_then(|body| {
-        if body["succeeded"] != true {
+        if !body.succeeded {
             let found = values_in(session, &body, &accounts)?;
             if found == operation.reads {
-                return Err(session.violation(format!("true comparisons failed: {transaction} returned {body}")));
+                return Err(session.violation(format!("true comparisons failed: {transaction:?} returned {body:?}")));
             }
             (operation.reads, operation.writes) = (found, Vec::new());
         }
@@ -140,14 +154,15 @@ async fn transfer_interactively(session: &mut Session, group: Group, accounts: [
 
 impl<'a> Interactive<'a> {
     async fn begin(session: &'a mut Session, group: Group) -> Result<Interactive<'a>, Failure> {
-        let (mut request, mut settings) = (Request::raw(Method::POST, "/transactions"), json!({"ttl": TTL}));
+        let mut request = Request::raw(Method::POST, "/transactions");
+        let mut settings = BeginRequest { ttl: Some(TTL.to_owned().into()), ..BeginRequest::default() };
         if session.random.chance(EXCLUSIVE_CHANCE) {
             request = request.query("timeout", EXCLUSIVE_TIMEOUT);
-            settings["exclusive"] = group.to_string().into();
+            settings.exclusive = Some(group.to_string());
         }
-        let body = session.send(request.body(settings.to_string()), &[201]).await?.json().unwrap_or_default();
-        let id = body["id"].as_str().ok_or_else(|| session.violation(format!("a transaction has no id: {body}")))?;
-        Ok(Interactive { session, group, id: id.to_owned() })
+        let begun = session.send(request.json(&settings), &[201]).await?.parse();
+        let Begun { id, .. } = begun.map_err(|error| session.violation(format!("a transaction has no id: {error}")))?;
+        Ok(Interactive { session, group, id })
     }
 
     /// Withdraws at the outer level, spoils both accounts in a nested transaction that is rolled back, and deposits in
@@ -197,7 +212,7 @@ impl<'a> Interactive<'a> {
     async fn send(&mut self, request: Request, expected: &[u16]) -> Result<Response, Failure> {
         let is_elsewhere = self.session.random.chance(OTHER_NODE_CHANCE);
         let node = if is_elsewhere { self.session.any_node() } else { self.session.node() };
-        let request = request.header(HeaderName::from_static("dunlin-transaction"), &self.id);
+        let request = request.header(header::TRANSACTION, &self.id);
         self.session.send_to(node, request, expected).await
     }
 }

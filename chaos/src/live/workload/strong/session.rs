@@ -2,6 +2,7 @@
 
 use super::history::{Group, History, Operation};
 use crate::live::workload::outcome::Observed;
+use dunlin::api::header;
 use dunlin::base::Random;
 use dunlin::client::{Client, Request, Response};
 use dunlin_sim::checkers::ValueId;
@@ -153,7 +154,7 @@ impl Session {
         }
         let statuses: &[u16] = if expected.is_some() { &[201, 204, 412] } else { &[201, 204] };
         let result = self.send(request, statuses).await.map(|response| {
-            operation.revision = response.header("dunlin-revision").and_then(|revision| revision.parse().ok());
+            operation.revision = response.header(header::REVISION).and_then(|revision| revision.parse().ok());
             if response.status == 412 {
                 operation.mismatch = operation.reads.pop();
                 operation.writes.clear();
