@@ -1,6 +1,6 @@
 //! Roles and grants.
 
-use crate::policy::KeyPrefix;
+use crate::policy::{KeyPrefix, PrefixError};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -33,6 +33,20 @@ pub struct Grant {
     #[serde(default, skip_serializing_if = "KeyPrefix::is_empty")]
     #[schema(value_type = String)]
     pub prefix: KeyPrefix,
+}
+
+/// The reason that a text is not a [`Grant`].
+#[derive(Debug, thiserror::Error)]
+pub enum GrantError {
+    /// No role that can be granted has this name.
+    #[error("unknown role {0:?}; expected metrics, read, write or admin, optionally with a prefix as in read:PREFIX")]
+    UnknownRole(String),
+    /// The prefix is invalid.
+    #[error("{0:?}: {1}")]
+    Prefix(String, PrefixError),
+    /// The admin role was given a prefix.
+    #[error("the admin role applies to the whole cluster and cannot have a prefix")]
+    AdminWithPrefix,
 }
 
 impl Role {
@@ -74,23 +88,14 @@ impl fmt::Display for Grant {
 
 /// Parses `ROLE` or `ROLE:PREFIX`, such as `read:logs/`.
 impl FromStr for Grant {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Grant, String> {
+    type Err = GrantError;
+    fn from_str(text: &str) -> Result<Grant, GrantError> {
         let (name, prefix) = text.split_once(':').unwrap_or((text, ""));
         let role = Role::GRANTABLE.into_iter().find(|role| role.name() == name);
-        let role = role.ok_or_else(|| {
-            format!(
-                "unknown role {name:?}; expected metrics, read, write or admin, optionally with a prefix as in \
-             read:PREFIX"
-            )
-        })?;
-        let prefix = prefix.parse::<KeyPrefix>().map_err(|error| format!("{prefix:?}: {error}"))?;
+        let role = role.ok_or_else(|| GrantError::UnknownRole(name.into()))?;
+        let prefix = prefix.parse::<KeyPrefix>().map_err(|error| GrantError::Prefix(prefix.into(), error))?;
         let grant = Grant { role, prefix };
-        if grant.is_valid() {
-            Ok(grant)
-        } else {
-            Err("the admin role applies to the whole cluster and cannot have a prefix".into())
-        }
+        if grant.is_valid() { Ok(grant) } else { Err(GrantError::AdminWithPrefix) }
     }
 }
 

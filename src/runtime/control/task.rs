@@ -46,7 +46,7 @@ const DUPLICATE_ADVICE: &str = "a copied data directory must not run alongside t
      add a node, join with an empty directory and a ticket from `dunlin cluster invite`";
 
 /// A file write in progress, if any.
-type Saving<T = ()> = Option<JoinHandle<Result<T, String>>>;
+type Saving<T = ()> = Option<JoinHandle<Result<T, ServeError>>>;
 
 /// The control thread's handles to the rest of the node.
 pub(crate) struct ControlContext {
@@ -428,9 +428,10 @@ enum Next {
 /// Waits for the pending write and converts its result to the next input. Never completes if no write is pending.
 async fn saved<T>(saving: &mut Saving<T>, input: fn(T) -> ControlInput) -> Next {
     let Some(task) = saving else { return std::future::pending().await };
-    let saved = task.await.unwrap_or_else(|error| Err(format!("cannot save the cluster state: {error}")));
+    let saved =
+        task.await.unwrap_or_else(|error| Err(ServeError::Failed(format!("cannot save the cluster state: {error}"))));
     *saving = None;
-    saved.map_or_else(Next::Failed, |result| Next::Input(input(result)))
+    saved.map_or_else(|error| Next::Failed(error.to_string()), |result| Next::Input(input(result)))
 }
 
 fn log_rollback(peer: NodeId, members: &MemberTable) {

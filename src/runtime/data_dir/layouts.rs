@@ -77,7 +77,7 @@ pub(crate) async fn save_layouts_with_retry(
     directory: PathBuf,
     layouts: LayoutState,
     stall: PersistStall,
-) -> Result<(), String> {
+) -> Result<(), ServeError> {
     retry_while_full("layouts", move || save_layouts(&directory, &layouts), &stall).await
 }
 
@@ -86,16 +86,16 @@ pub(super) async fn retry_while_full(
     what: &str,
     save: impl Fn() -> Result<(), ServeError> + Clone + Send + 'static,
     stall: &PersistStall,
-) -> Result<(), String> {
+) -> Result<(), ServeError> {
     loop {
-        match tokio::task::spawn_blocking(save.clone()).await.map_err(|error| error.to_string())? {
+        match tokio::task::spawn_blocking(save.clone()).await.map_err(|error| ServeError::Failed(error.to_string()))? {
             Ok(()) => break,
             Err(ServeError::Exhausted(_)) if stall.borrow().is_some() => {}
             Err(ServeError::Exhausted(why)) => {
                 tracing::error!(why, "cannot save the {what}; retrying until this node can");
                 stall.send_replace(Some(why));
             }
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error),
         }
         tokio::time::sleep(PAUSE_WHILE_FULL).await;
     }
@@ -115,16 +115,23 @@ fn serialize(layouts: &LayoutState) -> serde_json::Result<String> {
     serde_json::to_string(&LayoutsFile { format: FORMAT, state: layouts })
 }
 
-fn parse(text: &str) -> Result<LayoutState, String> {
-    let not_layouts = |error| format!("invalid layouts file: {error}");
-    let FormatHeader { format } = serde_json::from_str(text).map_err(not_layouts)?;
+#[derive(Debug, thiserror::Error)]
+enum ParseError {
+    #[error("invalid layouts file: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error(
+        "unsupported format {0}; this version reads format {FORMAT}. Export the data with the version of \
+         Dunlin that wrote this directory, and import it into a new cluster"
+    )]
+    Format(u32),
+}
+
+fn parse(text: &str) -> Result<LayoutState, ParseError> {
+    let FormatHeader { format } = serde_json::from_str(text)?;
     if format != FORMAT {
-        return Err(format!(
-            "unsupported format {format}; this version reads format {FORMAT}. Export the data with the version of \
-             Dunlin that wrote this directory, and import it into a new cluster"
-        ));
+        return Err(ParseError::Format(format));
     }
-    serde_json::from_str(text).map_err(not_layouts)
+    serde_json::from_str(text).map_err(ParseError::Json)
 }
 
 #[cfg(test)]
@@ -154,8 +161,8 @@ mod tests {
     #[test]
     fn newer_format_and_invalid_file_give_different_errors() {
         let later = GOLDEN.replacen("\"format\":1", "\"format\":4", 1);
-        assert!(parse(&later).unwrap_err().contains("unsupported format 4"));
-        assert!(parse("{}").unwrap_err().contains("invalid layouts file"));
+        assert!(parse(&later).unwrap_err().to_string().contains("unsupported format 4"));
+        assert!(parse("{}").unwrap_err().to_string().contains("invalid layouts file"));
     }
 
     #[tokio::test]

@@ -87,12 +87,14 @@ impl PolicyWriter {
 
     /// Saves the policies on a blocking thread, retrying for as long as the process has no free file descriptor.
     /// Returns the response for the policy replicator.
-    pub(crate) async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, String> {
+    pub(crate) async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, ServeError> {
         let mut throttle = LogThrottle::default();
         loop {
             let (writer, policies) = (self.clone(), Arc::clone(&policies));
             let saved = tokio::task::spawn_blocking(move || writer.save(&policies)).await;
-            let Err(error) = saved.map_err(|error| error.to_string())? else { return Ok(PolicyInput::Persisted) };
+            let Err(error) = saved.map_err(|error| ServeError::Failed(error.to_string()))? else {
+                return Ok(PolicyInput::Persisted);
+            };
             let why = ServeError::from_io(&self.directory.join(POLICIES_FILE), &error).to_string();
             match kind_of(&error) {
                 DiskErrorKind::TooManyOpenFiles => {}
@@ -101,7 +103,7 @@ impl PolicyWriter {
                     self.is_full.store(true, Ordering::Relaxed);
                     return Ok(PolicyInput::DiskFull);
                 }
-                _ => return Err(why),
+                _ => return Err(ServeError::Failed(why)),
             }
             if throttle.allows(Instant::now()) {
                 tracing::error!(why, "cannot save a change to users, tokens or namespaces; retrying");
@@ -180,13 +182,20 @@ fn serialize(policies: &Policies, history: PolicyHistory) -> serde_json::Result<
     serde_json::to_string(&PoliciesFile { format: FORMAT, history, policies })
 }
 
-fn parse(text: &str) -> Result<SavedPolicies, String> {
-    let not_policies = |error| format!("invalid policies file: {error}");
-    let Header { format, history } = serde_json::from_str(text).map_err(not_policies)?;
+#[derive(Debug, thiserror::Error)]
+enum ParseError {
+    #[error("invalid policies file: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("unsupported format {0}; this version supports format {FORMAT}")]
+    Format(u32),
+}
+
+fn parse(text: &str) -> Result<SavedPolicies, ParseError> {
+    let Header { format, history } = serde_json::from_str(text)?;
     if format != FORMAT {
-        return Err(format!("unsupported format {format}; this version supports format {FORMAT}"));
+        return Err(ParseError::Format(format));
     }
-    Ok(SavedPolicies { policies: serde_json::from_str(text).map_err(not_policies)?, history })
+    Ok(SavedPolicies { policies: serde_json::from_str(text)?, history })
 }
 
 #[cfg(test)]
@@ -207,8 +216,10 @@ mod tests {
     #[test]
     fn newer_format_and_invalid_file_give_different_errors() {
         let later = GOLDEN.replacen("\"format\":1", "\"format\":2", 1);
-        assert!(parse(&later).unwrap_err().contains("unsupported format 2; this version supports format 1"));
-        assert!(parse("{}").unwrap_err().contains("invalid policies file"));
+        assert!(
+            parse(&later).unwrap_err().to_string().contains("unsupported format 2; this version supports format 1")
+        );
+        assert!(parse("{}").unwrap_err().to_string().contains("invalid policies file"));
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub(crate) fn start_run<D: Disk>(
 }
 
 /// Saves the history, retrying for as long as the disk is full.
-pub(crate) async fn save_runs_with_retry(directory: PathBuf, history: RunHistory) -> Result<(), String> {
+pub(crate) async fn save_runs_with_retry(directory: PathBuf, history: RunHistory) -> Result<(), ServeError> {
     let save = move || save(&directory, history.clone());
     retry_while_full("run history", save, &PersistStall::new(None)).await
 }

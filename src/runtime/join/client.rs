@@ -1,6 +1,6 @@
 //! The joining node's side of the join protocol.
 
-use super::message::{JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_RESPONSE_BYTES, decode, encode};
+use super::message::{ExchangeError, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_RESPONSE_BYTES, decode, encode};
 use super::pinned_verifier::PinnedVerifier;
 use super::ticket::Ticket;
 use crate::runtime::tls::certificates::{node_name, provider};
@@ -81,7 +81,7 @@ impl JoinClient {
         connection.close(VarInt::from_u32(0), b"done");
         match reply {
             Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(message)) => Err(JoinClientError::NoResponse(message)),
+            Ok(Err(error)) => Err(JoinClientError::NoResponse(error.to_string())),
             Err(_) => Err(JoinClientError::NoResponse(format!("timed out after {JOIN_TIMEOUT:?}"))),
         }
     }
@@ -94,12 +94,12 @@ impl JoinClient {
     }
 }
 
-async fn round_trip(connection: &Connection, request: &JoinRequest) -> Result<JoinResponse, String> {
-    let mut outgoing = connection.open_uni().await.map_err(|error| error.to_string())?;
-    outgoing.write_all(&encode(request)).await.map_err(|error| error.to_string())?;
+async fn round_trip(connection: &Connection, request: &JoinRequest) -> Result<JoinResponse, ExchangeError> {
+    let mut outgoing = connection.open_uni().await?;
+    outgoing.write_all(&encode(request)).await?;
     // Fails only if the stream is closed, in which case reading the response fails too.
     let _ = outgoing.finish();
-    let mut incoming = connection.accept_uni().await.map_err(|error| error.to_string())?;
-    let bytes = incoming.read_to_end(MAX_RESPONSE_BYTES).await.map_err(|error| error.to_string())?;
-    decode(&bytes).ok_or_else(|| "malformed response".into())
+    let mut incoming = connection.accept_uni().await?;
+    let bytes = incoming.read_to_end(MAX_RESPONSE_BYTES).await?;
+    decode(&bytes).ok_or(ExchangeError::Malformed("response"))
 }

@@ -97,6 +97,21 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     rmp_serde::from_slice(body).ok()
 }
 
+/// The reason that a request and its response could not be exchanged.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExchangeError {
+    #[error(transparent)]
+    Connection(#[from] quinn::ConnectionError),
+    #[error(transparent)]
+    Read(#[from] quinn::ReadToEndError),
+    #[error(transparent)]
+    Write(#[from] quinn::WriteError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    #[error("malformed {0}")]
+    Malformed(&'static str),
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,9 @@
 //! ticket.
 
 use super::invite::{InviteError, TicketIssuer};
-use super::message::{Admission, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_REQUEST_BYTES, decode, encode};
+use super::message::{
+    Admission, ExchangeError, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_REQUEST_BYTES, decode, encode,
+};
 use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
 use crate::api::{NewTicket, TicketRequest};
@@ -116,23 +118,23 @@ impl JoinServer {
         match served {
             Ok(Ok(())) => Close::Idle.close(&connection),
             Ok(Err(reason)) => {
-                tracing::debug!(%from, reason, "join request aborted");
+                tracing::debug!(%from, reason = reason.to_string(), "join request aborted");
                 Close::Malformed.close(&connection);
             }
             Err(_) => Close::Idle.close(&connection),
         }
     }
 
-    async fn serve_request(self: Arc<Self>, connection: &Connection) -> Result<(), String> {
-        let mut incoming = connection.accept_uni().await.map_err(|error| error.to_string())?;
-        let bytes = incoming.read_to_end(MAX_REQUEST_BYTES).await.map_err(|error| error.to_string())?;
-        let request: JoinRequest = decode(&bytes).ok_or("malformed request")?;
+    async fn serve_request(self: Arc<Self>, connection: &Connection) -> Result<(), ExchangeError> {
+        let mut incoming = connection.accept_uni().await?;
+        let bytes = incoming.read_to_end(MAX_REQUEST_BYTES).await?;
+        let request: JoinRequest = decode(&bytes).ok_or(ExchangeError::Malformed("request"))?;
         let from = connection.remote_address();
         // Signing and fsync must not block the thread that serves peers.
         let considered = tokio::task::spawn_blocking(move || encode(&self.respond(&request, &from.to_string())));
-        let reply = considered.await.map_err(|error| error.to_string())?;
-        let mut outgoing = connection.open_uni().await.map_err(|error| error.to_string())?;
-        outgoing.write_all(&reply).await.map_err(|error| error.to_string())?;
+        let reply = considered.await?;
+        let mut outgoing = connection.open_uni().await?;
+        outgoing.write_all(&reply).await?;
         // Fails only if the stream is already closed.
         let _ = outgoing.finish();
         // Wait until the client has read the response.

@@ -10,7 +10,7 @@ use crate::causal::Actor;
 use crate::node::StoreResponse;
 use crate::runtime::memory::MemoryBudget;
 use crate::runtime::telemetry::metrics::Metrics;
-use crate::store::{AppendError, Body, Log, Record};
+use crate::store::{AppendError, Body, DiskError, Log, Record};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -59,7 +59,19 @@ pub(crate) enum FlushResponse {
     /// A write or fdatasync failed. The state of the log is unknown and the process must exit (fsync rule).
     Poisoned(String),
     /// The result of closing the log.
-    Closed(Result<(), String>),
+    Closed(Result<(), CloseError>),
+}
+
+/// The reason that the log was not closed cleanly.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CloseError {
+    #[error(transparent)]
+    Job(AppendError),
+    #[error(transparent)]
+    Disk(DiskError),
+    /// An earlier write failed, with this message.
+    #[error("{0}")]
+    Poisoned(String),
 }
 
 /// How often an idle flusher polls a running log job. The job thread cannot wake the flusher, because holding a sender
@@ -144,8 +156,8 @@ impl Flusher {
         if let Err(Exit::Closing) = going {
             // Finish the running job, or the next startup has to scan its segment.
             let sealed = self.jobs.wait(&mut self.log);
-            let closed = sealed.map_err(|error| error.to_string());
-            let closed = closed.and_then(|()| self.log.close().map_err(|error| error.to_string()));
+            let closed = sealed.map_err(CloseError::Job);
+            let closed = closed.and_then(|()| self.log.close().map_err(CloseError::Disk));
             let _ = self.shards.send_first(FlushResponse::Closed(closed));
         }
     }

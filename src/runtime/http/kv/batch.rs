@@ -116,7 +116,7 @@ fn malformed(reason: &str) -> Problem {
 pub(super) fn parse(
     operation: BatchOperation,
     options: RequestOptions,
-) -> Result<(KeyFields, Result<Operation, Problem>), String> {
+) -> Result<(KeyFields, Result<Operation, Problem>), FieldError> {
     let (BatchOperation::Get { key, key_b64 }
     | BatchOperation::Put { key, key_b64, .. }
     | BatchOperation::Delete { key, key_b64, .. }) = &operation;
@@ -151,14 +151,21 @@ pub(super) fn parse(
     Ok((fields, parsed))
 }
 
+/// The reason that a pair of fields `x` and `x_b64` is invalid. The message follows the name of their object.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FieldError {
+    #[error("has an invalid {0}_b64: {1}")]
+    Base64(&'static str, base64::DecodeError),
+    #[error("needs exactly one of {0} and {0}_b64")]
+    NotExactlyOne(&'static str),
+}
+
 /// Returns the bytes of the field `name` or `name_b64`. Exactly one of them must be present.
-pub(crate) fn decode(name: &str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, String> {
+pub(crate) fn decode(name: &'static str, text: Option<String>, encoded: Option<String>) -> Result<Vec<u8>, FieldError> {
     match (text, encoded) {
         (Some(text), None) => Ok(text.into_bytes()),
-        (None, Some(encoded)) => {
-            STANDARD.decode(encoded).map_err(|error| format!("has an invalid {name}_b64: {error}"))
-        }
-        _ => Err(format!("needs exactly one of {name} and {name}_b64")),
+        (None, Some(encoded)) => STANDARD.decode(encoded).map_err(|error| FieldError::Base64(name, error)),
+        _ => Err(FieldError::NotExactlyOne(name)),
     }
 }
 

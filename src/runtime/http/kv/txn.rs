@@ -77,15 +77,17 @@ fn malformed(reason: &str) -> Problem {
 }
 
 fn comparison((index, given): (usize, TxnComparison)) -> Result<(Key, Comparison), Problem> {
-    let invalid = |reason: String| malformed(&format!("if[{index}] {reason}"));
+    let invalid = |reason: &dyn std::fmt::Display| malformed(&format!("if[{index}] {reason}"));
     let TxnComparison { key, key_b64, value, value_b64, revision, exists } = given;
-    let key = path::parse_key(decode("key", key, key_b64).map_err(invalid)?)?;
+    let key = path::parse_key(decode("key", key, key_b64).map_err(|error| invalid(&error))?)?;
     let comparison = match (value.is_some() || value_b64.is_some(), revision, exists) {
-        (true, None, None) => Comparison::Value(decode("value", value, value_b64).map_err(invalid)?.into()),
+        (true, None, None) => {
+            Comparison::Value(decode("value", value, value_b64).map_err(|error| invalid(&error))?.into())
+        }
         (false, Some(revision), None) => Comparison::Revision(revision),
         (false, None, Some(true)) => Comparison::Exists,
         (false, None, Some(false)) => Comparison::Revision(0),
-        _ => return Err(invalid("needs exactly one of value, value_b64, revision and exists".into())),
+        _ => return Err(invalid(&"needs exactly one of value, value_b64, revision and exists")),
     };
     Ok((key, comparison))
 }

@@ -6,7 +6,7 @@ use hyper::body::Incoming;
 use opentelemetry::trace::{FutureExt, SpanKind, Status, TraceContextExt, Tracer};
 use opentelemetry::{Context, KeyValue, global};
 use opentelemetry_http::HeaderExtractor;
-use opentelemetry_otlp::SpanExporter;
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use std::env;
@@ -25,11 +25,11 @@ pub struct Traces(SdkTracerProvider);
 impl Traces {
     /// Starts the exporter, or returns `None` if no collector is configured. Sampling and all other options come from the
     /// standard `OTEL_*` environment variables.
-    pub fn start() -> Result<Option<Traces>, String> {
+    pub fn start() -> Result<Option<Traces>, ExporterBuildError> {
         if ENDPOINTS.iter().all(|name| env::var_os(name).is_none()) {
             return Ok(None);
         }
-        let exporter = SpanExporter::builder().with_http().build().map_err(|error| error.to_string())?;
+        let exporter = SpanExporter::builder().with_http().build()?;
         let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).build();
         global::set_tracer_provider(provider.clone());
         global::set_text_map_propagator(TraceContextPropagator::new());
