@@ -2,7 +2,6 @@
 
 use crate::api::{Consistency, Grant, NewToken, TokenRequest, UserRequest};
 use crate::cli::process::consistency::consistency_parser;
-use crate::cli::process::exit::Failure;
 use crate::cli::process::password::read_password;
 use crate::cli::process::table::columns;
 use crate::cli::remote::admin::AdminArgs;
@@ -12,6 +11,7 @@ use crate::policy::{BlindWrites, Conflicts, KeyPrefix};
 use crate::runtime::auth::BearerToken;
 use crate::runtime::settings::parse_duration;
 use crate::store::Compression;
+use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -170,7 +170,7 @@ pub(super) struct RevokeToken {
 }
 
 impl NamespaceCommand {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Set(set) => set.run(),
             Self::List(Listed { admin }) => {
@@ -184,7 +184,7 @@ impl NamespaceCommand {
 }
 
 impl SetNamespace {
-    fn run(self) -> Result<(), Failure> {
+    fn run(self) -> Result<()> {
         let Self { prefix, conflicts, blind_writes, consistency, ttl, r, w, sloppy, compression, indexes, admin } =
             self;
         let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
@@ -208,7 +208,7 @@ impl SetNamespace {
 }
 
 impl UserCommand {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Add(AddUser { name, roles, no_password, password, admin }) => {
                 let password = if no_password { None } else { Some(password.read()?) };
@@ -226,7 +226,7 @@ impl UserCommand {
 }
 
 impl TokenCommand {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Create(CreateToken { roles, expires, note, admin }) => {
                 let ttl_ms = expires.map(|expires| u64::try_from(expires.as_millis()).unwrap_or(u64::MAX));
@@ -247,10 +247,10 @@ impl TokenCommand {
 }
 
 impl PasswordArgs {
-    fn read(self) -> Result<String, Failure> {
+    fn read(self) -> Result<String> {
         match self.password {
             Some(password) => Ok(password.reveal()),
-            None => read_password().map_err(|error| Failure::new(format!("cannot read the password: {error}"))),
+            None => read_password().map_err(|error| anyhow!("cannot read the password: {error}")),
         }
     }
 }
@@ -260,7 +260,7 @@ const NAMESPACE_COLUMNS: [&str; 10] =
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 5] = ["id", "grants", "created_at", "expires_at", "note"];
 
-fn set_user(admin: &AdminArgs, name: &str, request: &UserRequest) -> Result<(), Failure> {
+fn set_user(admin: &AdminArgs, name: &str, request: &UserRequest) -> Result<()> {
     admin.request(Method::PUT, &user_path(name), Some(json!(request).to_string()))
 }
 
@@ -298,19 +298,19 @@ fn cell(value: Option<&Value>) -> String {
 }
 
 /// Parses an enum from the name that it has in the HTTP API.
-fn named<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
-    serde_json::from_value(Value::from(text)).map_err(|error| error.to_string())
+fn named<T: serde::de::DeserializeOwned>(text: &str) -> Result<T> {
+    Ok(serde_json::from_value(Value::from(text))?)
 }
 
 /// Parses a positive duration. A bare number means seconds, as in the `Dunlin-TTL` header.
-fn duration(text: &str) -> Result<Duration, String> {
+fn duration(text: &str) -> Result<Duration> {
     let given = match text.parse::<u64>() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
         Err(_) => parse_duration(text),
     };
     given
         .filter(|given| !given.is_zero())
-        .ok_or_else(|| "expected a duration such as 10m, 1h or 7d, or a number of seconds".into())
+        .ok_or_else(|| anyhow!("expected a duration such as 10m, 1h or 7d, or a number of seconds"))
 }
 
 #[cfg(test)]
@@ -326,14 +326,14 @@ mod tests {
 
     #[test]
     fn duration_accepts_units_or_bare_seconds() {
-        let seconds = |text| duration(text).map(|duration| duration.as_secs());
-        assert_eq!((seconds("30d"), seconds("600"), seconds("10m")), (Ok(2_592_000), Ok(600), Ok(600)));
-        assert!(seconds("0").is_err() && seconds("soon").is_err());
+        let seconds = |text| duration(text).map(|duration| duration.as_secs()).ok();
+        assert_eq!((seconds("30d"), seconds("600"), seconds("10m")), (Some(2_592_000), Some(600), Some(600)));
+        assert!(seconds("0").is_none() && seconds("soon").is_none());
     }
 
     #[test]
     fn enum_names_match_the_http_api() {
-        assert_eq!(named::<Conflicts>("newest"), Ok(Conflicts::Newest));
-        assert!(named::<BlindWrites>("refuse").unwrap_err().contains("`reject`"));
+        assert_eq!(named::<Conflicts>("newest").unwrap(), Conflicts::Newest);
+        assert!(named::<BlindWrites>("refuse").unwrap_err().to_string().contains("`reject`"));
     }
 }

@@ -7,12 +7,13 @@ use crate::bench::workload::operation::{Mix, Operation};
 use crate::bench::workload::value::{Sizes, TAG_BYTES};
 use crate::bench::workload::{Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, Workload};
 use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::shutdown::Signals;
 use crate::cli::process::stdout::print;
 use crate::cli::remote::login::LoginArgs;
 use crate::runtime::process::open_files::OpenFiles;
 use crate::runtime::settings::parse_duration;
+use anyhow::{Result, anyhow};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -124,19 +125,20 @@ struct Output {
 }
 
 impl Bench {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         OpenFiles::raise();
-        let plan = self.plan().map_err(Failure::usage)?;
-        let baseline = self.output.compare.as_deref().map(compare::read).transpose().map_err(Failure::usage)?;
-        let report = block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)?;
+        let plan = self.plan().map_err(usage)?;
+        let baseline = self.output.compare.as_deref().map(compare::read).transpose().map_err(usage)?;
+        let report =
+            block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))?.map_err(anyhow::Error::msg)?;
         print(&report.text())?;
         if let Some(baseline) = baseline {
             print(&compare::text(&report, &baseline))?;
         }
-        self.output.write(&report).map_err(Failure::new)?;
+        self.output.write(&report).map_err(anyhow::Error::msg)?;
         match &report.verification {
             Some(verification) if verification.wrong > 0 => {
-                Err(Failure::new(format!("{} keys failed verification", verification.wrong)))
+                Err(anyhow!("{} keys failed verification", verification.wrong))
             }
             _ => Ok(()),
         }
@@ -144,12 +146,12 @@ impl Bench {
 
     async fn measure(&self, plan: &Plan) -> Result<Report, String> {
         let Some(nodes) = self.local else { return self.measure_at(&self.url, plan).await };
-        let cluster = LocalCluster::start(nodes as usize).await?;
+        let cluster = LocalCluster::start(nodes as usize).await.map_err(|error| error.to_string())?;
         let mut signals = Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
         let urls = cluster.urls();
         let measuring = async {
             if let Some(prefix) = plan.load.strong_prefix {
-                cluster.make_strong(prefix).await?;
+                cluster.make_strong(prefix).await.map_err(|error| error.to_string())?;
             }
             self.measure_at(&urls, plan).await
         };

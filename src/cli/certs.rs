@@ -6,14 +6,15 @@ use super::cluster::{
 };
 use crate::api::LayoutReport;
 use crate::base::{ClusterId, NodeId};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::stdout::OutputFormat;
 use crate::cli::remote::admin::AdminArgs;
 use crate::cli::remote::login::LoginArgs;
 use crate::client::Method;
 use crate::ring::Layout;
 use crate::runtime::settings::{NAME_RULE, is_name};
-use crate::runtime::tls::certificates::{Authority, CertificateError, IssuedCertificate};
+use crate::runtime::tls::certificates::{Authority, IssuedCertificate};
+use anyhow::{Result, anyhow};
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::fs::{self, DirBuilder};
@@ -89,31 +90,30 @@ pub(super) struct Issue {
 }
 
 impl CertsCommand {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Issue(issue) => issue.run(),
             Self::Http(Http { dir, node, hosts, format }) => {
-                let issued = authority(&dir).and_then(|authority| stringify(authority.issue_http(&hosts)));
+                let issued = authority(&dir)?.issue_http(&hosts)?;
                 let home = dir.join(&node);
-                let save_files =
-                    |issued| save(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE));
-                format.print(&issued.and_then(save_files).map_err(Failure::new)?, "")
+                let saved = save(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE))?;
+                format.print(&saved, "")
             }
             Self::Client(ClientCertificate { dir, user, format }) => {
                 if !is_name(&user) {
-                    return Err(Failure::usage(format!("invalid user name {user:?}: {NAME_RULE} are allowed")));
+                    return Err(usage(format!("invalid user name {user:?}: {NAME_RULE} are allowed")));
                 }
-                let issued = authority(&dir).and_then(|authority| stringify(authority.issue_client(&user)));
+                let issued = authority(&dir)?.issue_client(&user)?;
                 let home = dir.join(CLIENTS_DIRECTORY).join(&user);
-                let save_files = |issued| save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE));
-                format.print(&issued.and_then(save_files).map_err(Failure::new)?, "")
+                let saved = save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))?;
+                format.print(&saved, "")
             }
         }
     }
 }
 
 impl Issue {
-    fn run(&self) -> Result<(), Failure> {
+    fn run(&self) -> Result<()> {
         let home = self.dir.join(&self.node);
         // A lost node needs the current layout to start, because the initial one lacks the nodes that joined later.
         let current = self
@@ -122,14 +122,14 @@ impl Issue {
             .filter(|_| home.join(NODE_FILE).exists() && !home.join(LAYOUT_FILE).exists())
             .map(|url| self.fetch_layout(url));
         let current = current.transpose()?;
-        let layout = current.clone().map_or_else(|| self.layout(&home), Ok).map_err(Failure::new)?;
+        let layout = current.clone().map_or_else(|| self.layout(&home), Ok)?;
         let node = match &self.url {
             Some(url) => member_id(url, &self.login, &self.node)?,
             None => layout.node_named(&self.node).map(|node| node.id),
         };
         let node = node.ok_or_else(|| {
             let name = &self.node;
-            Failure::new(match &self.url {
+            anyhow!(match &self.url {
                 Some(url) => format!("{url} knows no node named {name:?}"),
                 None => {
                     format!(
@@ -139,58 +139,53 @@ impl Issue {
                 }
             })
         })?;
-        let issued = self.issue(&home, layout.cluster, node).map_err(Failure::new)?;
+        let issued = self.issue(&home, layout.cluster, node)?;
         if let Some(layout) = current {
-            let text = serde_json::to_string(&layout).map_err(|error| error.to_string());
-            text.and_then(|text| replace_file(&home.join(LAYOUT_FILE), &text)).map_err(Failure::new)?;
+            replace_file(&home.join(LAYOUT_FILE), &serde_json::to_string(&layout)?)?;
         }
         self.format.print(&issued, "")
     }
 
-    fn fetch_layout(&self, url: &str) -> Result<Layout, Failure> {
+    fn fetch_layout(&self, url: &str) -> Result<Layout> {
         let admin = AdminArgs::new(Some(url.into()), self.login.clone(), self.format);
         admin.request(Method::GET, "/admin/layout", None).map(|report: LayoutReport| report.layout)
     }
 
     /// Reads the initial layout from the cluster directory or, failing that, from the node's directory.
-    fn layout(&self, home: &Path) -> Result<Layout, String> {
+    fn layout(&self, home: &Path) -> Result<Layout> {
         let text = read(&self.dir.join(LAYOUT_FILE)).or_else(|_| read(&home.join(LAYOUT_FILE)))?;
-        serde_json::from_str(&text).map_err(|error| format!("{LAYOUT_FILE}: {error}"))
+        serde_json::from_str(&text).map_err(|error| anyhow!("{LAYOUT_FILE}: {error}"))
     }
 
-    fn issue(&self, home: &Path, cluster: ClusterId, node: NodeId) -> Result<Value, String> {
-        let issued = stringify(authority_of(&self.dir, cluster)?.issue(node))?;
+    fn issue(&self, home: &Path, cluster: ClusterId, node: NodeId) -> Result<Value> {
+        let issued = authority_of(&self.dir, cluster)?.issue(node)?;
         save(&issued, &self.node, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))
     }
 }
 
 /// Loads the CA from a cluster directory.
-fn authority(directory: &Path) -> Result<Authority, String> {
+fn authority(directory: &Path) -> Result<Authority> {
     let layout = read(&directory.join(LAYOUT_FILE))?;
-    let layout: Layout = serde_json::from_str(&layout).map_err(|error| format!("{LAYOUT_FILE}: {error}"))?;
+    let layout: Layout = serde_json::from_str(&layout).map_err(|error| anyhow!("{LAYOUT_FILE}: {error}"))?;
     authority_of(directory, layout.cluster)
 }
 
-fn authority_of(directory: &Path, cluster: ClusterId) -> Result<Authority, String> {
+fn authority_of(directory: &Path, cluster: ClusterId) -> Result<Authority> {
     let (certificate, key) = (read(&directory.join(AUTHORITY_FILE))?, read(&directory.join(AUTHORITY_KEY_FILE))?);
-    stringify(Authority::from_pem(cluster, &certificate, &key))
+    Ok(Authority::from_pem(cluster, &certificate, &key)?)
 }
 
 /// Writes the certificate and key, replacing existing files. Returns their paths for `--json`.
-fn save(issued: &IssuedCertificate, name: &str, certificate: &Path, key: &Path) -> Result<Value, String> {
+fn save(issued: &IssuedCertificate, name: &str, certificate: &Path, key: &Path) -> Result<Value> {
     let home = certificate.parent().unwrap_or(Path::new("."));
     let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(home).map_err(|error| format!("{}: {error}", home.display()))?;
+    builder.recursive(true).mode(0o700).create(home).map_err(|error| anyhow!("{}: {error}", home.display()))?;
     replace_file(certificate, &issued.certificate_pem)?;
     replace_file(key, &issued.key_pem)?;
     eprintln!("issued a certificate for {name}: {}, {}", certificate.display(), key.display());
     Ok(json!({"name": name, "certificate": certificate.display().to_string(), "key": key.display().to_string()}))
 }
 
-fn stringify<T>(result: Result<T, CertificateError>) -> Result<T, String> {
-    result.map_err(|error| error.to_string())
-}
-
-fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
 }

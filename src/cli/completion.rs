@@ -1,8 +1,8 @@
 //! `dunlin completion`: generates shell completion scripts.
 
 use super::CommandLine;
-use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout;
+use anyhow::Result;
 use clap::CommandFactory;
 use clap_complete::{Shell, generate};
 
@@ -20,7 +20,7 @@ pub(super) struct Completion {
 }
 
 impl Completion {
-    pub(super) fn run(&self) -> Result<(), Failure> {
+    pub(super) fn run(&self) -> Result<()> {
         stdout::print(&String::from_utf8_lossy(&self.script()))
     }
 

@@ -122,7 +122,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Err(failure) => {
             // If standard error is closed, the exit status still reports the failure.
             let _ = writeln!(std::io::stderr(), "dunlin: {failure}");
-            failure.status.into()
+            ExitStatus::of(&failure).into()
         }
     }
 }

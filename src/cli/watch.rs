@@ -1,10 +1,10 @@
 //! `dunlin watch`: prints the changes of the keys with a prefix.
 
 use super::process::block_on::{block_on, cannot_start};
-use super::process::exit::Failure;
 use super::process::shutdown::Signals;
 use super::strong::ConnectionArgs;
 use crate::client::{RequestError, Watch, WatchEvent, WatchOptions};
+use anyhow::{Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -37,10 +37,9 @@ pub(crate) struct WatchCommand {
 }
 
 impl WatchCommand {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<()> {
         let until_interrupted = async {
-            let mut signals =
-                Signals::new().map_err(|error| Failure::new(format!("cannot install signal handlers: {error}")))?;
+            let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
             tokio::select! {
                 result = self.print_events() => result,
                 () = signals.next() => Ok(()),
@@ -49,12 +48,12 @@ impl WatchCommand {
         block_on(until_interrupted).map_err(|error| cannot_start(&error))?
     }
 
-    async fn print_events(&self) -> Result<(), Failure> {
+    async fn print_events(&self) -> Result<()> {
         let failed = |error: RequestError| match error {
             RequestError::Unavailable(reason) | RequestError::OutcomeUnknown(reason) => {
-                Failure::new(format!("cannot watch: {reason}"))
+                anyhow!("cannot watch: {reason}")
             }
-            RequestError::Refused(problem) => Failure::new(format!("cannot watch: {problem}")),
+            RequestError::Refused(problem) => anyhow!("cannot watch: {problem}"),
         };
         let options = WatchOptions { values: !self.keys_only, initial: self.initial, after: None };
         let cluster = self.connection.connect().await?;
@@ -65,7 +64,7 @@ impl WatchCommand {
             match writeln!(io::stdout(), "{line}") {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
-                Err(error) => return Err(Failure::new(format!("cannot write to standard output: {error}"))),
+                Err(error) => bail!("cannot write to standard output: {error}"),
             }
         }
     }

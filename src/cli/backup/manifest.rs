@@ -4,6 +4,7 @@ use crate::cli::data::session::Session;
 use crate::client::{Method, Request};
 use crate::policy::KeyPrefix;
 use crate::runtime::service::StoredCredentials;
+use anyhow::{Result, anyhow};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -65,7 +66,7 @@ pub(super) struct Contents {
 
 impl Manifest {
     /// Reads the current policies of a cluster. Requires the admin role.
-    pub(super) async fn fetch(session: &Session) -> Result<Manifest, String> {
+    pub(super) async fn fetch(session: &Session) -> Result<Manifest> {
         Ok(Manifest {
             created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
             credentials: fetch_json(session, "/admin/credentials").await?,
@@ -89,9 +90,9 @@ impl fmt::Display for Contents {
 }
 
 /// Sends `GET path` and parses the response.
-pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str) -> Result<T, String> {
-    let response = session.fetch(Request::raw(Method::GET, path)).await.map_err(|error| format!("{path}: {error}"))?;
+pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str) -> Result<T> {
+    let response = session.fetch(Request::raw(Method::GET, path)).await.map_err(|error| anyhow!("{path}: {error}"))?;
     response
         .parse()
-        .map_err(|_| format!("{path}: unexpected response; check that --url points to a Dunlin node of this version"))
+        .map_err(|_| anyhow!("{path}: unexpected response; check that --url points to a Dunlin node of this version"))
 }

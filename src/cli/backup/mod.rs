@@ -11,12 +11,13 @@ mod restore;
 use crate::cli::data::exporter::ReadQuorum;
 use crate::cli::data::session::ClusterArgs;
 use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::stdout::OutputFormat;
 use crate::runtime::maintenance::restore::{Existing, restore_node, verify_node};
 use crate::runtime::process::open_files::OpenFiles;
 use crate::runtime::storage::encryption::{encryption, key_variable};
 use crate::store::Encryption;
+use anyhow::{Result, anyhow, bail};
 use restore::VerifiedBackup;
 use serde_json::json;
 use std::fmt::Display;
@@ -91,9 +92,9 @@ pub(super) struct Restore {
 }
 
 impl Backup {
-    pub(super) fn run(&self) -> Result<(), Failure> {
+    pub(super) fn run(&self) -> Result<()> {
         if self.to.as_os_str() == "-" {
-            return Err(Failure::usage(
+            return Err(usage(
                 "a backup cannot be written to standard output; pass a path to --to, or use `dunlin export`",
             ));
         }
@@ -103,10 +104,10 @@ impl Backup {
         let encryption = load_keys(self.encryption_key_file.as_slice())?;
         let key = encryption.as_ref().and_then(|encryption| encryption.master_keys.first());
         let (to, existing) = (self.to.display(), if self.force { Existing::Overwrite } else { Existing::Refuse });
-        let session = self.cluster.session().map_err(Failure::usage)?;
+        let session = self.cluster.session().map_err(usage)?;
         let (contents, incomplete) = block_on(create::create(&session, &self.quorum, &self.to, key, existing))
             .map_err(|error| cannot_start(&error))?
-            .map_err(|error| Failure::new(format!("cannot back up {} to {to}: {error}", self.cluster.url)))?;
+            .map_err(|error| anyhow!("cannot back up {} to {to}: {error}", self.cluster.url))?;
         match key {
             Some(_) => eprintln!("the backup is encrypted, and cannot be restored without the key"),
             None => eprintln!(
@@ -119,25 +120,23 @@ impl Backup {
         let _ = self.format.print(&done, &format!("backed up {contents} to {to}\n"));
         if incomplete > 0 {
             let remedy = "write or delete those keys";
-            return Err(Failure::new(format!(
-                "the backup is usable, but lacks {incomplete} incomplete values; {remedy}"
-            )));
+            bail!("the backup is usable, but lacks {incomplete} incomplete values; {remedy}");
         }
         Ok(())
     }
 }
 
 impl Restore {
-    pub(super) fn run(&self) -> Result<(), Failure> {
+    pub(super) fn run(&self) -> Result<()> {
         let encryption = load_keys(&self.encryption_key_file)?;
         if self.backup.is_dir() { self.restore_node(encryption.as_ref()) } else { self.restore_cluster(encryption) }
     }
 
-    fn restore_cluster(&self, encryption: Option<Encryption>) -> Result<(), Failure> {
+    fn restore_cluster(&self, encryption: Option<Encryption>) -> Result<()> {
         let keys = encryption.map(|encryption| encryption.master_keys).unwrap_or_default();
         let backup = VerifiedBackup::open(&self.backup, &keys).map_err(|error| self.invalid(&error))?;
         if self.to.is_some() {
-            return Err(Failure::usage("a cluster backup is restored into a running cluster; use --url, not --to"));
+            return Err(usage("a cluster backup is restored into a running cluster; use --url, not --to"));
         }
         let contents = backup.contents();
         let description = format!("{contents} from {}", contents.created_at);
@@ -149,27 +148,25 @@ impl Restore {
                 .format
                 .print(&json!({"contents": contents}), &format!("the backup is intact: {description}\n"));
         }
-        let session = Arc::new(self.cluster.session().map_err(Failure::usage)?);
+        let session = Arc::new(self.cluster.session().map_err(usage)?);
         let summary = block_on(backup.restore(&session, self.existing()))
             .map_err(|error| cannot_start(&error))?
-            .map_err(|error| Failure::new(format!("cannot restore into {}: {error}", self.cluster.url)))?;
+            .map_err(|error| anyhow!("cannot restore into {}: {error}", self.cluster.url))?;
         let done = json!({"contents": contents, "keys": summary});
         self.format.print(&done, &format!("restored {description}: {summary}\n"))
     }
 
-    fn restore_node(&self, encryption: Option<&Encryption>) -> Result<(), Failure> {
+    fn restore_node(&self, encryption: Option<&Encryption>) -> Result<()> {
         OpenFiles::raise();
         verify_node(&self.backup, encryption).map_err(|error| self.invalid(&error))?;
         if self.check {
             return self.format.print(&json!({"directory": self.backup.to_string_lossy()}), "the backup is intact\n");
         }
         let Some(data) = &self.to else {
-            return Err(Failure::usage(
-                "this is a backup of one node; stop the node and pass --to with its data directory",
-            ));
+            return Err(usage("this is a backup of one node; stop the node and pass --to with its data directory"));
         };
         let moved_to = restore_node(&self.backup, data, self.existing())
-            .map_err(|error| Failure::new(format!("cannot restore into {}: {error}", data.display())))?;
+            .map_err(|error| anyhow!("cannot restore into {}: {error}", data.display()))?;
         let moved_to = moved_to.map(|path| path.display().to_string());
         if let Some(path) = &moved_to {
             eprintln!("the previous files are in {path}; delete it once the node is ready");
@@ -182,13 +179,13 @@ impl Restore {
         if self.force { Existing::Overwrite } else { Existing::Refuse }
     }
 
-    fn invalid(&self, error: &dyn Display) -> Failure {
-        Failure::new(format!("{}: {error}; nothing was written", self.backup.display()))
+    fn invalid(&self, error: &dyn Display) -> anyhow::Error {
+        anyhow!("{}: {error}; nothing was written", self.backup.display())
     }
 }
 
 /// Loads keys from `files`, or else from the environment variable that nodes use.
-fn load_keys(files: &[PathBuf]) -> Result<Option<Encryption>, Failure> {
+fn load_keys(files: &[PathBuf]) -> Result<Option<Encryption>> {
     let variable = key_variable().filter(|_| files.is_empty());
-    encryption(files, variable.as_deref()).map_err(|error| Failure::usage(error.to_string()))
+    encryption(files, variable.as_deref()).map_err(usage)
 }

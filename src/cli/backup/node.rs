@@ -1,15 +1,15 @@
 //! Backs up the data directory of one node.
 
-use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
 use crate::runtime::maintenance::backup::back_up;
 use crate::runtime::process::open_files::OpenFiles;
 use crate::store::{BackupError, BackupSummary, DiskErrorKind};
+use anyhow::{Result, anyhow};
 use serde_json::json;
 use std::path::Path;
 
 /// Backs up the data directory `data` into the directory `to`.
-pub(super) fn back_up_node(data: &Path, to: &Path, format: OutputFormat) -> Result<(), Failure> {
+pub(super) fn back_up_node(data: &Path, to: &Path, format: OutputFormat) -> Result<()> {
     // Without hard links, every source file stays open until it has been copied.
     OpenFiles::raise();
     let done = back_up(data, to).map_err(|error| backup_failed(data, to, &error))?;
@@ -30,7 +30,7 @@ pub(super) fn back_up_node(data: &Path, to: &Path, format: OutputFormat) -> Resu
     Ok(())
 }
 
-fn backup_failed(data: &Path, to: &Path, error: &BackupError) -> Failure {
+fn backup_failed(data: &Path, to: &Path, error: &BackupError) -> anyhow::Error {
     let advice = match error {
         BackupError::NotEmpty => "",
         BackupError::Disk(error) if error.kind == DiskErrorKind::TooManyOpenFiles => {
@@ -39,5 +39,5 @@ fn backup_failed(data: &Path, to: &Path, error: &BackupError) -> Failure {
         _ if to.exists() => "; the target is not a valid backup and cannot be restored",
         _ => "",
     };
-    Failure::new(format!("cannot back up {} to {}: {error}{advice}", data.display(), to.display()))
+    anyhow!("cannot back up {} to {}: {error}{advice}", data.display(), to.display())
 }

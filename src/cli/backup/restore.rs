@@ -19,6 +19,7 @@ use crate::client::{Method, Request, escaped};
 use crate::runtime::maintenance::restore::Existing;
 use crate::runtime::service::StoredCredentials;
 use crate::store::SecretKey;
+use anyhow::{Result, anyhow, bail};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
 use serde_json::Value;
@@ -76,18 +77,18 @@ impl VerifiedBackup {
     }
 
     /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept.
-    pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary, String> {
+    pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary> {
         let VerifiedBackup { id, manifest, line_count, lines, .. } = self;
         let target = Manifest::fetch(session).await?;
         let RestoreStatus { backup: restoring } = fetch_json(session, "/admin/restore").await?;
         if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session).await? {
-            return Err(
+            bail!(
                 "the cluster is not empty, so nothing was written. Restore into a new cluster, or pass --force \
                         to overwrite the keys, namespaces, users and tokens that are also in the backup"
-                    .into(),
             );
         }
-        let incomplete = |error: String| format!("{error}; the restore is incomplete, so run the same command again");
+        let incomplete =
+            |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
         send_json(session, Method::PUT, "/admin/restore", &RestoreRequest { backup: id }).await?;
         let has_strong_keys = manifest.namespaces.iter().any(Namespace::is_strong);
         restore_namespaces(session, manifest.namespaces, &target.namespaces, existing).await.map_err(incomplete)?;
@@ -99,9 +100,9 @@ impl VerifiedBackup {
 
         let progress = ProgressBar::new(line_count).with_finish(ProgressFinish::AndClear);
         let imported = import_lines(session, progress.wrap_iter(lines), &mut io::stderr()).await;
-        let summary = imported.map_err(|error| incomplete(error.to_string()))?;
+        let summary = imported.map_err(|error| incomplete(error.into()))?;
         if !summary.is_complete() {
-            return Err(incomplete(format!("{summary}; users and tokens were not restored")));
+            return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
         }
 
         let StoredCredentials { mut users, mut tokens } = manifest.credentials;
@@ -118,7 +119,7 @@ impl VerifiedBackup {
     }
 }
 
-async fn has_keys(session: &Session) -> Result<bool, String> {
+async fn has_keys(session: &Session) -> Result<bool> {
     let mut pages = Pages::new(session, &RangeArgs::default(), &[("r", "quorum"), ("sloppy", "false")]);
     while let Some(items) = pages.next(1).await? {
         if !items.is_empty() {
@@ -133,7 +134,7 @@ async fn restore_namespaces(
     namespaces: Vec<Namespace>,
     present: &[Namespace],
     existing: Existing,
-) -> Result<(), String> {
+) -> Result<()> {
     let ClusterStatus { replicas, .. } = fetch_json(session, "/cluster").await?;
     for mut namespace in namespaces {
         let contains = |outer: &Namespace| namespace.prefix.as_bytes().starts_with(outer.prefix.as_bytes());
@@ -158,9 +159,7 @@ async fn restore_namespaces(
         match present.iter().find(|namespace| namespace.prefix == prefix) {
             Some(namespace) if namespace.settings == settings => {}
             Some(namespace) if existing == Existing::Refuse && is_strong && !namespace.is_strong() => {
-                return Err(format!(
-                    "namespace {prefix:?} is strong in the backup but not here; delete it, or pass --force"
-                ));
+                bail!("namespace {prefix:?} is strong in the backup but not here; delete it, or pass --force");
             }
             Some(namespace) if existing == Existing::Refuse && namespace.has_own_settings() => {
                 report_kept("namespace", &prefix.to_string());
@@ -187,7 +186,7 @@ fn report_kept(kind: &str, name: &str) {
     eprintln!("{kind} {name:?} exists and differs from the backup; it was kept, and --force would replace it");
 }
 
-async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<(), String> {
+async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<()> {
     let response = session.fetch(Request::raw(method, path).json(body)).await;
-    response.map(drop).map_err(|error| format!("{path}: {error}"))
+    response.map(drop).map_err(|error| anyhow!("{path}: {error}"))
 }

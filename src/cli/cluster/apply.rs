@@ -4,11 +4,12 @@ use super::progress::Progress;
 use super::sharding::ShardingFile;
 use super::stage_shards::Members;
 use crate::api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, MemberState, Staged};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::{Method, StatusCode};
 use crate::ring::Change;
 use crate::runtime::settings::{duration_text, parse_duration};
+use anyhow::{Result, anyhow, bail};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -56,7 +57,7 @@ pub(crate) struct Apply {
 }
 
 impl Apply {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let started = Instant::now();
         if let Some(path) = &self.sharding {
             self.stage_shards(path, started)?;
@@ -82,17 +83,17 @@ impl Apply {
         !self.add.is_empty() || !self.remove.is_empty() || self.sharding.is_some()
     }
 
-    fn stage_shards(&self, path: &Path, started: Instant) -> Result<(), Failure> {
-        let file = ShardingFile::load(path).map_err(Failure::usage)?;
+    fn stage_shards(&self, path: &Path, started: Instant) -> Result<()> {
+        let file = ShardingFile::load(path).map_err(usage)?;
         let mut announced = String::new();
         let request = loop {
             match Members::fetch(&self.admin)?.request(&file) {
                 Ok(request) => break request,
-                Err(reason) if !self.wait => return Err(Failure::new(reason)),
-                Err(reason) if reason == announced => self.pause(started)?,
+                Err(reason) if !self.wait => return Err(reason),
+                Err(reason) if reason.to_string() == announced => self.pause(started)?,
                 Err(reason) => {
                     eprintln!("waiting: {reason}");
-                    announced = reason;
+                    announced = reason.to_string();
                 }
             }
         };
@@ -101,7 +102,7 @@ impl Apply {
         Ok(())
     }
 
-    fn apply_and_wait(&self, started: Instant) -> Result<(), Failure> {
+    fn apply_and_wait(&self, started: Instant) -> Result<()> {
         let mut report = self.wait_for_new_nodes(started)?;
         self.stage_named(&report)?;
         report = self.report()?;
@@ -130,7 +131,7 @@ impl Apply {
     }
 
     /// Waits until the nodes of `--add` are running, or briefly for any new node if there is nothing else to do.
-    fn wait_for_new_nodes(&self, started: Instant) -> Result<LayoutReport, Failure> {
+    fn wait_for_new_nodes(&self, started: Instant) -> Result<LayoutReport> {
         // The first request is not retried, so that a wrong URL or token is reported at once.
         let mut report: LayoutReport = self.admin.request(Method::GET, "/admin/layout", None)?;
         let is_idle = |report: &LayoutReport| {
@@ -160,14 +161,14 @@ impl Apply {
         Ok(report)
     }
 
-    fn is_alive(&self, name: &str) -> Result<bool, Failure> {
+    fn is_alive(&self, name: &str) -> Result<bool> {
         let status: ClusterStatus = self.admin.request(Method::GET, "/cluster", None)?;
         Ok(status.members.iter().any(|member| member.name == name && member.state == MemberState::Alive))
     }
 
     /// Stages `--add` and `--remove`. Changes that are already staged or applied are skipped, so that the command can
     /// be repeated.
-    fn stage_named(&self, report: &LayoutReport) -> Result<(), Failure> {
+    fn stage_named(&self, report: &LayoutReport) -> Result<()> {
         let staged = || report.staged.iter().flat_map(|staged| &staged.changes);
         let mut changes = Vec::new();
         for name in &self.add {
@@ -193,7 +194,7 @@ impl Apply {
     }
 
     /// Applies the change, after any earlier change that prevents it has finished. Returns the new layout version.
-    fn commit(&self, started: Instant) -> Result<u64, Failure> {
+    fn commit(&self, started: Instant) -> Result<u64> {
         let path = "/admin/layout/apply";
         let mut first_attempt = Instant::now();
         loop {
@@ -211,7 +212,7 @@ impl Apply {
     }
 
     /// Shows the progress until no layout before `version` is live.
-    fn wait_for_version(&self, version: u64, started: Instant) -> Result<LayoutReport, Failure> {
+    fn wait_for_version(&self, version: u64, started: Instant) -> Result<LayoutReport> {
         let mut progress = None;
         loop {
             let report = self.report()?;
@@ -225,7 +226,7 @@ impl Apply {
     }
 
     /// Fetches the layout report, retrying while the node restarts.
-    fn report(&self) -> Result<LayoutReport, Failure> {
+    fn report(&self) -> Result<LayoutReport> {
         let (path, first_attempt) = ("/admin/layout", Instant::now());
         loop {
             let response = self.admin.send(Method::GET, path, None);
@@ -238,12 +239,12 @@ impl Apply {
     }
 
     /// Sleeps until the next poll, or fails if `--timeout` has passed.
-    fn pause(&self, started: Instant) -> Result<(), Failure> {
+    fn pause(&self, started: Instant) -> Result<()> {
         if let Some(timeout) = self.timeout.filter(|timeout| started.elapsed() > *timeout) {
-            return Err(Failure::new(format!(
+            bail!(
                 "not finished after {}; a change that was applied continues, see `dunlin cluster layout`",
                 duration_text(timeout)
-            )));
+            );
         }
         sleep(POLL_INTERVAL);
         Ok(())
@@ -254,6 +255,6 @@ fn has_staged(report: &LayoutReport) -> bool {
     report.staged.as_ref().is_some_and(|staged| !staged.changes.is_empty())
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a duration such as 30s or 10m".into())
+fn duration(text: &str) -> Result<Duration> {
+    parse_duration(text).ok_or_else(|| anyhow!("expected a duration such as 30s or 10m"))
 }

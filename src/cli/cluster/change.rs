@@ -2,12 +2,12 @@
 
 use super::show_plan::{plan_table, staged_table};
 use crate::api::{ChangeRequest, LayoutReport, NodeProgress, Staged, Transfers};
-use crate::cli::process::exit::Failure;
 use crate::cli::process::table::columns;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
 use crate::control::TransferMode;
 use crate::ring::ChangePlan;
+use anyhow::Result;
 
 /// Stage adding a member to the layout, so that it stores data
 #[derive(clap::Args)]
@@ -119,79 +119,79 @@ pub(crate) struct ShowLayout {
 }
 
 impl Join {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let Self { node, zone, capacity, admin } = self;
         stage(&admin, &ChangeRequest::Join { node, zone, capacity })
     }
 }
 
 impl Leave {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         stage(&self.admin, &ChangeRequest::Leave { node: self.node, dead: self.dead })
     }
 }
 
 impl Replace {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         stage(&self.admin, &ChangeRequest::Replace { node: self.node, by: self.by, dead: self.dead })
     }
 }
 
 impl Weight {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         stage(&self.admin, &ChangeRequest::Weight { node: self.node, capacity: self.capacity })
     }
 }
 
 impl Zone {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         stage(&self.admin, &ChangeRequest::Zone { node: self.node, zone: self.zone })
     }
 }
 
 impl Replicas {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         stage(&self.admin, &ChangeRequest::Replicas { replicas: self.replicas })
     }
 }
 
 impl ShowPlan {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let plan: ChangePlan = self.admin.request(Method::GET, "/admin/layout/plan", None)?;
         self.admin.show(&plan, &plan_table(&plan))
     }
 }
 
 impl Abort {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let response: Staged = self.admin.request(Method::DELETE, "/admin/layout/changes", None)?;
         self.admin.show(&response, "discarded the staged changes\n")
     }
 }
 
 impl Pause {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let response: Transfers = self.admin.request(Method::POST, "/admin/layout/pause", Some(String::new()))?;
         self.admin.show(&response, "transfers paused; continue with `dunlin cluster resume`\n")
     }
 }
 
 impl Resume {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let response: Transfers = self.admin.request(Method::POST, "/admin/layout/resume", Some(String::new()))?;
         self.admin.show(&response, "transfers resumed\n")
     }
 }
 
 impl ShowLayout {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let report = report(&self.admin)?;
         self.admin.show(&report, &layout_table(&report))
     }
 }
 
-pub(super) fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<(), Failure> {
-    let body = serde_json::to_string(request).map_err(|error| Failure::new(error.to_string()))?;
+pub(super) fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<()> {
+    let body = serde_json::to_string(request)?;
     let _: Staged = admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
     let report = report(admin)?;
     let staged = report.staged.as_ref().map(|staged| staged_table(staged, &report.layout)).unwrap_or_default();
@@ -199,7 +199,7 @@ pub(super) fn stage(admin: &AdminArgs, request: &ChangeRequest) -> Result<(), Fa
     admin.show(&report.staged, &text)
 }
 
-fn report(admin: &AdminArgs) -> Result<LayoutReport, Failure> {
+fn report(admin: &AdminArgs) -> Result<LayoutReport> {
     admin.request(Method::GET, "/admin/layout", None)
 }
 

@@ -3,6 +3,7 @@
 use super::plan::{Plan, PlannedNode};
 use crate::runtime::settings::file_with;
 use crate::runtime::tls::certificates::Authority;
+use anyhow::{Result, anyhow};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -41,15 +42,15 @@ const OWNER_ONLY: u32 = 0o600;
 const OWNER_ONLY_DIRECTORY: u32 = 0o700;
 
 /// Writes all files of the planned cluster into `directory`, which must be empty or absent.
-pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<(), String> {
-    let layout = plan.layout().map_err(|error| error.to_string())?;
-    let layout = serde_json::to_string(&layout).map_err(|error| format!("cannot serialize the layout: {error}"))?;
-    let authority = Authority::generate(plan.cluster).map_err(|error| error.to_string())?;
+pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<()> {
+    let layout = plan.layout()?;
+    let layout = serde_json::to_string(&layout).map_err(|error| anyhow!("cannot serialize the layout: {error}"))?;
+    let authority = Authority::generate(plan.cluster)?;
     let secret: [u8; 32] = rand::random();
     empty_directory(directory)?;
     for node in &plan.nodes {
         let home = directory.join(&node.name);
-        let issued = authority.issue(node.id).map_err(|error| error.to_string())?;
+        let issued = authority.issue(node.id)?;
         make_directory(&home)?;
         write(&home.join(NODE_FILE), WORLD_READABLE, node_file(node, plan).as_bytes())?;
         write(&home.join(AUTHORITY_FILE), WORLD_READABLE, authority.certificate_pem().as_bytes())?;
@@ -57,7 +58,7 @@ pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<(), String> {
         write(&home.join(KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
         write(&home.join(SECRET_FILE), OWNER_ONLY, &secret)?;
         if !node.https_names.is_empty() {
-            let issued = authority.issue_http(&node.https_names).map_err(|error| error.to_string())?;
+            let issued = authority.issue_http(&node.https_names)?;
             write(&home.join(HTTP_CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
             write(&home.join(HTTP_KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
         }
@@ -75,10 +76,10 @@ pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<(), String> {
 }
 
 /// Writes one set of files that all nodes of the planned cluster use into `directory`, which must be empty or absent.
-pub(super) fn create_shared(plan: &Plan, directory: &Path) -> Result<(), String> {
-    let layout = plan.layout().map_err(|error| error.to_string())?;
-    let layout = serde_json::to_string(&layout).map_err(|error| format!("cannot serialize the layout: {error}"))?;
-    let authority = Authority::generate(plan.cluster).map_err(|error| error.to_string())?;
+pub(super) fn create_shared(plan: &Plan, directory: &Path) -> Result<()> {
+    let layout = plan.layout()?;
+    let layout = serde_json::to_string(&layout).map_err(|error| anyhow!("cannot serialize the layout: {error}"))?;
+    let authority = Authority::generate(plan.cluster)?;
     let heading = format!(
         "Shared by all nodes of cluster {}. Set node.name, node.advertise_address and node.data_dir for each node.",
         plan.cluster
@@ -88,7 +89,7 @@ pub(super) fn create_shared(plan: &Plan, directory: &Path) -> Result<(), String>
     write(&directory.join(SECRET_FILE), OWNER_ONLY, &rand::random::<[u8; 32]>())?;
     let names: BTreeSet<String> = plan.nodes.iter().flat_map(|node| node.https_names.clone()).collect();
     if !names.is_empty() {
-        let issued = authority.issue_http(&Vec::from_iter(names)).map_err(|error| error.to_string())?;
+        let issued = authority.issue_http(&Vec::from_iter(names))?;
         write(&directory.join(HTTP_CERTIFICATE_FILE), WORLD_READABLE, issued.certificate_pem.as_bytes())?;
         write(&directory.join(HTTP_KEY_FILE), OWNER_ONLY, issued.key_pem.as_bytes())?;
     }
@@ -96,7 +97,7 @@ pub(super) fn create_shared(plan: &Plan, directory: &Path) -> Result<(), String>
 }
 
 /// Writes the files at the top of the cluster directory, which completes it.
-fn write_cluster_files(plan: &Plan, layout: &str, authority: &Authority, directory: &Path) -> Result<(), String> {
+fn write_cluster_files(plan: &Plan, layout: &str, authority: &Authority, directory: &Path) -> Result<()> {
     if let Some(issuer) = &plan.issuer {
         write(&directory.join(ISSUER_FILE), WORLD_READABLE, format!("{issuer}\n").as_bytes())?;
     }
@@ -107,7 +108,7 @@ fn write_cluster_files(plan: &Plan, layout: &str, authority: &Authority, directo
 }
 
 /// Atomically replaces a file. Private keys are made readable only by their owner.
-pub(crate) fn replace_file(path: &Path, contents: &str) -> Result<(), String> {
+pub(crate) fn replace_file(path: &Path, contents: &str) -> Result<()> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
     let fresh = Path::new(&fresh);
@@ -128,13 +129,13 @@ fn node_file(node: &PlannedNode, plan: &Plan) -> String {
     file_with(&heading, &node.settings(plan))
 }
 
-fn empty_directory(path: &Path) -> Result<(), String> {
+fn empty_directory(path: &Path) -> Result<()> {
     match fs::read_dir(path) {
         // The root of a mounted volume may have this entry.
         Ok(mut entries) => {
             match entries.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.file_name() == "lost+found")) {
                 None => Ok(()),
-                Some(_) => Err(format!("{} is not empty; refusing to overwrite it", path.display())),
+                Some(_) => Err(anyhow!("{} is not empty; refusing to overwrite it", path.display())),
             }
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -144,12 +145,12 @@ fn empty_directory(path: &Path) -> Result<(), String> {
     }
 }
 
-fn make_directory(path: &Path) -> Result<(), String> {
+fn make_directory(path: &Path) -> Result<()> {
     DirBuilder::new().mode(OWNER_ONLY_DIRECTORY).create(path).map_err(path_error(path))
 }
 
 /// Creates and fsyncs a file. Fails if the file exists.
-fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<(), String> {
+fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<()> {
     let whole = || -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
         file.write_all(contents)?;
@@ -158,10 +159,10 @@ fn write(path: &Path, mode: u32, contents: &[u8]) -> Result<(), String> {
     whole().map_err(path_error(path))
 }
 
-fn sync_directory(path: &Path) -> Result<(), String> {
+fn sync_directory(path: &Path) -> Result<()> {
     File::open(path).and_then(|directory| directory.sync_all()).map_err(path_error(path))
 }
 
-fn path_error(path: &Path) -> impl Fn(io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
+fn path_error(path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
+    move |error| anyhow!("{}: {error}", path.display())
 }

@@ -6,11 +6,12 @@ use super::sharding::{ShardNode, ShardingFile, normalized};
 use crate::api::Consistency;
 use crate::base::NodeId;
 use crate::cli::process::consistency::consistency_parser;
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::stdout::OutputFormat;
 use crate::membership::MAX_ZONE_BYTES;
 use crate::ring::Partitioning;
-use crate::runtime::settings::{Durability, HostPort, HostPortError, NAME_RULE, is_name};
+use crate::runtime::settings::{Durability, HostPort, NAME_RULE, is_name};
+use anyhow::{Result, anyhow, bail};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -77,9 +78,9 @@ pub(crate) struct Init {
 }
 
 impl Init {
-    pub(super) fn run(self) -> Result<(), Failure> {
-        let sharding = self.sharding.as_deref().map(ShardingFile::load).transpose().map_err(Failure::usage)?;
-        let plan = self.plan(sharding.as_ref()).map_err(Failure::usage)?;
+    pub(super) fn run(self) -> Result<()> {
+        let sharding = self.sharding.as_deref().map(ShardingFile::load).transpose().map_err(usage)?;
+        let plan = self.plan(sharding.as_ref()).map_err(usage)?;
         let directory = self.dir.display();
         if self.if_absent && self.dir.join(AUTHORITY_FILE).exists() {
             eprintln!("{directory} already contains a cluster");
@@ -88,7 +89,7 @@ impl Init {
         if self.shared {
             return self.run_shared(&plan);
         }
-        create(&plan, &self.dir).map_err(Failure::new)?;
+        create(&plan, &self.dir)?;
         eprintln!(
             "Created cluster {} with {} nodes in {directory}. To start the nodes:\n",
             plan.cluster,
@@ -129,12 +130,12 @@ impl Init {
         }
     }
 
-    fn run_shared(&self, plan: &Plan) -> Result<(), Failure> {
+    fn run_shared(&self, plan: &Plan) -> Result<()> {
         // A node with an empty directory needs a peer to confirm that the cluster has no data yet.
         if plan.nodes.len() < 2 {
-            return Err(Failure::usage("--shared needs at least two nodes; for a single node, run `dunlin serve`"));
+            return Err(usage("--shared needs at least two nodes; for a single node, run `dunlin serve`"));
         }
-        create_shared(plan, &self.dir).map_err(Failure::new)?;
+        create_shared(plan, &self.dir)?;
         let directory = self.dir.display();
         eprintln!(
             "Created cluster {} in {directory}. Keep the directory private. Start each node with:\n\n  dunlin serve \
@@ -158,8 +159,8 @@ impl Init {
         json!({"cluster": plan.cluster.to_string(), "issuer": plan.issuer, "nodes": nodes.collect::<Vec<_>>()})
     }
 
-    fn plan(&self, sharding: Option<&ShardingFile>) -> Result<Plan, String> {
-        let partitioning = Partitioning::new(self.partitions).map_err(|error| error.to_string())?;
+    fn plan(&self, sharding: Option<&ShardingFile>) -> Result<Plan> {
+        let partitioning = Partitioning::new(self.partitions)?;
         let mut plan = Plan::new(self.replicas as usize, partitioning);
         plan.consistency = self.consistency;
         plan.durability = if self.memory { Durability::Memory } else { Durability::Fsync };
@@ -171,11 +172,11 @@ impl Init {
             plan.nodes = self.listed_nodes()?;
         }
         if plan.groups.len() > self.partitions as usize {
-            return Err(format!("{} shards need at least as many --partitions", plan.groups.len()));
+            bail!("{} shards need at least as many --partitions", plan.groups.len());
         }
         for (name, zone) in &self.zones {
             let node = plan.nodes.iter_mut().find(|node| node.name == *name);
-            node.ok_or_else(|| format!("--zones names {name}, which is not one of the nodes"))?.zone.clone_from(zone);
+            node.ok_or_else(|| anyhow!("--zones names {name}, which is not one of the nodes"))?.zone.clone_from(zone);
         }
         for node in plan.nodes.iter_mut().filter(|_| self.https) {
             node.https_names = https_names(node.address.host());
@@ -186,10 +187,10 @@ impl Init {
     }
 
     /// Returns the nodes of `--nodes`.
-    fn listed_nodes(&self) -> Result<Vec<PlannedNode>, String> {
+    fn listed_nodes(&self) -> Result<Vec<PlannedNode>> {
         if self.nodes.len() < self.replicas as usize {
             let (nodes, replicas) = (self.nodes.len(), self.replicas);
-            return Err(format!("{nodes} nodes cannot hold {replicas} replicas; add nodes or lower --replicas"));
+            bail!("{nodes} nodes cannot hold {replicas} replicas; add nodes or lower --replicas");
         }
         let mut nodes = Vec::new();
         let mut on_host: BTreeMap<&str, u16> = BTreeMap::new();
@@ -197,7 +198,7 @@ impl Init {
             let before = on_host.entry(address.host()).or_default();
             let http_port = self.http_port_base.checked_add(*before).filter(|port| *port != 0);
             let http_port = http_port
-                .ok_or_else(|| format!("{name}: the HTTP port is out of range; choose another --http-port-base"))?;
+                .ok_or_else(|| anyhow!("{name}: the HTTP port is out of range; choose another --http-port-base"))?;
             *before += 1;
             nodes.push(planned(name, address, address.next_port(), http_port)?);
         }
@@ -206,21 +207,16 @@ impl Init {
 }
 
 /// Plans a node of a sharding file, which has only its HTTP address. Peers use UDP, so they can share its port number.
-fn planned_in_shard(ShardNode { address, .. }: &ShardNode, number: usize) -> Result<PlannedNode, String> {
+fn planned_in_shard(ShardNode { address, .. }: &ShardNode, number: usize) -> Result<PlannedNode> {
     let port = address.port();
     let membership = port.checked_add(MEMBERSHIP_PORT_OFFSET).unwrap_or_else(|| port - MEMBERSHIP_PORT_OFFSET);
     let node = planned(&format!("node{number}"), address, address.with_port(membership), port)?;
     Ok(PlannedNode { http_listener: node.peer_listener, ..node })
 }
 
-fn planned(
-    name: &str,
-    address: &HostPort,
-    membership: Option<HostPort>,
-    http_port: u16,
-) -> Result<PlannedNode, String> {
+fn planned(name: &str, address: &HostPort, membership: Option<HostPort>, http_port: u16) -> Result<PlannedNode> {
     let membership =
-        membership.ok_or_else(|| format!("{name}: {address} leaves no port for membership, which uses PORT+1"))?;
+        membership.ok_or_else(|| anyhow!("{name}: {address} leaves no port for membership, which uses PORT+1"))?;
     // A host name may not resolve to a local address (for example behind NAT), so listen on all interfaces.
     let listens = match (address.ip(), address.host()) {
         (Some(ip), _) => ip,
@@ -246,11 +242,11 @@ fn https_names(host: &str) -> Vec<String> {
 }
 
 /// Checks that names and addresses are unique. For example, `a=h:7400,b=h:7401` would put b on a's membership port.
-fn distinct_nodes(plan: &Plan, sharding: Option<&ShardingFile>) -> Result<(), String> {
+fn distinct_nodes(plan: &Plan, sharding: Option<&ShardingFile>) -> Result<()> {
     let mut taken = BTreeMap::new();
     for (index, node) in plan.nodes.iter().enumerate() {
         if plan.nodes.iter().take(index).any(|other| other.name == node.name) {
-            return Err(format!("duplicate node name {:?}", node.name));
+            bail!("duplicate node name {:?}", node.name);
         }
         for address in [&node.address, &node.membership_address] {
             if let Some(other) = taken.insert(normalized(address), &node.name) {
@@ -258,33 +254,33 @@ fn distinct_nodes(plan: &Plan, sharding: Option<&ShardingFile>) -> Result<(), St
                     Some(node) => (format!("{}: ", node.position), MEMBERSHIP_PORT_OFFSET),
                     None => (String::new(), 1),
                 };
-                return Err(format!(
+                bail!(
                     "{position}{address} is used by both {other} and {}: each node needs PORT and PORT+{offset}",
                     node.name
-                ));
+                );
             }
         }
     }
     Ok(())
 }
 
-fn named_address(text: &str) -> Result<(String, HostPort), String> {
+fn named_address(text: &str) -> Result<(String, HostPort)> {
     let (name, address) = named(text, "HOST:PORT")?;
-    Ok((name, address.parse().map_err(|error: HostPortError| error.to_string())?))
+    Ok((name, address.parse()?))
 }
 
-fn named_zone(text: &str) -> Result<(String, String), String> {
+fn named_zone(text: &str) -> Result<(String, String)> {
     let (name, zone) = named(text, "ZONE")?;
     if zone.len() > MAX_ZONE_BYTES {
-        return Err(format!("zone {zone:?} is {} bytes long; the maximum is {MAX_ZONE_BYTES}", zone.len()));
+        bail!("zone {zone:?} is {} bytes long; the maximum is {MAX_ZONE_BYTES}", zone.len());
     }
     Ok((name, zone.into()))
 }
 
-fn named<'a>(text: &'a str, what: &str) -> Result<(String, &'a str), String> {
-    let (name, value) = text.split_once('=').ok_or_else(|| format!("expected NAME={what}"))?;
+fn named<'a>(text: &'a str, what: &str) -> Result<(String, &'a str)> {
+    let (name, value) = text.split_once('=').ok_or_else(|| anyhow!("expected NAME={what}"))?;
     if !is_name(name) {
-        return Err(format!("invalid node name {name:?}: {NAME_RULE} are allowed"));
+        bail!("invalid node name {name:?}: {NAME_RULE} are allowed");
     }
     Ok((name.into(), value))
 }

@@ -4,7 +4,7 @@ use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE}
 use crate::api::{ClusterStatus, MemberState, MemberStatus, NewTicket, TicketRequest};
 use crate::base::NodeId;
 use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::stdout::OutputFormat;
 use crate::cli::remote::admin::AdminArgs;
 use crate::cli::remote::login::LoginArgs;
@@ -14,6 +14,7 @@ use crate::runtime::join::TicketIssuer;
 use crate::runtime::process::wall_clock::system_wall_clock;
 use crate::runtime::settings::{HostPort, duration_text, parse_duration};
 use crate::runtime::tls::certificates::Authority;
+use anyhow::{Result, anyhow};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -60,7 +61,7 @@ struct Member {
 }
 
 impl Invite {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         let valid_seconds = Some(self.expires.as_secs());
         let request = TicketRequest { name: self.name.clone(), zone: self.zone.clone(), valid_seconds };
         let created = match &self.dir {
@@ -87,45 +88,44 @@ impl Invite {
         self.format.print(&created, &format!("{ticket}\n"))
     }
 
-    fn issue_offline(&self, directory: &Path, request: &TicketRequest) -> Result<NewTicket, Failure> {
-        let layout = layout(directory).map_err(Failure::new)?;
+    fn issue_offline(&self, directory: &Path, request: &TicketRequest) -> Result<NewTicket> {
+        let layout = layout(directory)?;
         let authority =
             Authority::load(layout.cluster, &directory.join(AUTHORITY_FILE), &directory.join(AUTHORITY_KEY_FILE));
-        let authority = authority.map_err(|error| Failure::new(format!("{}: {error}", directory.display())))?;
+        let authority = authority.map_err(|error| anyhow!("{}: {error}", directory.display()))?;
         let known = match &self.url {
             Some(url) => members(url, &self.login, &[MemberState::Alive])?,
             None => nodes(&layout),
         };
-        let name = self.issuer_name(directory, &layout).map_err(Failure::new)?;
+        let name = self.issuer_name(directory, &layout)?;
         let issuer = known.iter().find(|node| node.name == name).ok_or_else(|| {
             let names: Vec<&str> = known.iter().map(|node| node.name.as_str()).collect();
-            Failure::new(format!("--issuer: unknown node {name:?}; the known nodes are {}", names.join(", ")))
+            anyhow!("--issuer: unknown node {name:?}; the known nodes are {}", names.join(", "))
         })?;
         let issuer = TicketIssuer { id: issuer.id, name, address: issuer.address.clone() };
         let seeds = known.into_iter().map(|node| node.membership_address).collect();
-        issuer
-            .issue(&authority, layout.cluster, request, seeds, system_wall_clock())
-            .map_err(|error| Failure::usage(error.to_string()))
+        issuer.issue(&authority, layout.cluster, request, seeds, system_wall_clock()).map_err(usage)
     }
 
-    fn issuer_name(&self, directory: &Path, layout: &Layout) -> Result<String, String> {
+    fn issuer_name(&self, directory: &Path, layout: &Layout) -> Result<String> {
         match (&self.issuer, read(&directory.join(ISSUER_FILE)), layout.nodes.as_slice()) {
             (Some(name), ..) => Ok(name.clone()),
             (None, Ok(name), _) => Ok(name.trim().into()),
             // The data directory of a node that created its cluster has no issuer file.
             (None, Err(_), [only]) => Ok(only.name.clone()),
-            (None, Err(_), _) => Err("this cluster has no issuer node: set tls.authority_key on a node, restart it, \
+            (None, Err(_), _) => Err(anyhow!(
+                "this cluster has no issuer node: set tls.authority_key on a node, restart it, \
                  and pass its name to --issuer"
-                .into()),
+            )),
         }
     }
 }
 
-fn layout(directory: &Path) -> Result<Layout, String> {
+fn layout(directory: &Path) -> Result<Layout> {
     let path = directory.join(LAYOUT_FILE);
     let text =
-        read(&path).map_err(|error| format!("{error}; copy layout.json from a node's directory if it is missing"))?;
-    serde_json::from_str(&text).map_err(|error| format!("{}: invalid layout: {error}", path.display()))
+        read(&path).map_err(|error| anyhow!("{error}; copy layout.json from a node's directory if it is missing"))?;
+    serde_json::from_str(&text).map_err(|error| anyhow!("{}: invalid layout: {error}", path.display()))
 }
 
 fn nodes(layout: &Layout) -> Vec<Member> {
@@ -140,14 +140,14 @@ fn nodes(layout: &Layout) -> Vec<Member> {
 
 /// Returns the id of the member called `name`, according to the node at `url`. It may be down, because a lost node needs a
 /// certificate for its old id.
-pub(crate) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Option<NodeId>, Failure> {
+pub(crate) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Option<NodeId>> {
     let members = members(url, login, &MemberState::ALL)?;
     Ok(members.into_iter().find(|member| member.name == name).map(|member| member.id))
 }
 
 /// Returns the members that the node at `url` reports in one of `states`, in the order of `states`.
-fn members(url: &str, login: &LoginArgs, states: &[MemberState]) -> Result<Vec<Member>, Failure> {
-    let failed = |error: String| Failure::new(format!("{url}/cluster: {error}"));
+fn members(url: &str, login: &LoginArgs, states: &[MemberState]) -> Result<Vec<Member>> {
+    let failed = |error: String| anyhow!("{url}/cluster: {error}");
     let client = login.client([url]).map_err(|error| failed(error.to_string()))?;
     let response =
         block_on(client.send(Request::raw(Method::GET, "/cluster"))).map_err(|error| cannot_start(&error))?;
@@ -166,10 +166,10 @@ fn members(url: &str, login: &LoginArgs, states: &[MemberState]) -> Result<Vec<M
     Ok(states.iter().copied().flat_map(in_state).map(known).collect())
 }
 
-fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
 }
 
-fn validity(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a duration from 1s to 30d, such as 10m or 1h".into())
+fn validity(text: &str) -> Result<Duration> {
+    parse_duration(text).ok_or_else(|| anyhow!("expected a duration from 1s to 30d, such as 10m or 1h"))
 }

@@ -13,7 +13,7 @@ mod show;
 mod show_plan;
 mod stage_shards;
 
-use crate::cli::process::exit::Failure;
+use anyhow::Result;
 use clap::Subcommand;
 
 pub(super) use files::{
@@ -53,7 +53,7 @@ pub(super) enum ClusterCommand {
 }
 
 impl ClusterCommand {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Init(init) => init.run(),
             Self::Invite(invite) => invite.run(),

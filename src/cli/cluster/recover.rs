@@ -1,9 +1,10 @@
 //! `dunlin cluster recover`: forced recovery of strong keys.
 
 use crate::api::{Recovered, RecoveryRequest};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
+use anyhow::{Result, anyhow};
 use serde_json::json;
 use std::io::{self, IsTerminal};
 
@@ -31,10 +32,10 @@ pub(crate) struct Recover {
 }
 
 impl Recover {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         eprintln!("{WARNING}\n");
         if !self.force && !is_confirmed()? {
-            return Err(Failure::usage("nothing was changed; pass --force to accept the possible loss"));
+            return Err(usage("nothing was changed; pass --force to accept the possible loss"));
         }
         let body = json!(RecoveryRequest { accept_data_loss: true }).to_string();
         let recovered: Recovered = self.admin.request(Method::POST, "/admin/recover", Some(body))?;
@@ -43,12 +44,12 @@ impl Recover {
     }
 }
 
-fn is_confirmed() -> Result<bool, Failure> {
+fn is_confirmed() -> Result<bool> {
     if !io::stdin().is_terminal() {
         return Ok(false);
     }
     eprint!("Type 'recover' to continue: ");
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|error| Failure::new(format!("cannot read the answer: {error}")))?;
+    io::stdin().read_line(&mut answer).map_err(|error| anyhow!("cannot read the answer: {error}"))?;
     Ok(answer.trim() == "recover")
 }

@@ -3,6 +3,7 @@
 use crate::base::NodeId;
 use crate::ring::{MAX_REPLICAS, ReplicaGroup};
 use crate::runtime::settings::{HostPort, HostPortError};
+use anyhow::{Result, anyhow};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -57,13 +58,13 @@ struct Parser<'a> {
 
 impl ShardingFile {
     /// Reads and validates a file. An error starts with the file and, if it has one, the line.
-    pub(crate) fn load(path: &Path) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    pub(crate) fn load(path: &Path) -> Result<Self> {
+        let text = std::fs::read_to_string(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         Self::parse(path, &text)
     }
 
     /// Validates the contents of the file at `path`. An error starts with `FILE:LINE`.
-    pub fn parse(path: &Path, text: &str) -> Result<Self, String> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self> {
         let mut parser = Parser { path, text, seen: BTreeMap::new() };
         let file: FileSyntax = toml::from_str(text)
             .map_err(|error| parser.error(error.span().map_or(0, |span| span.start), error.message()))?;
@@ -118,7 +119,7 @@ impl ShardingFile {
 }
 
 impl Parser<'_> {
-    fn shard(&mut self, shard: &ShardSyntax, first: Option<&Shard>) -> Result<Shard, String> {
+    fn shard(&mut self, shard: &ShardSyntax, first: Option<&Shard>) -> Result<Shard> {
         let (name, index) = (shard.name.get_ref().clone(), *shard.idx.get_ref());
         ReplicaGroup::check_name(&name).map_err(|error| self.error(shard.name.span().start, error))?;
         self.check_unique(shard.name.span().start, format!("name {name:?}"))?;
@@ -138,7 +139,7 @@ impl Parser<'_> {
         Ok(Shard { name, index, nodes })
     }
 
-    fn node(&mut self, text: &Spanned<String>) -> Result<ShardNode, String> {
+    fn node(&mut self, text: &Spanned<String>) -> Result<ShardNode> {
         let offset = text.span().start;
         let address: HostPort = text.get_ref().parse().map_err(|error: HostPortError| self.error(offset, error))?;
         if address.ip().is_some_and(|ip| ip.is_unspecified()) {
@@ -148,7 +149,7 @@ impl Parser<'_> {
         Ok(ShardNode { address, position: self.position(offset) })
     }
 
-    fn check_unique(&mut self, offset: usize, item: String) -> Result<(), String> {
+    fn check_unique(&mut self, offset: usize, item: String) -> Result<()> {
         if let Some(line) = self.seen.get(&item) {
             return Err(self.error(offset, format!("duplicate {item}, first used on line {line}")));
         }
@@ -164,8 +165,8 @@ impl Parser<'_> {
         format!("{}:{}", self.path.display(), self.line(offset))
     }
 
-    fn error(&self, offset: usize, message: impl Display) -> String {
-        format!("{}: {message}", self.position(offset))
+    fn error(&self, offset: usize, message: impl Display) -> anyhow::Error {
+        anyhow!("{}: {message}", self.position(offset))
     }
 }
 

@@ -1,11 +1,11 @@
 //! `dunlin cluster status` and `dunlin cluster ring`: one node's view of the cluster.
 
 use crate::api::{self, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, Ready, TransferStatus};
-use crate::cli::process::exit::Failure;
 use crate::cli::process::table::columns;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::key_path;
 use crate::runtime::telemetry::progress::time_left;
+use anyhow::Result;
 use std::fmt::Write;
 
 /// Show one node's view of the members, hints and bootstrap transfers
@@ -28,7 +28,7 @@ pub(crate) struct Ring {
 }
 
 impl Status {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         if self.ready {
             return self.admin.print("/readyz", |_: &Ready| "ready\n".into());
         }
@@ -37,7 +37,7 @@ impl Status {
 }
 
 impl Ring {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<()> {
         match &self.key {
             None => self.admin.print("/cluster/ring", ring_table),
             Some(key) => {

@@ -4,10 +4,11 @@ use super::change::stage;
 use super::sharding::{ShardNode, ShardingFile, normalized};
 use crate::api::{ChangeRequest, ClusterStatus, MemberState, MemberStatus, ShardRequest};
 use crate::base::NodeId;
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::remote::admin::AdminArgs;
 use crate::client::Method;
 use crate::ring::ReplicaGroup;
+use anyhow::{Result, anyhow};
 use std::path::PathBuf;
 
 /// Stage the static shards of a sharding file
@@ -26,19 +27,19 @@ pub(crate) struct Shards {
 pub(super) struct Members(Vec<MemberStatus>);
 
 impl Shards {
-    pub(super) fn run(self) -> Result<(), Failure> {
-        let file = ShardingFile::load(&self.file).map_err(Failure::usage)?;
-        stage(&self.admin, &Members::fetch(&self.admin)?.request(&file).map_err(Failure::new)?)
+    pub(super) fn run(self) -> Result<()> {
+        let file = ShardingFile::load(&self.file).map_err(usage)?;
+        stage(&self.admin, &Members::fetch(&self.admin)?.request(&file)?)
     }
 }
 
 impl Members {
-    pub(super) fn fetch(admin: &AdminArgs) -> Result<Self, Failure> {
+    pub(super) fn fetch(admin: &AdminArgs) -> Result<Self> {
         admin.request(Method::GET, "/cluster", None).map(|status: ClusterStatus| Members(status.members))
     }
 
     /// Returns the request that stages `file`. Fails unless each address belongs to one member.
-    pub(super) fn request(&self, file: &ShardingFile) -> Result<ChangeRequest, String> {
+    pub(super) fn request(&self, file: &ShardingFile) -> Result<ChangeRequest> {
         let ids: Vec<NodeId> = file.nodes().map(|node| self.id_of(node)).collect::<Result<_, _>>()?;
         let shard = |ReplicaGroup { name, index, nodes }| ShardRequest {
             name,
@@ -48,7 +49,7 @@ impl Members {
         Ok(ChangeRequest::Shards { shards: file.groups(ids).into_iter().map(shard).collect() })
     }
 
-    fn id_of(&self, ShardNode { address, position }: &ShardNode) -> Result<NodeId, String> {
+    fn id_of(&self, ShardNode { address, position }: &ShardNode) -> Result<NodeId> {
         let wanted = normalized(address);
         let is_there =
             |member: &&MemberStatus| member.addresses.http.parse().is_ok_and(|http| normalized(&http) == wanted);
@@ -60,13 +61,13 @@ impl Members {
         }
         match found.as_slice() {
             [member] => Ok(member.id),
-            [] => Err(format!(
+            [] => Err(anyhow!(
                 "{position}: no member has the HTTP address {address}. Start a new node there with `dunlin serve \
                  --join TICKET --node-http-address {address}`; `dunlin cluster status` lists the known addresses"
             )),
             several => {
                 let names: Vec<&str> = several.iter().map(|member| member.name.as_str()).collect();
-                Err(format!("{position}: several members have the HTTP address {address}: {}", names.join(", ")))
+                Err(anyhow!("{position}: several members have the HTTP address {address}: {}", names.join(", ")))
             }
         }
     }

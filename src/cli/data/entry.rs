@@ -5,6 +5,7 @@
 
 use crate::api::{self, Item, bytes_of};
 use crate::client::{Upload, UploadOptions};
+use anyhow::{Context, Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -82,19 +83,19 @@ struct EncodedPart {
 
 impl Line {
     /// Parses a line. The error describes what is wrong with it.
-    pub(crate) fn parse(line: &[u8]) -> Result<Line, String> {
-        let mut line: Value = serde_json::from_slice(line).map_err(|error| format!("invalid JSON: {error}"))?;
-        let key = key_bytes(&line).ok_or("missing or invalid key")?;
+    pub(crate) fn parse(line: &[u8]) -> Result<Line> {
+        let mut line: Value = serde_json::from_slice(line).map_err(|error| anyhow!("invalid JSON: {error}"))?;
+        let key = key_bytes(&line).context("missing or invalid key")?;
         if let Some(part) = line.get_mut("part").map(Value::take) {
             let EncodedPart { sibling, offset, bytes_b64, content_type, metadata } =
-                serde_json::from_value(part).map_err(|error| format!("invalid part field: {error}"))?;
-            let bytes = STANDARD.decode(bytes_b64).map_err(|_| "bytes_b64 is not base64")?;
+                serde_json::from_value(part).map_err(|error| anyhow!("invalid part field: {error}"))?;
+            let bytes = STANDARD.decode(bytes_b64).map_err(|_| anyhow!("bytes_b64 is not base64"))?;
             let options = UploadOptions { content_type, metadata, ttl: None };
             return Ok(Line::Part(Part { key, sibling, offset, bytes, options }));
         }
-        let siblings = line.get_mut("siblings").map(Value::take).ok_or("missing siblings field")?;
+        let siblings = line.get_mut("siblings").map(Value::take).context("missing siblings field")?;
         let siblings: Vec<EncodedSibling> =
-            serde_json::from_value(siblings).map_err(|error| format!("invalid siblings field: {error}"))?;
+            serde_json::from_value(siblings).map_err(|error| anyhow!("invalid siblings field: {error}"))?;
         let siblings = siblings.into_iter().map(EncodedSibling::decode).collect::<Result<_, _>>()?;
         Ok(Line::Entry(Entry { key, siblings }))
     }
@@ -108,20 +109,22 @@ impl Entry {
 }
 
 impl EncodedSibling {
-    fn decode(self) -> Result<Sibling, &'static str> {
+    fn decode(self) -> Result<Sibling> {
         let EncodedSibling { value_b64, size, incomplete, content_type, metadata, expires_at } = self;
         let expires_at = expires_at.as_deref().map(humantime::parse_rfc3339).transpose();
         let content = match (value_b64, size) {
             _ if incomplete => Content::Incomplete,
-            (Some(value), _) => Content::Inline(STANDARD.decode(value).map_err(|_| "value_b64 is not base64")?.into()),
+            (Some(value), _) => {
+                Content::Inline(STANDARD.decode(value).map_err(|_| anyhow!("value_b64 is not base64"))?.into())
+            }
             (None, Some(size)) => Content::InParts { size, upload: None },
-            (None, None) => return Err("invalid siblings field: missing field `value_b64`"),
+            (None, None) => bail!("invalid siblings field: missing field `value_b64`"),
         };
         Ok(Sibling {
             content,
             content_type: content_type.unwrap_or_default(),
             metadata,
-            expires_at: expires_at.map_err(|_| "expires_at is not an RFC 3339 timestamp in UTC")?,
+            expires_at: expires_at.map_err(|_| anyhow!("expires_at is not an RFC 3339 timestamp in UTC"))?,
         })
     }
 }

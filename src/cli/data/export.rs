@@ -48,7 +48,7 @@ pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<
     let mut left = args.limit.unwrap_or(usize::MAX);
     let session = match args.cluster.session() {
         Ok(session) => session,
-        Err(error) => return failed(&mut output, &error),
+        Err(error) => return failed(&mut output, error),
     };
     let quorum = args.r.as_deref().map(|r| ("r", r));
     let mut pages = Pages::new(&session, &args.range, quorum.as_slice());
@@ -56,7 +56,7 @@ pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<
         let items = match pages.next(left).await {
             Ok(Some(items)) => items,
             Ok(None) => break,
-            Err(error) => return failed(&mut output, &error),
+            Err(error) => return failed(&mut output, error),
         };
         left = left.saturating_sub(items.len());
         items.iter().try_for_each(|item| print_item(&mut output, item, format))?;
@@ -86,21 +86,21 @@ pub(super) fn print_item(output: &mut Output<'_>, item: &Item, format: ItemForma
 pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Result<Exit> {
     let session = match args.cluster.session() {
         Ok(session) => session,
-        Err(error) => return failed(&mut output, &error),
+        Err(error) => return failed(&mut output, error),
     };
     let mut write_line = |line: &Value| writeln!(output.stdout, "{line}");
     let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(&args.range).await;
     output.stdout.flush()?;
     match exported {
         Ok(0) => Ok(Exit::Done),
-        Ok(keys) => failed(&mut output, &format!("all keys were exported, but {keys} have an incomplete value")),
+        Ok(keys) => failed(&mut output, format!("all keys were exported, but {keys} have an incomplete value")),
         Err(ExportError::Output(error)) => Err(error),
-        Err(error) => failed(&mut output, &format!("{error}; to resume, pass the last exported key to --start")),
+        Err(error) => failed(&mut output, format!("{error}; to resume, pass the last exported key to --start")),
     }
 }
 
 /// Prints an error and returns the exit status for it.
-pub(super) fn failed(output: &mut Output<'_>, error: &str) -> io::Result<Exit> {
+pub(super) fn failed(output: &mut Output<'_>, error: impl std::fmt::Display) -> io::Result<Exit> {
     writeln!(output.stderr, "dunlin: {error}")?;
     Ok(Exit::Failed)
 }

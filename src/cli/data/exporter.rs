@@ -6,6 +6,7 @@ use super::pages::{Pages, RangeArgs};
 use super::session::Session;
 use crate::api::{Item, Sibling};
 use crate::client::{Download, Request, RequestError, Upload};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use hyper::header::IF_MATCH;
 use serde_json::Value;
@@ -30,7 +31,7 @@ pub(crate) enum ExportError {
     #[error(transparent)]
     Output(#[from] io::Error),
     #[error("{0}")]
-    Cluster(String),
+    Cluster(anyhow::Error),
 }
 
 /// Reads keys and passes their lines to a function. It holds one page of keys and one part of a large value in memory.
@@ -78,7 +79,7 @@ impl<'a> Exporter<'a> {
     }
 
     async fn export_key(&mut self, mut item: Item) -> Result<(), ExportError> {
-        let key = item.key_bytes().ok_or_else(|| ExportError::Cluster("a listing item has no key".into()))?;
+        let key = item.key_bytes().ok_or_else(|| ExportError::Cluster(anyhow!("a listing item has no key")))?;
         let mut has_written_parts = false;
         for _ in 0..MAX_READS_OF_A_KEY {
             if let Some(siblings) = self.export_versions(&key, &item, &mut has_written_parts).await? {
@@ -91,7 +92,7 @@ impl<'a> Exporter<'a> {
                 None => return Ok(()),
             }
         }
-        Err(ExportError::Cluster(format!("key \"{}\" changes faster than it can be read", key.escape_ascii())))
+        Err(ExportError::Cluster(anyhow!("key \"{}\" changes faster than it can be read", key.escape_ascii())))
     }
 
     /// Writes the parts of the item's large values, and returns all its encoded values. Returns `None` if the key has
@@ -165,7 +166,7 @@ impl<'a> Exporter<'a> {
     }
 
     /// Returns the current listing item of `key`, or `None` if it has no value any more.
-    async fn list_again(&self, key: &[u8]) -> Result<Option<Item>, String> {
+    async fn list_again(&self, key: &[u8]) -> Result<Option<Item>> {
         let mut pages = self.pages(&RangeArgs::starting_with(key));
         // If the key has a value, it is the first key that starts with it.
         let first = pages.next(1).await?.and_then(|items| items.into_iter().next());
@@ -177,6 +178,6 @@ fn classify(error: &RequestError) -> Result<LargeValue, ExportError> {
     match error {
         RequestError::Refused(problem) if problem.code == "value_incomplete" => Ok(LargeValue::Incomplete),
         error if has_changed(error) => Ok(LargeValue::Changed),
-        error => Err(ExportError::Cluster(error.to_string())),
+        error => Err(ExportError::Cluster(error.clone().into())),
     }
 }

@@ -67,7 +67,7 @@ impl QueryArgs {
 pub(super) async fn find(args: &FindArgs, mut output: Output<'_>) -> io::Result<Exit> {
     let session = match args.cluster.session() {
         Ok(session) => session,
-        Err(error) => return failed(&mut output, &error),
+        Err(error) => return failed(&mut output, error),
     };
     let query = args.query.query(b"");
     let (query, format) = if args.json { (query.with_values(), ItemFormat::Json) } else { (query, ItemFormat::Key) };
@@ -77,7 +77,7 @@ pub(super) async fn find(args: &FindArgs, mut output: Output<'_>) -> io::Result<
         let response = session.fetch(session.with_timeout(query.request())).await;
         let Page { items, next: cursor, .. } = match response.and_then(|response| parse_page(&response)) {
             Ok(page) => page,
-            Err(error) => return failed(&mut output, &error),
+            Err(error) => return failed(&mut output, error),
         };
         items.iter().try_for_each(|item| print_item(&mut output, item, format))?;
         output.stdout.flush()?;

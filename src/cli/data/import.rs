@@ -75,7 +75,7 @@ pub(super) async fn import(args: &ImportArgs, input: &mut dyn BufRead, mut outpu
     }
     let session = match args.cluster.session() {
         Ok(session) => Arc::new(session),
-        Err(error) => return failed(&mut output, &error),
+        Err(error) => return failed(&mut output, error),
     };
     let summary = import_lines(&session, input.split(b'\n'), output.stderr).await?;
     writeln!(output.stderr, "{summary}")?;

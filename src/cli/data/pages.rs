@@ -4,6 +4,7 @@ use super::session::Session;
 use crate::api::{Item, Page};
 use crate::client::{Method, Request, Response};
 use crate::replication::MAX_PAGE_KEYS;
+use anyhow::{Result, anyhow};
 use clap::Args;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -52,7 +53,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Returns the next page of at most `limit` items, or `None` after the last page. A page may be empty.
-    pub(crate) async fn next(&mut self, limit: usize) -> Result<Option<Vec<Item>>, String> {
+    pub(crate) async fn next(&mut self, limit: usize) -> Result<Option<Vec<Item>>> {
         let (request, limit) = (self.request.clone(), limit.min(MAX_PAGE_KEYS));
         let request = match &self.cursor {
             Cursor::Start(start) => request.query_bytes("start", start),
@@ -67,6 +68,6 @@ impl<'a> Pages<'a> {
 }
 
 /// Parses the response to a listing or a query.
-pub(super) fn parse_page(response: &Response) -> Result<Page, String> {
-    response.parse().map_err(|error| format!("invalid response: {error}; check that --url points to a Dunlin node"))
+pub(super) fn parse_page(response: &Response) -> Result<Page> {
+    response.parse().map_err(|error| anyhow!("invalid response: {error}; check that --url points to a Dunlin node"))
 }

@@ -40,7 +40,7 @@ impl KeyParts {
     async fn upload(&mut self, session: &Session, part: Part) -> Result<(), ReplaceError> {
         // An export starts a value again if the key changes while it is read.
         if part.offset == 0 {
-            let cluster = session.cluster().await.map_err(ReplaceError::Cluster)?;
+            let cluster = session.cluster().await.map_err(|error| ReplaceError::Cluster(error.to_string()))?;
             let upload = Upload::begin(cluster, &self.key, &part.options).await.map_err(classify)?;
             if let Some(earlier) = self.values.insert(part.sibling, PartialValue { upload, parts: 0, size: 0 }) {
                 // If this fails, the upload expires.

@@ -121,7 +121,7 @@ impl KeyWriter<'_> {
         };
         let response = self.session.send(counted).await;
         self.has_repeated.fetch_or(attempts > 1, Ordering::Relaxed);
-        response.map_err(ReplaceError::Cluster)
+        response.map_err(|error| ReplaceError::Cluster(error.to_string()))
     }
 }
 

@@ -4,6 +4,7 @@ use super::files::connect;
 use crate::cli::remote::DEFAULT_URL;
 use crate::cli::remote::login::LoginArgs;
 use crate::client::{Client, ClientError, Cluster, Request, Response, StatusCode};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -45,8 +46,8 @@ pub(crate) struct Session {
 }
 
 impl ClusterArgs {
-    pub(crate) fn session(&self) -> Result<Session, String> {
-        let client = self.login.client([self.url.as_str()]).map_err(|error| error.to_string())?;
+    pub(crate) fn session(&self) -> Result<Session> {
+        let client = self.login.client([self.url.as_str()])?;
         let client = client.with_max_response_bytes(MAX_PAGE_RESPONSE_BYTES);
         let (url, cluster) = (self.url.clone(), OnceCell::new());
         Ok(Session { client, url, cluster, timeout: self.timeout.clone(), has_succeeded: AtomicBool::new(false) })
@@ -55,8 +56,8 @@ impl ClusterArgs {
 
 impl Session {
     /// Returns the client for transfers of large values, which may use any node.
-    pub(super) async fn cluster(&self) -> Result<&Cluster, String> {
-        self.cluster.get_or_try_init(|| connect(&self.client, &self.url)).await.map_err(|error| error.to_string())
+    pub(super) async fn cluster(&self) -> Result<&Cluster> {
+        Ok(self.cluster.get_or_try_init(|| connect(&self.client, &self.url)).await?)
     }
 
     /// Adds the `timeout` parameter to a request for keys, if one was given.
@@ -68,19 +69,19 @@ impl Session {
     }
 
     /// Sends a request and returns the response if its status is 2xx.
-    pub(crate) async fn fetch(&self, request: Request) -> Result<Response, String> {
+    pub(crate) async fn fetch(&self, request: Request) -> Result<Response> {
         let response = self.send(|| request.clone()).await?;
-        if response.status.is_success() { Ok(response) } else { Err(describe_problem(&response)) }
+        if response.status.is_success() { Ok(response) } else { Err(anyhow!(describe_problem(&response))) }
     }
 
     /// Sends the result of `request` until the response is not a transient failure. An error means that other requests
     /// would fail too: the cluster is unavailable, or it rejects the credentials.
-    pub(super) async fn send(&self, mut request: impl FnMut() -> Request) -> Result<Response, String> {
+    pub(super) async fn send(&self, mut request: impl FnMut() -> Request) -> Result<Response> {
         let mut attempts = 0;
         loop {
             let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
             let failure = match self.client.send(request()).await {
-                Ok(response) if response.status == StatusCode::UNAUTHORIZED => return Err(describe_problem(&response)),
+                Ok(response) if response.status == StatusCode::UNAUTHORIZED => bail!(describe_problem(&response)),
                 Ok(response) if is_transient(response.status) => describe_problem(&response),
                 Ok(response) => {
                     self.has_succeeded.store(true, Ordering::Relaxed);
@@ -89,11 +90,11 @@ impl Session {
                 Err(error @ (ClientError::Unreachable { .. } | ClientError::Broken { .. })) if has_succeeded => {
                     error.to_string()
                 }
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(error.into()),
             };
             attempts += 1;
             if attempts >= if has_succeeded { MAX_ATTEMPTS } else { MAX_FIRST_ATTEMPTS } {
-                return Err(failure);
+                bail!(failure);
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }

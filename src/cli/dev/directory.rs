@@ -10,6 +10,7 @@ use crate::runtime::auth::ADMIN_TOKEN_FILE;
 use crate::runtime::process::reserved_port::ReservedPort;
 use crate::runtime::settings::{Durability, HostPort, Settings, ShardCount, Sources};
 use crate::runtime::storage::disk::RealDisk;
+use anyhow::{Result, anyhow, bail};
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
@@ -66,7 +67,7 @@ enum Keep {
 
 impl DevDirectory {
     /// Opens the directory `named`, or creates a temporary one.
-    pub(super) fn open(named: Option<PathBuf>) -> Result<Self, String> {
+    pub(super) fn open(named: Option<PathBuf>) -> Result<Self> {
         if let Some(directory) = named {
             fs::create_dir_all(&directory).map_err(path_error(&directory))?;
             let directory = directory.canonicalize().map_err(path_error(&directory))?;
@@ -94,13 +95,13 @@ impl DevDirectory {
     }
 
     /// Returns the nodes of the cluster in this directory, creating the cluster first if there is none.
-    pub(super) fn prepare(&mut self, nodes: Option<usize>, http_port: u16) -> Result<Vec<DevNode>, String> {
+    pub(super) fn prepare(&mut self, nodes: Option<usize>, http_port: u16) -> Result<Vec<DevNode>> {
         let directory = self.directory.display();
         let found = self.stopped_nodes()?;
         let count = match (found, nodes) {
             (0, wanted) => wanted.unwrap_or(DEFAULT_NODES),
             (found, Some(wanted)) if wanted != found => {
-                return Err(format!("{directory} already holds a cluster of {found} nodes; omit --nodes {wanted}"));
+                bail!("{directory} already holds a cluster of {found} nodes; omit --nodes {wanted}");
             }
             (found, _) => found,
         };
@@ -109,14 +110,10 @@ impl DevDirectory {
 
     /// Like [`Self::prepare`], with the shards of `file`. The nodes use the file's addresses unless there is an
     /// `http_port`.
-    pub(super) fn prepare_shards(
-        &mut self,
-        file: &ShardingFile,
-        http_port: Option<u16>,
-    ) -> Result<Vec<DevNode>, String> {
+    pub(super) fn prepare_shards(&mut self, file: &ShardingFile, http_port: Option<u16>) -> Result<Vec<DevNode>> {
         let (directory, found, count) = (self.directory.display(), self.stopped_nodes()?, file.nodes().count());
         if found > 0 && found != count {
-            return Err(format!("{directory} already holds a cluster of {found} nodes, but --sharding lists {count}"));
+            bail!("{directory} already holds a cluster of {found} nodes, but --sharding lists {count}");
         }
         if found > 0 {
             eprintln!(
@@ -129,11 +126,7 @@ impl DevDirectory {
     }
 
     /// Reserves the HTTP `addresses`, creates the cluster if there is none, and loads its nodes.
-    fn open_nodes(
-        &mut self,
-        addresses: &[SocketAddr],
-        sharding: Option<&ShardingFile>,
-    ) -> Result<Vec<DevNode>, String> {
+    fn open_nodes(&mut self, addresses: &[SocketAddr], sharding: Option<&ShardingFile>) -> Result<Vec<DevNode>> {
         self.ports = reserve(addresses)?;
         let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
         if self.found() == 0 {
@@ -147,10 +140,10 @@ impl DevDirectory {
     }
 
     /// Returns the number of nodes in the directory. Fails if one of them is running.
-    fn stopped_nodes(&self) -> Result<usize, String> {
+    fn stopped_nodes(&self) -> Result<usize> {
         let (directory, found) = (self.directory.display(), self.found());
         if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
-            return Err(format!("the cluster in {directory} is already running; stop it, or choose another directory"));
+            bail!("the cluster in {directory} is already running; stop it, or choose another directory");
         }
         Ok(found)
     }
@@ -168,16 +161,13 @@ impl DevDirectory {
 
     /// Loads a node and writes its current HTTP address to its configuration file, so that a manual restart uses the
     /// same address.
-    fn node(&mut self, index: usize, http: SocketAddr) -> Result<DevNode, String> {
+    fn node(&mut self, index: usize, http: SocketAddr) -> Result<DevNode> {
         let file = self.node_directory(index).join(NODE_FILE);
         let text = fs::read_to_string(&file).map_err(path_error(&file))?;
-        let settings = Sources { file: file.clone(), text: text.clone(), ..Sources::default() }.load();
-        let settings = settings.map_err(|error| error.to_string())?;
+        let settings = Sources { file: file.clone(), text: text.clone(), ..Sources::default() }.load()?;
         if self.durability == Durability::Memory && settings.storage.durability != Durability::Memory {
             let directory = self.directory.display();
-            return Err(format!(
-                "the cluster in {directory} keeps its data on disk; omit --memory, or choose another directory"
-            ));
+            bail!("the cluster in {directory} keeps its data on disk; omit --memory, or choose another directory");
         }
         if settings.node.http_address != http {
             replace_file(&file, &with_http_address(&text, http))?;
@@ -220,10 +210,10 @@ fn with_http_address(text: &str, http: SocketAddr) -> String {
     text.lines().map(line).collect()
 }
 
-fn plan(http: &[SocketAddr]) -> Result<Plan, String> {
+fn plan(http: &[SocketAddr]) -> Result<Plan> {
     let mut plan = Plan::new(REPLICAS.min(http.len()), Partitioning::default());
     // The reservations linger after they are dropped, long enough to write and reload the directory.
-    let free_udp = |_| ReservedPort::for_udp().map_err(|error| format!("no free UDP port on 127.0.0.1: {error}"));
+    let free_udp = |_| ReservedPort::for_udp().map_err(|error| anyhow!("no free UDP port on 127.0.0.1: {error}"));
     let ports: Vec<ReservedPort> = (0..2 * http.len()).map(free_udp).collect::<Result<_, _>>()?;
     let chosen: Vec<SocketAddr> = ports.iter().map(ReservedPort::address).collect();
     for (index, (pair, http)) in chosen.chunks_exact(2).zip(http).enumerate() {
@@ -244,48 +234,48 @@ fn plan(http: &[SocketAddr]) -> Result<Plan, String> {
     Ok(plan)
 }
 
-fn host_port(address: SocketAddr) -> Result<HostPort, String> {
-    address.to_string().parse().map_err(|error: crate::runtime::settings::HostPortError| error.to_string())
+fn host_port(address: SocketAddr) -> Result<HostPort> {
+    Ok(address.to_string().parse()?)
 }
 
 /// Returns `count` addresses on 127.0.0.1 from port `first` on. If `first` is 0, all ports are 0.
-fn consecutive_addresses(count: usize, first: u16) -> Result<Vec<SocketAddr>, String> {
+fn consecutive_addresses(count: usize, first: u16) -> Result<Vec<SocketAddr>> {
     let address = |index: usize| {
         let port =
             if first == 0 { Some(0) } else { u16::try_from(index).ok().and_then(|index| first.checked_add(index)) };
         port.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
-            .ok_or_else(|| format!("--http-port {first} is too high: {count} consecutive ports are needed"))
+            .ok_or_else(|| anyhow!("--http-port {first} is too high: {count} consecutive ports are needed"))
     };
     (0..count).map(address).collect()
 }
 
 /// Returns the addresses in `file`, which must be loopback addresses.
-fn local_addresses(file: &ShardingFile) -> Result<Vec<SocketAddr>, String> {
+fn local_addresses(file: &ShardingFile) -> Result<Vec<SocketAddr>> {
     let addresses = file.nodes().map(|node| {
         let (address, position) = (&node.address, &node.position);
         let local = SocketAddr::new(address.ip().unwrap_or(Ipv4Addr::LOCALHOST.into()), address.port());
         address.is_loopback().then_some(local).ok_or_else(|| {
-            format!("{position}: {address} is not a loopback address; pass --http-port to run these shards locally")
+            anyhow!("{position}: {address} is not a loopback address; pass --http-port to run these shards locally")
         })
     });
     addresses.collect()
 }
 
 /// Reserves the nodes' HTTP addresses, so that a port conflict is reported before any node starts.
-fn reserve(addresses: &[SocketAddr]) -> Result<Vec<ReservedPort>, String> {
+fn reserve(addresses: &[SocketAddr]) -> Result<Vec<ReservedPort>> {
     let bind = |address: &SocketAddr| {
         TcpListener::bind(address).map_err(|error| {
-            format!("cannot listen on {address}: {error}; choose another --http-port, or 0 for any free ports")
+            anyhow!("cannot listen on {address}: {error}; choose another --http-port, or 0 for any free ports")
         })
     };
     // Bind all ports first: each reservation also uses an ephemeral port, which could be the next node's port.
     let listeners: Vec<TcpListener> = addresses.iter().map(bind).collect::<Result<_, _>>()?;
-    let reserve = |listener| ReservedPort::of(listener).map_err(|error| format!("cannot reserve a port: {error}"));
+    let reserve = |listener| ReservedPort::of(listener).map_err(|error| anyhow!("cannot reserve a port: {error}"));
     listeners.into_iter().map(reserve).collect()
 }
 
-fn path_error(path: &Path) -> impl Fn(std::io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
+fn path_error(path: &Path) -> impl Fn(std::io::Error) -> anyhow::Error {
+    move |error| anyhow!("{}: {error}", path.display())
 }
 
 #[cfg(test)]
@@ -314,7 +304,7 @@ mod tests {
             let own = [node.node.http_address, node.node.peer_address, node.membership.address.unwrap()];
             assert!(own.iter().all(|address| reserved.contains(address)), "{own:?} not all in {reserved:?}");
         }
-        assert!(home().prepare(Some(3), 0).unwrap_err().contains("a cluster of 2 nodes"));
+        assert!(home().prepare(Some(3), 0).unwrap_err().to_string().contains("a cluster of 2 nodes"));
     }
 
     #[test]
@@ -322,7 +312,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("letter"), "dear").unwrap();
         let mut home = DevDirectory::open(Some(directory.path().into())).unwrap();
-        assert!(home.prepare(None, 0).unwrap_err().contains("is not empty"));
+        assert!(home.prepare(None, 0).unwrap_err().to_string().contains("is not empty"));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::directory::{DevDirectory, DevNode};
 use super::process::Processes;
 use super::{namespace, readiness};
+use anyhow::{Context, Result, anyhow};
 
 /// A running cluster in a temporary directory.
 pub(crate) struct LocalCluster {
@@ -14,7 +15,7 @@ pub(crate) struct LocalCluster {
 
 impl LocalCluster {
     /// Starts `nodes` nodes on free ports and waits until they are ready.
-    pub(crate) async fn start(nodes: usize) -> Result<LocalCluster, String> {
+    pub(crate) async fn start(nodes: usize) -> Result<LocalCluster> {
         let mut home = DevDirectory::open(None)?;
         let nodes = home.prepare(Some(nodes), 0)?;
         let client = readiness::client(&nodes)?;
@@ -27,7 +28,7 @@ impl LocalCluster {
             None => Ok(LocalCluster { nodes, processes, home }),
             Some(exited) => {
                 processes.stop().await;
-                Err(exited.with_log_tail())
+                Err(anyhow!(exited.with_log_tail()))
             }
         }
     }
@@ -38,8 +39,8 @@ impl LocalCluster {
     }
 
     /// Creates a strong namespace, and returns once it is usable.
-    pub(crate) async fn make_strong(&self, prefix: &str) -> Result<(), String> {
-        namespace::make_strong(self.nodes.first().ok_or("the cluster has no nodes")?, prefix).await
+    pub(crate) async fn make_strong(&self, prefix: &str) -> Result<()> {
+        namespace::make_strong(self.nodes.first().context("the cluster has no nodes")?, prefix).await
     }
 
     /// Stops the nodes and removes the directory.

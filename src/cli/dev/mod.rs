@@ -15,9 +15,10 @@ use crate::api::Consistency;
 use crate::cli::cluster::ShardingFile;
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::consistency::consistency_parser;
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::shutdown::Signals;
 use crate::runtime::settings::Durability;
+use anyhow::{Result, anyhow};
 use directory::{DevDirectory, DevNode};
 pub(super) use local::LocalCluster;
 pub(super) use namespace::DEFAULT_STRONG_PREFIX;
@@ -61,26 +62,26 @@ pub(super) struct Dev {
 }
 
 impl Dev {
-    pub(super) fn run(self) -> Result<(), Failure> {
-        let sharding = self.sharding.as_deref().map(ShardingFile::load).transpose().map_err(Failure::usage)?;
+    pub(super) fn run(self) -> Result<()> {
+        let sharding = self.sharding.as_deref().map(ShardingFile::load).transpose().map_err(usage)?;
         if sharding.iter().flat_map(ShardingFile::nodes).count() > MAX_NODES as usize {
-            return Err(Failure::usage(format!("a development cluster can have at most {MAX_NODES} nodes")));
+            return Err(usage(format!("a development cluster can have at most {MAX_NODES} nodes")));
         }
-        let mut home = DevDirectory::open(self.data).map_err(Failure::new)?;
+        let mut home = DevDirectory::open(self.data)?;
         home.set_consistency(self.consistency.unwrap_or_default());
         home.set_durability(if self.memory { Durability::Memory } else { Durability::Fsync });
         let nodes = match &sharding {
             Some(file) => home.prepare_shards(file, self.http_port),
             None => home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port.unwrap_or(DEFAULT_HTTP_PORT)),
-        };
-        let nodes = nodes.map_err(Failure::new)?;
-        block_on(supervise(&nodes, self.consistency)).map_err(|error| cannot_start(&error))?.map_err(Failure::new)
+        }?;
+
+        block_on(supervise(&nodes, self.consistency)).map_err(|error| cannot_start(&error))?
     }
 }
 
 /// Runs the nodes until a signal arrives. Fails if a node exits before the cluster is ready.
-async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Result<(), String> {
-    let mut signals = Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Result<()> {
+    let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
     let client = readiness::client(nodes)?;
     let mut processes = Processes::start(nodes)?;
     let ended = tokio::select! {
@@ -90,7 +91,7 @@ async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Resul
     };
     let result = match ended {
         Startup::Interrupted => Ok(()),
-        Startup::NodeExited(exited) => Err(exited.with_log_tail()),
+        Startup::NodeExited(exited) => Err(anyhow!(exited.with_log_tail())),
         Startup::Failed(reason) => Err(reason),
         Startup::Ready => {
             announce(nodes);
@@ -105,11 +106,7 @@ async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Resul
 }
 
 /// Waits until the nodes are ready, and creates the strong namespace.
-async fn prepare(
-    client: &crate::client::Client,
-    nodes: &[DevNode],
-    consistency: Option<Consistency>,
-) -> Result<(), String> {
+async fn prepare(client: &crate::client::Client, nodes: &[DevNode], consistency: Option<Consistency>) -> Result<()> {
     readiness::wait(client, nodes).await;
     match (nodes.first(), consistency) {
         (None, _) | (_, Some(Consistency::Eventual)) => Ok(()),
@@ -128,7 +125,7 @@ async fn prepare(
 enum Startup {
     Ready,
     Interrupted,
-    Failed(String),
+    Failed(anyhow::Error),
     NodeExited(Exited),
 }
 

@@ -4,6 +4,7 @@ use super::directory::DevNode;
 use super::readiness::authorized;
 use crate::api::{Consistency, NamespaceRequest, Namespaces};
 use crate::client::{Client, Method, Request, escaped};
+use anyhow::{Result, anyhow};
 use std::time::Duration;
 
 /// The strong namespace of a cluster that was started without `--consistency`.
@@ -14,19 +15,19 @@ const MAX_ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Makes `prefix` strong through `node`, and returns once it is usable. Keeps the settings of an existing namespace.
-pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<(), String> {
-    let client = Client::new([node.url()]).map_err(|error| error.to_string())?;
+pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<()> {
+    let client = Client::new([node.url()])?;
     let mut reason = String::new();
     for _ in 0..MAX_ATTEMPTS {
         let listed = client.send(authorized(Request::raw(Method::GET, "/admin/namespaces"), node)).await;
-        let listed = listed.map_err(|error| error.to_string())?.parse::<Namespaces>();
+        let listed = listed?.parse::<Namespaces>();
         let mut namespaces = listed.into_iter().flat_map(|listed| listed.namespaces);
         let existing = namespaces.find(|namespace| namespace.prefix.as_bytes() == prefix.as_bytes());
         let settings = existing.map(|namespace| namespace.settings).unwrap_or_default();
         let body = NamespaceRequest { consistency: Some(Consistency::Strong), settings };
         let request = Request::raw(Method::PUT, format!("/admin/namespaces/{}", escaped(prefix.as_bytes())));
         let request = authorized(request.json(&body), node);
-        let response = client.send(request).await.map_err(|error| error.to_string())?;
+        let response = client.send(request).await?;
         if response.status.is_success() {
             return Ok(());
         }
@@ -36,5 +37,5 @@ pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<(), Stri
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    Err(format!("cannot make the prefix {prefix:?} strong: {reason}"))
+    Err(anyhow!("cannot make the prefix {prefix:?} strong: {reason}"))
 }

@@ -1,6 +1,7 @@
 //! Starts, monitors and stops the node processes of a development cluster.
 
 use super::directory::DevNode;
+use anyhow::{Result, anyhow};
 use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -34,13 +35,13 @@ pub(super) struct Exited {
 
 impl Processes {
     /// Starts all nodes. Requires a Tokio runtime.
-    pub(super) fn start(nodes: &[DevNode]) -> Result<Self, String> {
+    pub(super) fn start(nodes: &[DevNode]) -> Result<Self> {
         let (stop, stopped) = watch::channel(false);
         // Each process reports at most one exit, so sending never blocks.
         let (report, exits) = mpsc::channel(nodes.len().max(1));
         let mut monitors = JoinSet::new();
         for node in nodes {
-            let child = spawn(node, nodes.len()).map_err(|error| format!("cannot start {}: {error}", node.name))?;
+            let child = spawn(node, nodes.len()).map_err(|error| anyhow!("cannot start {}: {error}", node.name))?;
             monitors.spawn(monitor(node.clone(), child, stopped.clone(), report.clone()));
         }
         Ok(Self { exits, stop, monitors })

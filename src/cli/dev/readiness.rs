@@ -3,6 +3,7 @@
 use super::directory::DevNode;
 use crate::api::{ClusterStatus, MemberState};
 use crate::client::{Client, ClientError, Method, Request, Response, StatusCode};
+use anyhow::{Result, anyhow, bail};
 use hyper::header::AUTHORIZATION;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -17,8 +18,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Creates a client whose node indexes match `nodes`.
-pub(super) fn client(nodes: &[DevNode]) -> Result<Client, String> {
-    let client = Client::new(nodes.iter().map(DevNode::url)).map_err(|error| error.to_string())?;
+pub(super) fn client(nodes: &[DevNode]) -> Result<Client> {
+    let client = Client::new(nodes.iter().map(DevNode::url))?;
     Ok(client.with_timeout(RESPONSE_TIMEOUT))
 }
 
@@ -43,16 +44,16 @@ pub(super) async fn wait(client: &Client, nodes: &[DevNode]) {
     }
 }
 
-async fn is_ready(client: &Client, index: usize, node: &DevNode) -> Result<(), String> {
+async fn is_ready(client: &Client, index: usize, node: &DevNode) -> Result<()> {
     let ready = get(client, index, node, "/readyz").await?;
     if ready.status != StatusCode::OK {
-        return Err(format!("{} {}", ready.status.as_u16(), String::from_utf8_lossy(&ready.body).trim()));
+        bail!("{} {}", ready.status.as_u16(), String::from_utf8_lossy(&ready.body).trim());
     }
     let response = get(client, index, node, "/cluster").await?;
-    let view: ClusterStatus = response.parse().map_err(|error| format!("/cluster: {error}"))?;
+    let view: ClusterStatus = response.parse().map_err(|error| anyhow!("/cluster: {error}"))?;
     let (alive, nodes) =
         (view.members.iter().filter(|member| member.state == MemberState::Alive).count(), client.nodes());
-    if alive == nodes { Ok(()) } else { Err(format!("only {alive} of {nodes} members are alive")) }
+    if alive == nodes { Ok(()) } else { Err(anyhow!("only {alive} of {nodes} members are alive")) }
 }
 
 /// Adds the admin token of `node`. A reopened cluster may have users, and then requires authentication.
@@ -61,11 +62,11 @@ pub(super) fn authorized(request: Request, node: &DevNode) -> Request {
     request.header(AUTHORIZATION, &format!("Bearer {}", token.trim()))
 }
 
-async fn get(client: &Client, index: usize, node: &DevNode, path: &str) -> Result<Response, String> {
+async fn get(client: &Client, index: usize, node: &DevNode, path: &str) -> Result<Response> {
     let request = authorized(Request::raw(Method::GET, path).at(index), node);
     // Use only the reason, because the full message warns about writes and this is a read.
     client.send(request).await.map_err(|error| match error {
-        ClientError::Unreachable { reason, .. } | ClientError::Broken { reason, .. } => reason,
-        other => other.to_string(),
+        ClientError::Unreachable { reason, .. } | ClientError::Broken { reason, .. } => anyhow!(reason),
+        other => other.into(),
     })
 }

@@ -2,7 +2,7 @@
 
 mod as_json;
 
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::stdout::OutputFormat;
 use crate::runtime::storage::disk::RealDisk;
 use crate::runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
@@ -11,6 +11,7 @@ use crate::store::{
     Inspection, LockedFiles, OpenError, OpenOutcome, RotationReason, Sequence, inspect as inspect_plain,
     inspect_encrypted,
 };
+use anyhow::{Result, anyhow};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,11 +35,11 @@ pub(super) struct Inspect {
 }
 
 impl Inspect {
-    pub(super) fn run(&self) -> Result<(), Failure> {
+    pub(super) fn run(&self) -> Result<()> {
         let depth = if self.verify { InspectDepth::Records } else { InspectDepth::Frames };
-        let failed = |error: &dyn fmt::Display| Failure::new(format!("{}: {error}", self.dir.display()));
+        let failed = |error: &dyn fmt::Display| anyhow!("{}: {error}", self.dir.display());
         let encryption = encryption(&self.encryption_key_file, key_variable().as_deref());
-        let encryption = encryption.map_err(|error| Failure::usage(error.to_string()))?;
+        let encryption = encryption.map_err(usage)?;
         let report = inspect(&self.dir, encryption.as_ref(), depth).map_err(|error| failed(&error))?;
         self.format.print(&as_json::as_json(&report.0), &report.to_string())?;
         match depth {

@@ -1,7 +1,7 @@
 //! Runs async commands on a single-threaded Tokio runtime.
 
-use super::exit::Failure;
 use crate::runtime::process::SHUTDOWN_TIMEOUT;
+use anyhow::anyhow;
 use std::future::Future;
 use std::io;
 
@@ -14,8 +14,8 @@ pub(crate) fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
 }
 
 /// Converts a failure to create the runtime into a command failure.
-pub(crate) fn cannot_start(error: &io::Error) -> Failure {
-    Failure::new(format!("cannot start the async runtime: {error}"))
+pub(crate) fn cannot_start(error: &io::Error) -> anyhow::Error {
+    anyhow!("cannot start the async runtime: {error}")
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! Exit statuses and command failures.
+//!
+//! Only the outermost message of an error is printed, because Dunlin's errors include their causes in their messages.
 
 use crate::runtime::server::ServeError;
 use std::fmt;
@@ -20,41 +22,26 @@ impl ExitStatus {
     pub(crate) const STORE_POISONED: Self = Self(10);
     /// Another running process has this node's identity. A restart does not help.
     pub(crate) const IDENTITY_TAKEN: Self = Self(11);
-}
 
-/// A failed command: an error message and an exit status.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    pub(crate) status: ExitStatus,
-    message: String,
-}
-
-impl Failure {
-    pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self { status: ExitStatus::FAILED, message: message.into() }
-    }
-
-    pub(crate) fn usage(message: impl Into<String>) -> Self {
-        Self { status: ExitStatus::USAGE, message: message.into() }
+    /// Returns the status for a failed command.
+    pub(crate) fn of(error: &anyhow::Error) -> Self {
+        match error.downcast_ref() {
+            Some(ServeError::Refused(_)) => Self::USAGE,
+            Some(ServeError::StorePoisoned(_)) => Self::STORE_POISONED,
+            Some(ServeError::IdentityTaken(_)) => Self::IDENTITY_TAKEN,
+            None if error.is::<UsageError>() => Self::USAGE,
+            Some(ServeError::Exhausted(_) | ServeError::Failed(_)) | None => Self::FAILED,
+        }
     }
 }
 
-impl From<ServeError> for Failure {
-    fn from(error: ServeError) -> Self {
-        let status = match error {
-            ServeError::Refused(_) => ExitStatus::USAGE,
-            ServeError::StorePoisoned(_) => ExitStatus::STORE_POISONED,
-            ServeError::IdentityTaken(_) => ExitStatus::IDENTITY_TAKEN,
-            ServeError::Exhausted(_) | ServeError::Failed(_) => ExitStatus::FAILED,
-        };
-        Self { status, message: error.to_string() }
-    }
-}
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct UsageError(String);
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
+/// Returns an error for invalid arguments or settings, which has the status [`ExitStatus::USAGE`].
+pub(crate) fn usage(message: impl fmt::Display) -> anyhow::Error {
+    UsageError(message.to_string()).into()
 }
 
 impl From<ExitStatus> for ExitCode {
@@ -69,7 +56,7 @@ mod tests {
 
     #[test]
     fn serve_errors_map_to_distinct_exit_statuses() {
-        let status = |error: ServeError| Failure::from(error).status.0;
+        let status = |error: ServeError| ExitStatus::of(&error.into()).0;
         assert_eq!(status(ServeError::Failed("x".into())), 1);
         assert_eq!(status(ServeError::Refused("x".into())), 2);
         assert_eq!(status(ServeError::StorePoisoned("x".into())), 10);

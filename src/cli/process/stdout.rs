@@ -1,6 +1,6 @@
 //! Writing command results to standard output.
 
-use super::exit::Failure;
+use anyhow::{Result, anyhow};
 use serde::Serialize;
 use std::io::{self, ErrorKind, Write};
 
@@ -14,22 +14,20 @@ pub(crate) struct OutputFormat {
 
 impl OutputFormat {
     /// Prints the result as JSON if `--json` was given, and `text` otherwise.
-    pub(crate) fn print(self, response: &impl Serialize, text: &str) -> Result<(), Failure> {
+    pub(crate) fn print(self, response: &impl Serialize, text: &str) -> Result<()> {
         if !self.json {
             return print(text);
         }
-        let json = serde_json::to_string(response).map_err(|error| Failure::new(error.to_string()))?;
+        let json = serde_json::to_string(response)?;
         print(&format!("{json}\n"))
     }
 }
 
 /// Writes to standard output. A closed pipe (`| head`) is not an error.
-pub(crate) fn print(text: &str) -> Result<(), Failure> {
+pub(crate) fn print(text: &str) -> Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Failure::new(format!("cannot write to standard output: {error}")))
-        }
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(anyhow!("cannot write to standard output: {error}")),
         _ => Ok(()),
     }
 }

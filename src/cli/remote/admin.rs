@@ -4,9 +4,9 @@ use super::DEFAULT_URL;
 use super::login::LoginArgs;
 use crate::api::{ClusterStatus, MemberStatus, Ready};
 use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::Failure;
 use crate::cli::process::stdout::OutputFormat;
 use crate::client::{Method, Request, Response, StatusCode};
+use anyhow::{Result, anyhow};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,30 +36,25 @@ impl AdminArgs {
     }
 
     /// Fetches `path` and prints the response, formatted by `table` unless `--json` was given.
-    pub(crate) fn print<T: DeserializeOwned>(&self, path: &str, table: fn(&T) -> String) -> Result<(), Failure> {
+    pub(crate) fn print<T: DeserializeOwned>(&self, path: &str, table: fn(&T) -> String) -> Result<()> {
         let response = self.send(Method::GET, path, None)?;
         // The JSON output keeps the fields that this version does not know.
         self.format.print(&response.json(), &table(&self.parse(path, &response)?))
     }
 
     /// Prints the response as JSON if `--json` was given, and `text` otherwise.
-    pub(crate) fn show(&self, response: &impl Serialize, text: &str) -> Result<(), Failure> {
+    pub(crate) fn show(&self, response: &impl Serialize, text: &str) -> Result<()> {
         self.format.print(response, text)
     }
 
     /// Sends a request and parses the JSON response, treating 204 as `null`. Any status but 2xx is an error.
-    pub(crate) fn request<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<String>,
-    ) -> Result<T, Failure> {
+    pub(crate) fn request<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<String>) -> Result<T> {
         self.parse(path, &self.send(method, path, body)?)
     }
 
     /// Sends a request and returns the response, whatever its status.
-    pub(crate) fn send(&self, method: Method, path: &str, body: Option<String>) -> Result<Response, Failure> {
-        let failed = |error: String| Failure::new(format!("{}{path}: {error}", self.url));
+    pub(crate) fn send(&self, method: Method, path: &str, body: Option<String>) -> Result<Response> {
+        let failed = |error: String| anyhow!("{}{path}: {error}", self.url);
         let request = Request::raw(method, path);
         let request = match body {
             Some(body) => request.body(body),
@@ -89,8 +84,8 @@ impl AdminArgs {
     }
 
     /// Parses the JSON response to a request for `path`, treating 204 as `null`. Any status but 2xx is an error.
-    pub(crate) fn parse<T: DeserializeOwned>(&self, path: &str, response: &Response) -> Result<T, Failure> {
-        let failed = |error: String| Failure::new(format!("{}{path}: {error}", self.url));
+    pub(crate) fn parse<T: DeserializeOwned>(&self, path: &str, response: &Response) -> Result<T> {
+        let failed = |error: String| anyhow!("{}{path}: {error}", self.url);
         if !response.status.is_success() {
             let detail = response.problem().map(|problem| problem.detail).filter(|detail| !detail.is_empty());
             let body = detail.or_else(|| serde_json::to_string(&response.parse::<Ready>().ok()?.reasons).ok());

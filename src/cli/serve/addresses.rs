@@ -1,7 +1,8 @@
 //! Default addresses for a node that creates or joins its cluster.
 
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::runtime::settings::{HostPort, Settings, Sources};
+use anyhow::Result;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
@@ -34,12 +35,7 @@ impl PortClaim {
     /// is on `peer_ip`. `used` has addresses of other nodes, which may be stopped.
     ///
     /// In a cluster on one machine, `node3` tries the third ports first, even if it joins before `node2`.
-    pub(super) fn choose(
-        sources: &mut Sources,
-        name: &str,
-        peer_ip: IpAddr,
-        used: &[String],
-    ) -> Result<Option<Self>, Failure> {
+    pub(super) fn choose(sources: &mut Sources, name: &str, peer_ip: IpAddr, used: &[String]) -> Result<Option<Self>> {
         let (has_http, has_peer) = (sources.is_set("node.http_address"), sources.is_set("node.peer_address"));
         if has_http && has_peer {
             return Ok(None);
@@ -61,7 +57,7 @@ impl PortClaim {
                 return Ok(Some(claim));
             }
         }
-        Err(Failure::usage("no default port is free; pass --node-http-address and --node-peer-address"))
+        Err(usage("no default port is free; pass --node-http-address and --node-peer-address"))
     }
 
     fn claim(port: u16) -> io::Result<Self> {

@@ -7,7 +7,7 @@ mod pid_file;
 mod setup;
 
 use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::process::shutdown::{Parent, Signals, requested};
 #[cfg(feature = "otlp")]
 use crate::runtime::http::Traces;
@@ -15,6 +15,7 @@ use crate::runtime::process::wall_clock::WallClock;
 use crate::runtime::server;
 use crate::runtime::settings::{Settings, Sources};
 use crate::runtime::storage::disk::RealDisk;
+use anyhow::{Result, anyhow};
 use overrides::Overrides;
 use pid_file::PidFile;
 use setup::Setup;
@@ -53,17 +54,15 @@ pub(super) struct Serve {
 
 impl Serve {
     /// Runs the node with `clock` as its wall clock.
-    pub(super) fn run(mut self, clock: WallClock) -> Result<(), Failure> {
+    pub(super) fn run(mut self, clock: WallClock) -> Result<()> {
         if cfg!(feature = "mutants") {
-            return Err(Failure::usage(
+            return Err(usage(
                 "this binary was built with the `mutants` feature, which injects bugs; it cannot run a node",
             ));
         }
         self.overrides.0.extend(self.memory.then(|| ("storage-durability".into(), "memory".into())));
         let sources = match &self.config {
-            Some(file) => {
-                Sources::of_process(file, self.overrides.0).map_err(|error| Failure::usage(error.to_string()))?
-            }
+            Some(file) => Sources::of_process(file, self.overrides.0).map_err(usage)?,
             None => Sources::without_file(self.overrides.0),
         };
         let mut setup = Setup::new(sources.clone(), self.join.as_deref())?;
@@ -75,8 +74,7 @@ impl Serve {
             );
         }
         #[cfg(feature = "otlp")]
-        let traces =
-            Traces::start().map_err(|error| Failure::usage(format!("cannot start the trace exporter: {error}")))?;
+        let traces = Traces::start().map_err(|error| usage(format!("cannot start the trace exporter: {error}")))?;
         let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };
         let served = serve(&settings, clock, &mut setup, parent);
         #[cfg(feature = "otlp")]
@@ -85,15 +83,14 @@ impl Serve {
     }
 }
 
-fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Parent) -> Result<(), Failure> {
+fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Parent) -> Result<()> {
     // If a node already runs in this data directory, leave its PID file alone. This process will fail on the lock.
     let pid_file = settings.node.pid_file.clone().filter(|_| !RealDisk::is_locked(&settings.node.data_dir));
     let _pid_file = pid_file.as_deref().map(PidFile::write).transpose().map_err(|error| {
-        Failure::usage(format!("node.pid_file: cannot write {}: {error}", pid_file.unwrap_or_default().display()))
+        usage(format!("node.pid_file: cannot write {}: {error}", pid_file.unwrap_or_default().display()))
     })?;
     block_on(async {
-        let signals =
-            Signals::new().map_err(|error| Failure::new(format!("cannot install signal handlers: {error}")))?;
+        let signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let shutdown = requested(signals, parent);
         tokio::pin!(shutdown);
         let settings = tokio::select! {

@@ -1,13 +1,14 @@
 //! Decides whether a starting node creates a cluster, joins one, or is already a member, and completes its settings.
 
 use super::addresses::{PortClaim, detect_advertised, listener_for, local_ip_toward};
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::runtime::http::listen;
 use crate::runtime::join::{
     Candidate, DEFAULT_DIRECTORY, DirectoryLock, Founder, Prepared, UnsavedSettings, load_joined_settings, prepare,
     save_peer_address,
 };
 use crate::runtime::settings::{Settings, SettingsError, Sources};
+use anyhow::{Result, anyhow};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
@@ -31,7 +32,7 @@ enum Step {
 
 impl Setup {
     /// Chooses, locks and inspects the data directory.
-    pub(super) fn new(mut sources: Sources, ticket: Option<&str>) -> Result<Setup, Failure> {
+    pub(super) fn new(mut sources: Sources, ticket: Option<&str>) -> Result<Setup> {
         let has_directory = sources.is_set("node.data_dir") || !sources.file.as_os_str().is_empty();
         sources.defaults.extend((!has_directory).then(|| ("node.data_dir", DEFAULT_DIRECTORY.into())));
         let given = read(&sources)?;
@@ -63,7 +64,7 @@ impl Setup {
     }
 
     /// Returns the validated settings. They are provisional until [`Self::finish`] has returned.
-    pub(super) fn settings(&self) -> Result<Settings, Failure> {
+    pub(super) fn settings(&self) -> Result<Settings> {
         let mut sources = self.sources.clone();
         let given = read(&sources)?;
         // Detected at each start and never saved, because the address of a container changes.
@@ -74,7 +75,7 @@ impl Setup {
     }
 
     /// Creates or joins the cluster if necessary, and returns the final settings. Cancel-safe.
-    pub(super) async fn finish(&mut self) -> Result<Settings, Failure> {
+    pub(super) async fn finish(&mut self) -> Result<Settings> {
         match std::mem::replace(&mut self.step, Step::Configured) {
             Step::Configured => {}
             Step::Restart => {
@@ -90,11 +91,11 @@ impl Setup {
         self.settings()
     }
 
-    fn create(&mut self, founder: &Founder) -> Result<(), Failure> {
+    fn create(&mut self, founder: &Founder) -> Result<()> {
         let node = read(&self.sources)?.node;
         // Clients connect to the default port, so another port would send them to whatever uses that one.
         listen(node.http_address).map_err(|error| {
-            Failure::usage(format!(
+            usage(format!(
                 "http_address {}: cannot listen there: {error}. Pass another --node-http-address, or --join TICKET to \
                  add this node to a running cluster",
                 node.http_address
@@ -113,17 +114,17 @@ impl Setup {
         Ok(())
     }
 
-    async fn join(&mut self, candidate: &Candidate) -> Result<(), Failure> {
+    async fn join(&mut self, candidate: &Candidate) -> Result<()> {
         let (mut settings, issuer) = (self.settings()?, candidate.issuer_address());
         if !self.sources.is_set("node.peer_address") {
             let ip = local_ip_toward(issuer).map_err(|error| {
-                Failure::new(format!("cannot join through {issuer}: the node cannot be reached from here: {error}"))
+                anyhow!("cannot join through {issuer}: the node cannot be reached from here: {error}")
             })?;
             settings.node.peer_address.set_ip(ip);
         } else if settings.node.peer_address.ip().is_loopback()
             && let Some(ip) = local_ip_toward(issuer).ok().filter(|ip| !ip.is_loopback())
         {
-            return Err(Failure::usage(format!(
+            return Err(usage(format!(
                 "node.peer_address {} is a loopback address, but the cluster is at {issuer}; omit the setting or use \
                  {ip}",
                 settings.node.peer_address
@@ -142,7 +143,7 @@ impl Setup {
         Ok(())
     }
 
-    fn save(&mut self, unsaved: UnsavedSettings) -> Result<(), Failure> {
+    fn save(&mut self, unsaved: UnsavedSettings) -> Result<()> {
         let given = read(&self.sources)?;
         unsaved.save(&given)?;
         self.sources.fallback_file = saved_settings(&given.node.data_dir)?;
@@ -150,14 +151,14 @@ impl Setup {
     }
 }
 
-fn read(sources: &Sources) -> Result<Settings, Failure> {
+fn read(sources: &Sources) -> Result<Settings> {
     sources.read().map_err(|error| invalid_settings(&error))
 }
 
-fn saved_settings(directory: &Path) -> Result<Option<(PathBuf, String)>, Failure> {
-    load_joined_settings(directory).map_err(|error| Failure::new(error.to_string()))
+fn saved_settings(directory: &Path) -> Result<Option<(PathBuf, String)>> {
+    load_joined_settings(directory).map_err(|error| anyhow!("{error}"))
 }
 
-fn invalid_settings(error: &SettingsError) -> Failure {
-    Failure::usage(format!("invalid settings:\n{error}"))
+fn invalid_settings(error: &SettingsError) -> anyhow::Error {
+    usage(format!("invalid settings:\n{error}"))
 }

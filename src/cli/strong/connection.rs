@@ -1,9 +1,10 @@
 //! The connection options of commands that must outlast the failure of a node.
 
-use crate::cli::process::exit::Failure;
+use crate::cli::process::exit::usage;
 use crate::cli::remote::DEFAULT_URL;
 use crate::cli::remote::login::LoginArgs;
-use crate::client::{ClientError, Cluster};
+use crate::client::Cluster;
+use anyhow::Result;
 
 #[derive(clap::Args)]
 pub(crate) struct ConnectionArgs {
@@ -15,9 +16,8 @@ pub(crate) struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
-    pub(crate) async fn connect(&self) -> Result<Cluster, Failure> {
-        let invalid = |error: ClientError| Failure::usage(error.to_string());
-        let security = self.login.client([self.url.as_str()]).map_err(invalid)?.security().clone();
-        Cluster::connect_with_security([self.url.as_str()], security).await.map_err(invalid)
+    pub(crate) async fn connect(&self) -> Result<Cluster> {
+        let security = self.login.client([self.url.as_str()]).map_err(usage)?.security().clone();
+        Cluster::connect_with_security([self.url.as_str()], security).await.map_err(usage)
     }
 }

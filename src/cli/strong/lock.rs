@@ -2,10 +2,10 @@
 
 use super::connection::ConnectionArgs;
 use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::Failure;
 use crate::cli::process::shutdown::Signals;
 use crate::client::Lock;
 use crate::runtime::settings::parse_duration;
+use anyhow::{Result, anyhow, bail};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -46,27 +46,26 @@ pub(crate) struct LockCommand {
 
 impl LockCommand {
     /// Returns the exit status of the command.
-    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
+    pub(crate) fn run(self) -> Result<ExitCode> {
         block_on(self.hold()).map_err(|error| cannot_start(&error))?
     }
 
-    async fn hold(&self) -> Result<ExitCode, Failure> {
-        let mut signals =
-            Signals::new().map_err(|error| Failure::new(format!("cannot install signal handlers: {error}")))?;
+    async fn hold(&self) -> Result<ExitCode> {
+        let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let cluster = self.connection.connect().await?;
         let lock = tokio::select! {
             lock = Lock::acquire(&cluster, self.key.as_bytes(), self.ttl) => lock,
-            () = signals.next() => return Err(Failure::new("interrupted while waiting for the lock")),
+            () = signals.next() => bail!("interrupted while waiting for the lock"),
         };
-        let lock = lock.map_err(|error| Failure::new(format!("cannot acquire the lock: {error}")))?;
+        let lock = lock.map_err(|error| anyhow!("cannot acquire the lock: {error}"))?;
         let result = self.supervise(&lock, &mut signals).await;
-        let result = result.map_err(|error| Failure::new(format!("cannot run the command: {error}")));
+        let result = result.map_err(|error| anyhow!("cannot run the command: {error}"));
         if !matches!(result, Ok(None))
             && let Err(error) = lock.release().await
         {
             eprintln!("dunlin: cannot release the lock, so it will expire: {error}");
         }
-        result?.ok_or_else(|| Failure::new("the lock was lost, so the command was terminated"))
+        result?.ok_or_else(|| anyhow!("the lock was lost, so the command was terminated"))
     }
 
     /// Runs the command to its end. Returns `None` if the lock was lost.
@@ -108,8 +107,8 @@ impl LockCommand {
     }
 }
 
-fn ttl(text: &str) -> Result<Duration, String> {
+fn ttl(text: &str) -> Result<Duration> {
     let ttl = text.parse().map(Duration::from_secs).ok().or_else(|| parse_duration(text));
     ttl.filter(|ttl| (MIN_TTL..=MAX_TTL).contains(ttl))
-        .ok_or_else(|| "expected a duration from 1s to 1d, such as 10s".into())
+        .ok_or_else(|| anyhow!("expected a duration from 1s to 1d, such as 10s"))
 }

@@ -3,9 +3,9 @@
 use super::connection::ConnectionArgs;
 use super::session::Session;
 use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::Failure;
 use crate::cli::process::shutdown::Signals;
 use crate::cli::process::stdout::print;
+use anyhow::{Result, anyhow};
 use liner::{BasicCompleter, Context, Prompt};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::ops::ControlFlow;
@@ -37,25 +37,25 @@ struct Input {
 }
 
 impl Shell {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<()> {
         block_on(self.run_session()).map_err(|error| cannot_start(&error))?
     }
 
-    async fn run_session(&self) -> Result<(), Failure> {
+    async fn run_session(&self) -> Result<()> {
         let mut session = Session::new(self.connection.connect().await?);
-        let no_handlers = |error| Failure::new(format!("cannot install signal handlers: {error}"));
+        let no_handlers = |error| anyhow!("cannot install signal handlers: {error}");
         let mut signals = Signals::new().map_err(no_handlers)?;
         let result = if io::stdin().is_terminal() {
             let mut hangup = signal(SignalKind::hangup()).map_err(no_handlers)?;
             tokio::select! {
                 result = prompt(&mut session) => result,
-                () = signals.next() => Err(Failure::new("interrupted")),
-                _ = hangup.recv() => Err(Failure::new("the terminal was closed")),
+                () = signals.next() => Err(anyhow!("interrupted")),
+                _ = hangup.recv() => Err(anyhow!("the terminal was closed")),
             }
         } else {
             tokio::select! {
                 result = script(&mut session) => result,
-                () = signals.next() => Err(Failure::new("interrupted")),
+                () = signals.next() => Err(anyhow!("interrupted")),
             }
         };
         if session.abort().await {
@@ -79,12 +79,12 @@ impl Input {
     }
 
     /// Returns the next line, or `None` at the end of the input.
-    async fn line(&self, prompt: String) -> Result<Option<String>, Failure> {
+    async fn line(&self, prompt: String) -> Result<Option<String>> {
         let (sender, line) = oneshot::channel();
         // If the thread has exited, the sender is dropped, and waiting for the line fails.
         let _ = self.prompts.send((prompt, sender));
         let line = line.await.map_err(io::Error::other).and_then(|line| line);
-        line.map_err(|error| Failure::new(format!("cannot read the input: {error}")))
+        line.map_err(|error| anyhow!("cannot read the input: {error}"))
     }
 }
 
@@ -100,7 +100,7 @@ fn editor() -> impl FnMut(String) -> Line {
     }
 }
 
-async fn prompt(session: &mut Session) -> Result<(), Failure> {
+async fn prompt(session: &mut Session) -> Result<()> {
     let input = Input::start(editor);
     eprintln!("Type `help` for the commands.");
     loop {
@@ -115,27 +115,23 @@ async fn prompt(session: &mut Session) -> Result<(), Failure> {
 }
 
 /// Stops at the first failure, because the commands after it could commit half of a transaction.
-async fn script(session: &mut Session) -> Result<(), Failure> {
+async fn script(session: &mut Session) -> Result<()> {
     let input = Input::start(|| |_| io::stdin().lines().next().transpose());
     for number in 1_u64.. {
         let Some(line) = input.line(String::new()).await? else { break };
-        let at_line = |failure| Failure::new(format!("line {number}: {failure}"));
+        let at_line = |failure| anyhow!("line {number}: {failure}");
         if execute(session, &line).await.map_err(at_line)?.is_break() {
             return Ok(());
         }
     }
-    if session.depth() > 0 {
-        Err(Failure::new("the script ended without `commit`, `rollback` or `exit`"))
-    } else {
-        Ok(())
-    }
+    if session.depth() > 0 { Err(anyhow!("the script ended without `commit`, `rollback` or `exit`")) } else { Ok(()) }
 }
 
-async fn execute(session: &mut Session, line: &str) -> Result<ControlFlow<()>, Failure> {
-    let words = shlex::split(line).ok_or_else(|| Failure::new("the line has an unclosed quote"))?;
+async fn execute(session: &mut Session, line: &str) -> Result<ControlFlow<()>> {
+    let words = shlex::split(line).ok_or_else(|| anyhow!("the line has an unclosed quote"))?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     if matches!(words.as_slice(), ["exit" | "quit"]) {
         return Ok(ControlFlow::Break(()));
     }
-    print(&session.execute(&words).await.map_err(|error| Failure::new(error.to_string()))?).map(ControlFlow::Continue)
+    print(&session.execute(&words).await?).map(ControlFlow::Continue)
 }

@@ -38,7 +38,8 @@ fn check_sharding(text: &str) {
             let sizes: BTreeSet<_> = groups.iter().map(|group| group.nodes.len()).collect();
             assert_eq!([names.len(), indexes.len(), sizes.len()], [groups.len(), groups.len(), 1], "{groups:?}");
         }
-        Err(problem) => {
+        Err(error) => {
+            let problem = error.to_string();
             assert!(problem.starts_with("node.toml:"), "{problem}");
             check_line_number(text, &problem);
         }
