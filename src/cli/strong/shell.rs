@@ -6,8 +6,11 @@ use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::shutdown::Signals;
 use crate::cli::process::stdout::print;
 use anyhow::{Result, anyhow};
-use liner::{BasicCompleter, Context, Prompt};
-use std::io::{self, ErrorKind, IsTerminal};
+use rustyline::completion::{Completer, extract_word};
+use rustyline::error::ReadlineError;
+use rustyline::history::DefaultHistory;
+use rustyline::{Config, Context, Editor, Helper};
+use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
 use std::sync::mpsc;
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,6 +18,9 @@ use tokio::sync::oneshot;
 
 /// The words that the Tab key completes.
 const COMMANDS: &[&str] = &["get", "put", "delete", "list", "find", "begin", "rollback", "commit", "help", "exit"];
+
+/// Number of lines that the history keeps.
+const MAX_HISTORY_LINES: usize = 1000;
 
 /// A line of input, or `None` at its end.
 type Line = io::Result<Option<String>>;
@@ -66,12 +72,11 @@ impl Shell {
 }
 
 impl Input {
-    /// Starts the thread, on which `new_reader` creates the function that turns a prompt into the next line.
-    fn start<R: FnMut(String) -> Line + 'static>(new_reader: fn() -> R) -> Input {
+    /// Starts the thread, on which `read` turns a prompt into the next line.
+    fn start(mut read: impl FnMut(String) -> Line + Send + 'static) -> Input {
         let (prompts, requests) = mpsc::channel();
         let input = Input { prompts };
         std::thread::spawn(move || {
-            let mut read = new_reader();
             // The receiver is gone only if the shell is exiting.
             requests.iter().for_each(|(prompt, line)| _ = line.send(read(prompt)));
         });
@@ -89,19 +94,40 @@ impl Input {
 }
 
 /// Returns a reader with line editing and history. Ctrl-C discards the line.
-fn editor() -> impl FnMut(String) -> Line {
-    let (mut editor, mut completer) = (Context::new(), BasicCompleter::new(COMMANDS.to_vec()));
-    move |prompt| match editor.read_line(Prompt::from(prompt), None, &mut completer) {
-        Ok(line) if line.trim().is_empty() => Ok(Some(line)),
-        Ok(line) => editor.history.push(line.as_str().into()).map(|()| Some(line)),
-        Err(error) if error.kind() == ErrorKind::Interrupted => Ok(Some(String::new())),
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
-        Err(error) => Err(error),
+fn editor() -> rustyline::Result<impl FnMut(String) -> Line> {
+    // With bracketed paste, several pasted lines would become one command.
+    let config = Config::builder().max_history_size(MAX_HISTORY_LINES)?.auto_add_history(true).bracketed_paste(false);
+    let mut editor = Editor::<CommandCompleter, DefaultHistory>::with_config(config.build())?;
+    editor.set_helper(Some(CommandCompleter));
+    Ok(move |prompt: String| match editor.readline(prompt.as_str()) {
+        Ok(line) => Ok(Some(line)),
+        Err(ReadlineError::Interrupted) => Ok(Some(String::new())),
+        Err(ReadlineError::Eof) => Ok(None),
+        Err(error) => Err(io::Error::other(error)),
+    })
+}
+
+/// Completes the word before the cursor to one of [`COMMANDS`].
+struct CommandCompleter;
+
+impl Completer for CommandCompleter {
+    type Candidate = &'static str;
+
+    fn complete(&self, line: &str, cursor: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<&'static str>)> {
+        let (start, word) = extract_word(line, cursor, None, char::is_whitespace);
+        Ok((start, COMMANDS.iter().copied().filter(|command| command.starts_with(word)).collect()))
     }
 }
 
+impl rustyline::hint::Hinter for CommandCompleter {
+    type Hint = String;
+}
+impl rustyline::highlight::Highlighter for CommandCompleter {}
+impl rustyline::validate::Validator for CommandCompleter {}
+impl Helper for CommandCompleter {}
+
 async fn prompt(session: &mut Session) -> Result<()> {
-    let input = Input::start(editor);
+    let input = Input::start(editor().map_err(|error| anyhow!("cannot read the input: {error}"))?);
     eprintln!("Type `help` for the commands.");
     loop {
         let prompt = if session.depth() == 0 { "dunlin> ".into() } else { format!("dunlin[{}]> ", session.depth()) };
@@ -116,7 +142,7 @@ async fn prompt(session: &mut Session) -> Result<()> {
 
 /// Stops at the first failure, because the commands after it could commit half of a transaction.
 async fn script(session: &mut Session) -> Result<()> {
-    let input = Input::start(|| |_| io::stdin().lines().next().transpose());
+    let input = Input::start(|_| io::stdin().lines().next().transpose());
     for number in 1_u64.. {
         let Some(line) = input.line(String::new()).await? else { break };
         let at_line = |failure| anyhow!("line {number}: {failure}");
