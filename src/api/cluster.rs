@@ -115,7 +115,7 @@ pub struct NodeReport {
     /// The number of layout versions that receive writes, which is above 1 during a layout change.
     pub live_layouts: usize,
     /// The partitions that the node is still bootstrapping.
-    pub partitions_filling: Vec<u32>,
+    pub partitions_bootstrapping: Vec<u32>,
     /// The share of the bootstrap that is done, from 0 to 99, or null if there is none.
     #[schema(required)]
     pub bootstrap_percent: Option<u64>,

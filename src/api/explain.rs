@@ -19,16 +19,12 @@ pub struct Call {
     /// Name of the called node.
     pub node: String,
     /// `state`, `copy` or `hint`.
-    #[serde(rename = "asked")]
     pub kind: &'static str,
     /// Microseconds from the start of the request to the call.
-    #[serde(rename = "asked_us")]
     pub sent_us: u64,
     /// Microseconds from the start of the request to the response, if there was one.
-    #[serde(rename = "answered_us")]
     pub responded_us: Option<u64>,
     /// `versions`, `same`, `stored` or `refused`, if there was a response.
-    #[serde(rename = "answer")]
     pub result: Option<&'static str>,
     /// Names of the nodes that a hint is for.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -88,7 +88,7 @@ pub struct LayoutReport {
     /// The layout versions that receive writes.
     pub live: Vec<u64>,
     /// The layout version used for reads.
-    pub reading: u64,
+    pub read_version: u64,
     /// The newest version that every node has acknowledged.
     pub settled: u64,
     /// Whether data transfers are running or paused.
@@ -172,8 +172,11 @@ impl PartialSchema for Plan {
             ("zones", list(Type::Object, "The effect on one zone").into()),
             ("links", list(Type::Object, "The transfers between a pair of nodes").into()),
             ("risk", field(Type::Object, "The partitions that may lose data with the nodes declared dead").into()),
-            ("waits_for", list(Type::String, "An unreachable node that must return or be declared dead").into()),
-            ("stopped", field(Type::Object, "The partitions that are unavailable without a further failure").into()),
+            ("blocked_by", list(Type::String, "An unreachable node that must return or be declared dead").into()),
+            (
+                "unavailable",
+                field(Type::Object, "The partitions that are unavailable without a further failure").into(),
+            ),
         ];
         let plan = field(Type::Object, "The effect of applying the staged layout changes.");
         fields.into_iter().fold(plan, |plan, (name, schema)| plan.property(name, schema).required(name)).into()

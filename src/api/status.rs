@@ -27,7 +27,7 @@ pub struct ClusterStatus {
     /// The hints stored on this node, per target node.
     pub hints: Vec<HintStatus>,
     /// The partitions that this node is still bootstrapping (complete-replica rule).
-    pub partitions_filling: Vec<u32>,
+    pub partitions_bootstrapping: Vec<u32>,
     /// The progress of bootstrapping those partitions, or null if there are none.
     #[schema(required)]
     pub bootstrap: Option<BootstrapStatus>,
@@ -221,7 +221,7 @@ pub struct PartitionStatus {
     /// Whether this replica counts towards R (complete-replica rule).
     pub complete: bool,
     /// The number of keys with a residual context, which covers writes that the clock does not.
-    pub leftovers: usize,
+    pub residual_contexts: usize,
     /// The number of ranges of writes missing from the clock.
     pub gaps: usize,
     /// The number of pending writes, locks and transaction records of strong keys. It is 0 in an idle partition.

@@ -60,7 +60,7 @@ def test_metrics_are_openmetrics(node: Node) -> None:
 
 def test_cluster_lists_the_members(node: Node) -> None:
     cluster = node.request("GET", "/cluster").json()
-    assert {"node", "members", "layout_version", "replicas", "hints", "partitions_filling"} <= cluster.keys()
+    assert {"node", "members", "layout_version", "replicas", "hints", "partitions_bootstrapping"} <= cluster.keys()
     for member in cluster["members"]:
         wanted = {"name", "id", "state", "incarnation", "addresses", "zone", "capacity", "version"}
         assert wanted <= member.keys()

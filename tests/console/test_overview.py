@@ -50,7 +50,7 @@ def test_charts_show_the_requests_of_other_nodes(admin: Console, cluster: Cluste
 
 
 def test_health_sentence_names_the_failure_that_the_cluster_survives(console: Console) -> None:
-    def sentence(rows: list[str], zones: str = "", down: str = "", filling: str = "") -> str:
+    def sentence(rows: list[str], zones: str = "", down: str = "", bootstrapping: str = "") -> str:
         """Nodes and zones are single letters, and each row has the primaries of one partition."""
         nodes = [
             {
@@ -58,7 +58,11 @@ def test_health_sentence_names_the_failure_that_the_cluster_survives(console: Co
                 "zone": zones[index : index + 1],
                 "state": "down" if name in down else "alive",
                 "partitions": 1,
-                "report": {"ready": True, "live_layouts": 1, "partitions_filling": [0] if name in filling else []},
+                "report": {
+                    "ready": True,
+                    "live_layouts": 1,
+                    "partitions_bootstrapping": [0] if name in bootstrapping else [],
+                },
             }
             for index, name in enumerate(sorted(set("".join(rows))))
         ]
@@ -74,7 +78,7 @@ def test_health_sentence_names_the_failure_that_the_cluster_survives(console: Co
     assert sentence(["abcde"]).endswith("the failure of any 2 nodes.")
     assert sentence(["abcde"], down="e").endswith("the failure of any one more node.")
     assert sentence(four, down="a").endswith("one more failure could leave 50% of the keys without a quorum.")
-    assert sentence(four, filling="a").endswith("one failure could leave 25% of the keys without a quorum.")
+    assert sentence(four, bootstrapping="a").endswith("one failure could leave 25% of the keys without a quorum.")
     assert sentence(four, down="ab") == "a and b are down, and 50% of the keys lack a quorum of replicas."
 
 

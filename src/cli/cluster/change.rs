@@ -234,7 +234,7 @@ fn layout_table(report: &LayoutReport) -> String {
         "layout {}; writes use layout {}, reads use layout {}{}\n\n{}\n{}{}{}",
         report.layout.version,
         live.join(" and "),
-        report.reading,
+        report.read_version,
         if report.transfers == TransferMode::Paused { "; transfers paused" } else { "" },
         columns(&rows),
         blocking_nodes(report),

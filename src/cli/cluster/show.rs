@@ -74,7 +74,7 @@ fn status_table(status: &ClusterStatus) -> String {
     for reason in &status.reasons {
         let _ = writeln!(out, "not ready: {reason}");
     }
-    let bootstrapping = status.partitions_filling.len();
+    let bootstrapping = status.partitions_bootstrapping.len();
     let _ = writeln!(out, "partitions bootstrapping on this node: {bootstrapping}");
     out.push_str(&bootstrap_progress(status));
     out.push_str(&transfers(status));
@@ -109,7 +109,7 @@ fn hint_backlog(hint: &HintStatus) -> String {
 /// Formats the transfer statistics of each source node. They are shown only during a bootstrap or after an error.
 fn transfers(status: &ClusterStatus) -> String {
     let mut out = String::new();
-    let bootstrapping = !status.partitions_filling.is_empty();
+    let bootstrapping = !status.partitions_bootstrapping.is_empty();
     for TransferStatus { owner, copies, objects, bytes, retries, last_error: error } in &status.transfers {
         if !bootstrapping && error.is_none() {
             continue;
@@ -159,7 +159,7 @@ mod tests {
         let id = "0000000000000001";
         let status = json!({
             "node": {"id": id, "name": "a"}, "layout_version": 1, "partitions": 8, "replicas": 3, "ready": false,
-            "reasons": ["1 of 3 nodes can be reached"], "partitions_filling": [1, 2],
+            "reasons": ["1 of 3 nodes can be reached"], "partitions_bootstrapping": [1, 2],
             "hints": [{"target": id, "name": "b", "count": 4, "bytes": 99, "drained_per_second": 2, "seconds_left": 2},
                       {"target": id, "name": "c", "count": 1, "bytes": 9, "drained_per_second": 0, "seconds_left": null}],
             "bootstrap": {"percent": 10, "keys_done": 90, "keys_total": 900, "keys_per_second": 3, "seconds_left": 270,

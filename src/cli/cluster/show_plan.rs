@@ -84,8 +84,8 @@ pub(super) fn plan_table(plan: &ChangePlan) -> String {
         let (nodes, wanted) = (counted(plan.copies.after, "node"), plan.replicas.after);
         let _ = writeln!(out, "WARNING: {nodes} cannot hold {wanted} replicas");
     }
-    if !plan.waits_for.is_empty() {
-        let nodes = plan.waits_for.join(", ");
+    if !plan.blocked_by.is_empty() {
+        let nodes = plan.blocked_by.join(", ");
         let _ =
             writeln!(out, "WARNING: unreachable: {nodes}; the change waits for every node that is not declared dead");
     }
@@ -123,14 +123,18 @@ fn node_rows(plan: &ChangePlan) -> String {
     let header = ["NODE", "ZONE", "CAPACITY", "PARTITIONS", "FAIR SHARE", "RECEIVES", "SENDS", "DROPS", ""];
     let mut rows = vec![header.map(String::from).to_vec()];
     for node in &plan.nodes {
-        let partitions = |held: Option<Ownership>| held.map_or_else(|| "-".into(), |held| held.partitions.to_string());
-        let share = |held: Option<Ownership>| held.map_or_else(|| "-".into(), |held| format!("{:.1}", held.share));
+        let partitions = |ownership: Option<Ownership>| {
+            ownership.map_or_else(|| "-".into(), |ownership| ownership.partitions.to_string())
+        };
+        let share = |ownership: Option<Ownership>| {
+            ownership.map_or_else(|| "-".into(), |ownership| format!("{:.1}", ownership.share))
+        };
         rows.push(vec![
             node.name.clone(),
             node.zone.clone(),
             node.capacity.to_string(),
-            format!("{} -> {}", partitions(node.held.before), partitions(node.held.after)),
-            format!("{} -> {}", share(node.held.before), share(node.held.after)),
+            format!("{} -> {}", partitions(node.ownership.before), partitions(node.ownership.after)),
+            format!("{} -> {}", share(node.ownership.before), share(node.ownership.after)),
             with_size(node.receives, node.bytes_in),
             with_size(node.sends, node.bytes_out),
             node.drops.to_string(),
@@ -141,7 +145,7 @@ fn node_rows(plan: &ChangePlan) -> String {
 }
 
 fn node_change(node: &NodePlan) -> &'static str {
-    match (node.held.before, node.held.after) {
+    match (node.ownership.before, node.ownership.after) {
         (None, Some(_)) => "joins",
         (Some(_), None) if node.dead => "leaves, declared dead",
         (Some(_), None) => "leaves",
@@ -153,7 +157,7 @@ fn zone_rows(plan: &ChangePlan) -> String {
     let mut rows = vec![["ZONE", "NODES", "REPLICAS", "MAX PER PARTITION"].map(String::from).to_vec()];
     for zone in &plan.zones {
         let name = if zone.name.is_empty() { "(none)".into() } else { zone.name.clone() };
-        rows.push(vec![name, arrow(zone.nodes), arrow(zone.copies), arrow(zone.most)]);
+        rows.push(vec![name, arrow(zone.nodes), arrow(zone.copies), arrow(zone.max_copies_per_partition)]);
     }
     columns(&rows)
 }
@@ -176,10 +180,10 @@ fn losses(plan: &ChangePlan) -> String {
     // The failure of the only zone is the failure of the cluster.
     let zones = plan.zones.iter().filter(|_| plan.zones.len() > 1).map(|zone| (in_zone(&zone.name), &zone.loss));
     let (harmless, harmful): (Vec<_>, Vec<_>) = nodes.chain(zones).partition(|(_, loss)| loss.is_harmless());
-    let anyway = if plan.stopped.is_harmless() {
+    let anyway = if plan.unavailable.is_harmless() {
         String::new()
     } else {
-        let FailureImpact { before, during, after } = &plan.stopped;
+        let FailureImpact { before, during, after } = &plan.unavailable;
         let (before, during, after) = (harm(before), harm(during), harm(after));
         format!(
             "partitions affected without a further failure: now {before}; during the change {during}; after it \

@@ -114,7 +114,7 @@ impl LayoutService {
         LayoutReport {
             layout: Layout::clone(layouts.newest()),
             live: layouts.versions.iter().map(|layout| layout.version).collect(),
-            reading: layouts.reading().version,
+            read_version: layouts.reading().version,
             settled: layouts.settled,
             transfers: layouts.transfers,
             nodes: trackers.map(|(node, tracker)| progress(&members, *node, tracker)).collect(),

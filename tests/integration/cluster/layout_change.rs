@@ -34,7 +34,7 @@ fn wait_for_layout(version: u64, nodes: &[&Node]) {
     for node in nodes {
         wait_for(&format!("the transition to layout {version} to finish"), || {
             let report = node.get_json("/admin/layout");
-            let finished = report["live"] == serde_json::json!([version]) && report["reading"] == version;
+            let finished = report["live"] == serde_json::json!([version]) && report["read_version"] == version;
             finished.then_some(())
         });
     }
@@ -90,7 +90,7 @@ fn objects_transferred(node: &Node) -> usize {
 
 /// Returns the partitions that the node is still bootstrapping.
 fn bootstrapping(node: &Node) -> BTreeSet<u64> {
-    serde_json::from_value(node.get_json("/cluster")["partitions_filling"].clone()).unwrap()
+    serde_json::from_value(node.get_json("/cluster")["partitions_bootstrapping"].clone()).unwrap()
 }
 
 /// Writes every record with `w=all`.

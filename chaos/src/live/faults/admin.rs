@@ -183,12 +183,12 @@ async fn poll_layouts(probe: &Probe, nodes: usize, version: u64) -> Result<(), S
         let mut behind = Vec::new();
         for node in 0..nodes {
             match probe.layouts(node).await {
-                Ok(layouts) if layouts.live == [version] && layouts.reading == version => {}
+                Ok(layouts) if layouts.live == [version] && layouts.read_version == version => {}
                 Ok(layouts) => behind.push(format!(
                     "node{} writes to layouts {:?} and reads from {}",
                     node + 1,
                     layouts.live,
-                    layouts.reading
+                    layouts.read_version
                 )),
                 Err(error) => behind.push(format!("node{}: {error}", node + 1)),
             }

@@ -65,10 +65,10 @@ pub struct ChangePlan {
     pub risk: DataAtRisk,
     /// The names of unreachable nodes that are not declared dead. No data moves until they return.
     #[serde(default)]
-    pub waits_for: Vec<String>,
+    pub blocked_by: Vec<String>,
     /// The partitions that are unavailable even without a further failure.
     #[serde(default)]
-    pub stopped: FailureImpact,
+    pub unavailable: FailureImpact,
 }
 
 /// The effect of a change on one node.
@@ -86,7 +86,7 @@ pub struct NodePlan {
     /// Whether the change declares the node dead.
     pub dead: bool,
     /// The node's partitions, or `None` for a layout that does not contain it.
-    pub held: BeforeAfter<Option<Ownership>>,
+    pub ownership: BeforeAfter<Option<Ownership>>,
     /// The number of copies that it receives.
     pub receives: usize,
     /// The number of copies that it drops after the change.
@@ -120,7 +120,7 @@ pub struct ZonePlan {
     /// The number of partition copies in the zone.
     pub copies: BeforeAfter<usize>,
     /// The maximum number of copies of one partition in the zone.
-    pub most: BeforeAfter<usize>,
+    pub max_copies_per_partition: BeforeAfter<usize>,
     /// The impact of the zone's failure.
     pub loss: FailureImpact,
 }
@@ -170,15 +170,15 @@ impl ChangePlan {
             zones: zone_plans(&transition, &failures),
             links: Vec::new(),
             risk: DataAtRisk::of(&transition),
-            waits_for: Vec::new(),
-            stopped: failures.baseline,
+            blocked_by: Vec::new(),
+            unavailable: failures.baseline,
         };
         plan.count_moves(&transition, estimates);
         let busiest = plan.nodes.iter().flat_map(|node| [node.bytes_in, node.bytes_out]).flatten().max();
         plan.seconds = busiest.zip(estimates.rate).map(|(bytes, pace)| bytes.div_ceil(pace.max(1)));
         plan.nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let waited_for = plan.nodes.iter().filter(|node| !node.dead && estimates.down.contains(&node.id));
-        plan.waits_for = waited_for.map(|node| node.name.clone()).collect();
+        plan.blocked_by = waited_for.map(|node| node.name.clone()).collect();
         plan
     }
 
@@ -261,7 +261,7 @@ fn node_plans(transition: &Transition<'_>, failures: &FailureAnalysis, estimates
         zone: node.zone.clone(),
         capacity: node.capacity,
         dead: to.dead.contains(&id),
-        held: BeforeAfter { before: before.get(&id).copied(), after: after.get(&id).copied() },
+        ownership: BeforeAfter { before: before.get(&id).copied(), after: after.get(&id).copied() },
         receives: 0,
         drops: 0,
         sends: 0,
@@ -299,7 +299,10 @@ fn zone_plans(transition: &Transition<'_>, failures: &FailureAnalysis) -> Vec<Zo
             name: name.to_owned(),
             nodes: BeforeAfter { before: before.nodes, after: after.nodes },
             copies: BeforeAfter { before: before.copies, after: after.copies },
-            most: BeforeAfter { before: before.most, after: after.most },
+            max_copies_per_partition: BeforeAfter {
+                before: before.max_copies_per_partition,
+                after: after.max_copies_per_partition,
+            },
             loss: failures.zones.get(name).cloned().unwrap_or_default(),
         }
     };
@@ -311,7 +314,7 @@ fn zone_plans(transition: &Transition<'_>, failures: &FailureAnalysis) -> Vec<Zo
 struct ZoneCount {
     nodes: usize,
     copies: usize,
-    most: usize,
+    max_copies_per_partition: usize,
 }
 
 fn zones_of(layout: &Layout) -> BTreeMap<&str, ZoneCount> {
@@ -321,7 +324,7 @@ fn zones_of(layout: &Layout) -> BTreeMap<&str, ZoneCount> {
         for (zone, held) in copies_by_zone(layout, partition) {
             let count = zones.entry(zone).or_default();
             count.copies += held;
-            count.most = count.most.max(held);
+            count.max_copies_per_partition = count.max_copies_per_partition.max(held);
         }
     }
     zones
@@ -370,7 +373,10 @@ mod tests {
         assert_eq!((plan.moves, plan.bytes, plan.seconds), (48, Some(4_800), Some(480)));
         let newcomer = plan.nodes.iter().find(|node| node.id == all[3].id).unwrap();
         assert_eq!((newcomer.receives, newcomer.bytes_in, newcomer.drops), (48, Some(4_800), 0));
-        assert_eq!(newcomer.held, BeforeAfter { before: None, after: Some(Ownership { partitions: 48, share: 48.0 }) });
+        assert_eq!(
+            newcomer.ownership,
+            BeforeAfter { before: None, after: Some(Ownership { partitions: 48, share: 48.0 }) }
+        );
         assert!(plan.nodes.iter().filter(|node| node.id != all[3].id).all(|node| node.drops == 16 && node.sends == 16));
         let link = |from: usize| TransferLink { from: all[from].id, to: all[3].id, partitions: 16, bytes: Some(1_600) };
         assert_eq!(plan.links, [link(0), link(1), link(2)]);
@@ -446,7 +452,10 @@ mod tests {
             (third.nodes, third.copies),
             (BeforeAfter { before: 0, after: 1 }, BeforeAfter { before: 0, after: 64 })
         );
-        assert_eq!((plan.zones[0].most, plan.zones[0].copies.after), (BeforeAfter { before: 2, after: 1 }, 64));
+        assert_eq!(
+            (plan.zones[0].max_copies_per_partition, plan.zones[0].copies.after),
+            (BeforeAfter { before: 2, after: 1 }, 64)
+        );
         // One zone held two copies of some partitions, so its failure blocks them until the change finishes.
         assert!(plan.zones[0].loss.during.reads > 0 && plan.zones[0].loss.after.reads == 0);
     }

@@ -408,7 +408,7 @@ impl Metrics {
             let count = status.members.iter().filter(|member| member.state == state).count();
             self.members.get_or_create(&StateLabel { state: state.name() }).set(gauge(count as u64));
         }
-        self.partitions_bootstrapping.set(gauge(status.partitions_filling.len() as u64));
+        self.partitions_bootstrapping.set(gauge(status.partitions_bootstrapping.len() as u64));
         self.transfers.observe(status);
         self.holdings.observe(status);
         self.clocks.observe(status);
@@ -476,7 +476,7 @@ mod tests {
         metrics.observe_lag("shard", Duration::from_millis(2));
         metrics.flushed(7, Duration::from_millis(2));
         metrics.observe_peers(&TransportCounters { dropped_full: 5, ..TransportCounters::default() });
-        let held = PartitionStatus { keys: 3, bytes: 30, leftovers: 1, gaps: 2, ..PartitionStatus::default() };
+        let held = PartitionStatus { keys: 3, bytes: 30, residual_contexts: 1, gaps: 2, ..PartitionStatus::default() };
         let holdings = Arc::new(vec![held.clone(), held]);
         metrics.observe_cache_resize(0, 10);
         metrics.observe_cache_resize(10, 7);

@@ -23,8 +23,8 @@ impl PartitionMetrics {
         registry.register("record_bytes", "Size of the live records in those partitions", self.record_bytes.clone());
         let internal = "Chunks of large values and records of uploads in those partitions";
         registry.register("internal_objects", internal, self.internal_objects.clone());
-        let leftovers = "Keys whose causal context includes writes that the partition clock does not";
-        registry.register("residual_contexts", leftovers, self.residual_contexts.clone());
+        let residual_contexts = "Keys whose causal context includes writes that the partition clock does not";
+        registry.register("residual_contexts", residual_contexts, self.residual_contexts.clone());
         let gaps = "Ranges of writes missing from the partition clocks, which anti-entropy will fetch";
         registry.register("clock_gaps", gaps, self.clock_gaps.clone());
         let votes = "Partitions of this node in which it does not vote on strong keys";
@@ -38,7 +38,7 @@ impl PartitionMetrics {
         self.keys.set(sum(|held| held.keys as u64));
         self.internal_objects.set(sum(|held| held.internal_keys as u64));
         self.record_bytes.set(sum(|held| held.bytes));
-        self.residual_contexts.set(sum(|held| held.leftovers as u64));
+        self.residual_contexts.set(sum(|held| held.residual_contexts as u64));
         self.clock_gaps.set(sum(|held| held.gaps as u64));
         self.register_entries.set(sum(|held| held.register_entries as u64));
         self.missing_votes.set(gauge(status.missing_votes as u64));

@@ -22,7 +22,7 @@ pub(crate) fn node_report(status: &ClusterStatus, metrics: &Metrics, uptime: Dur
         free_bytes: free_memory.unwrap_or_else(|| metrics.disk_free_bytes.get().unsigned_abs()),
         hints: hints.collect(),
         live_layouts: status.live_layouts,
-        partitions_filling: status.partitions_filling.clone(),
+        partitions_bootstrapping: status.partitions_bootstrapping.clone(),
         bootstrap_percent: status.bootstrap.map(|bootstrap| bootstrap.percent),
         missing_votes: status.missing_votes,
         requests: request_counts(metrics),

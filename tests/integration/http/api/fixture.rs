@@ -107,7 +107,7 @@ pub(crate) fn status() -> ClusterStatus {
         partitions: 4,
         replicas: 3,
         hints: vec![HintStatus::new(NodeId(3), 5, 500)],
-        partitions_filling: vec![2],
+        partitions_bootstrapping: vec![2],
         bootstrap: Some(BootstrapStatus { percent: 40, keys_total: 9, seconds_left: Some(12), ..Default::default() }),
         transfers: vec![TransferStatus { owner: "n2".into(), copies: 3, bytes: 70, ..TransferStatus::default() }],
         transfer_idle_seconds: 4,

@@ -107,7 +107,7 @@ fn status_endpoints_describe_the_node_and_cluster() {
         assert_eq!(cluster["node"], json!({"id": "0000000000000001", "name": "n1"}));
         assert_eq!(cluster["members"][1]["state"], json!("suspect"));
         assert_eq!(cluster["members"][1]["addresses"]["http"], json!("a:3"));
-        assert_eq!((&cluster["layout_version"], &cluster["partitions_filling"]), (&json!(7), &json!([2])));
+        assert_eq!((&cluster["layout_version"], &cluster["partitions_bootstrapping"]), (&json!(7), &json!([2])));
         assert_eq!(
             cluster["hints"],
             json!([{"target": "0000000000000003", "name": "0000000000000003", "count": 5, "bytes": 500,

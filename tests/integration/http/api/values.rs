@@ -285,9 +285,9 @@ fn explain_header_is_sent_only_on_request() {
             serde_json::from_str(response.header("dunlin-explain").unwrap()).unwrap();
         assert_eq!((&explanation_json["coordinator"], &explanation_json["took_us"]), (&json!("n2"), &json!(99)));
         let replicas = json!([
-            {"node": "n1", "asked": "state", "asked_us": 5, "answered_us": 90, "answer": "versions", "versions": ["0000000000000001-2"]},
-            {"node": "n2", "asked": "copy", "asked_us": 5, "answered_us": 90, "answer": "stored"},
-            {"node": "n4", "asked": "hint", "hint_for": ["n3"], "asked_us": 5, "answered_us": null, "answer": null},
+            {"node": "n1", "kind": "state", "sent_us": 5, "responded_us": 90, "result": "versions", "versions": ["0000000000000001-2"]},
+            {"node": "n2", "kind": "copy", "sent_us": 5, "responded_us": 90, "result": "stored"},
+            {"node": "n4", "kind": "hint", "hint_for": ["n3"], "sent_us": 5, "responded_us": null, "result": null},
         ]);
         assert_eq!(explanation_json["replicas"], replicas);
         assert_eq!(api.get("/kv/k?explain=0").await.header("dunlin-explain"), None);

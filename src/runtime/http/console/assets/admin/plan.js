@@ -84,12 +84,12 @@ function Plan({ plan }) {
     'Partition copies to transfer': withSize(plan.moves, plan.bytes),
     'Estimated time': plan.moves && plan.seconds !== null ? roughly(plan.seconds * 1000) : null,
   };
-  const held = (ownership) => number(ownership?.partitions ?? 0);
+  const count = (ownership) => number(ownership?.partitions ?? 0);
   const columns = {
     Node: ({ name }) => html`<b>${name}</b>`,
     Zone: ({ zone }) => zone || null,
     Weight: ({ capacity }) => capacity,
-    Partitions: ({ held: { before, after } }) => arrow({ before: held(before), after: held(after) }),
+    Partitions: ({ ownership: { before, after } }) => arrow({ before: count(before), after: count(after) }),
     Receives: (node) => withSize(node.receives, node.bytes_in),
     Sends: (node) => withSize(node.sends, node.bytes_out),
     Drops: (node) => number(node.drops),
@@ -100,7 +100,7 @@ function Plan({ plan }) {
       numeric=${Object.keys(columns).slice(2)} />`;
 }
 
-function Risks({ plan: { risk, waits_for, copies, replicas, stopped, nodes } }) {
+function Risks({ plan: { risk, blocked_by, copies, replicas, unavailable, nodes } }) {
   const harms = (impact) => impact && impact.reads + impact.writes + impact.copies > 0;
   const critical = (phase) =>
     nodes
@@ -117,11 +117,11 @@ function Risks({ plan: { risk, waits_for, copies, replicas, stopped, nodes } }) 
       'danger',
       `Recent writes in ${counted(risk.below_quorum.length, 'partition')} may be lost.`,
     ],
-    (harms(stopped.during) || harms(stopped.after)) && [
+    (harms(unavailable.during) || harms(unavailable.after)) && [
       'danger',
       'Some partitions will lack a quorum, even if no further node fails.',
     ],
-    waits_for.length && ['warning', `The change will wait for ${listed(waits_for)} to return or be declared dead.`],
+    blocked_by.length && ['warning', `The change will wait for ${listed(blocked_by)} to return or be declared dead.`],
     copies.after < replicas.after && [
       'warning',
       `${counted(copies.after, 'node')} cannot hold ${replicas.after} replicas.`,

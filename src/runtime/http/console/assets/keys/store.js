@@ -143,8 +143,8 @@ export async function readReplicas({ key, isStrong }) {
   const path = pathOf(key, { r: up, sloppy: 'false', explain: 1 });
   const response = await request('HEAD', path, { accept: [404, 409, 503, 504] });
   const { coordinator, replicas = [] } = JSON.parse(response.headers.get('Dunlin-Explain')) ?? {};
-  const callTo = (name) => replicas.find((call) => call.node === name && call.asked === 'state');
-  const versionsOf = (name) => callTo(callTo(name)?.answer === 'same' ? coordinator : name)?.versions;
+  const callTo = (name) => replicas.find((call) => call.node === name && call.kind === 'state');
+  const versionsOf = (name) => callTo(callTo(name)?.result === 'same' ? coordinator : name)?.versions;
   return { ...placement, primaries: placement.primaries.map((node) => ({ ...node, versions: versionsOf(node.name) })) };
 }
 

@@ -32,9 +32,11 @@ export function assess({ nodes, ring }) {
 /** `spare` is the number of further nodes that may fail, whichever they are. */
 function tolerance(owners, ring) {
   const majority = Math.floor(ring.replicas / 2) + 1;
-  const usable = new Map(owners.filter(isUp).map((node) => [node.name, { zone: node.zone, filling: fillingOf(node) }]));
+  const usable = new Map(
+    owners.filter(isUp).map((node) => [node.name, { zone: node.zone, bootstrapping: bootstrappingOf(node) }]),
+  );
   const rows = ring.partitions.map(({ partition, primaries }) =>
-    primaries.map((name) => usable.get(name)).filter((replica) => replica && !replica.filling.has(partition)),
+    primaries.map((name) => usable.get(name)).filter((replica) => replica && !replica.bootstrapping.has(partition)),
   );
   const spare = rows.reduce((least, row) => Math.min(least, row.length), ring.replicas) - majority;
   const keysIn = (partitions) =>
@@ -59,7 +61,7 @@ function tolerance(owners, ring) {
 }
 
 /** During a layout change, the previous owners still serve the partitions that a node is copying. */
-const fillingOf = ({ report }) => new Set(report?.live_layouts === 1 ? report.partitions_filling : []);
+const bootstrappingOf = ({ report }) => new Set(report?.live_layouts === 1 ? report.partitions_bootstrapping : []);
 
 function notesOn({ name, state, report }) {
   if (state === 'suspect') return [`${name} has missed probes of the failure detector.`];

@@ -45,7 +45,7 @@ function Totals({ nodes, ring, history }) {
   const total = (field) => sum(reporting.map(({ report }) => report[field]));
   // Each key is counted once per replica, and the nodes that did not report are extrapolated.
   const copies =
-    sum(reporting.map((node) => node.partitions - node.report.partitions_filling.length)) / ring.partitions.length;
+    sum(reporting.map((node) => node.partitions - node.report.partitions_bootstrapping.length)) / ring.partitions.length;
   const rate = history.at(-1).total;
   const items = {
     'Nodes up': `${owners.filter(isUp).length} of ${owners.length}`,
