@@ -109,10 +109,10 @@ mod tests {
 
     #[test]
     fn role_includes_lower_roles() {
-        for (number, held) in Role::GRANTABLE.into_iter().enumerate() {
-            let grant = Grant { role: held, prefix: KeyPrefix::default() };
-            for (other, asked) in Role::GRANTABLE.into_iter().enumerate() {
-                assert_eq!(grant.allows(asked, b"k"), other <= number, "{held:?} {asked:?}");
+        for (number, granted) in Role::GRANTABLE.into_iter().enumerate() {
+            let grant = Grant { role: granted, prefix: KeyPrefix::default() };
+            for (other, required) in Role::GRANTABLE.into_iter().enumerate() {
+                assert_eq!(grant.allows(required, b"k"), other <= number, "{granted:?} {required:?}");
             }
         }
     }

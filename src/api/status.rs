@@ -50,7 +50,7 @@ pub struct ClusterStatus {
     pub rows: Arc<Vec<PartitionRow>>,
     /// The state of each partition for which this node is a primary.
     #[serde(skip)]
-    pub holdings: Arc<Vec<PartitionStatus>>,
+    pub local_partitions: Arc<Vec<PartitionStatus>>,
     /// The name of the node that owns each actor, as far as known from gossip.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,

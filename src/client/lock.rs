@@ -32,7 +32,7 @@ pub struct Lock {
     revision: u64,
     renewal: JoinHandle<()>,
     /// Closed when the renewal ends.
-    held: watch::Receiver<()>,
+    renewal_ended: watch::Receiver<()>,
 }
 
 /// The key of a lock, and the value that identifies this holder.
@@ -58,9 +58,9 @@ impl Lock {
             if current.status == StatusCode::NOT_FOUND || lease.is_held(&current) {
                 match lease.write(&current).await {
                     Ok((revision, lost_at)) if Instant::now() < lost_at => {
-                        let (holding, held) = watch::channel(());
-                        let renewal = tokio::spawn(lease.clone().renew(lost_at, holding));
-                        return Ok(Lock { lease, revision, renewal, held });
+                        let (renewing, renewal_ended) = watch::channel(());
+                        let renewal = tokio::spawn(lease.clone().renew(lost_at, renewing));
+                        return Ok(Lock { lease, revision, renewal, renewal_ended });
                     }
                     Err(RequestError::Refused(problem)) if !matches!(problem.status.as_u16(), 412 | 423) => {
                         return Err(RequestError::Refused(problem));
@@ -83,7 +83,7 @@ impl Lock {
     /// acquire the lock for another [`Lock::grace_period`].
     pub async fn lost(&self) {
         // No value is ever sent, so this returns when the sender is dropped.
-        let _ = self.held.clone().changed().await;
+        let _ = self.renewal_ended.clone().changed().await;
     }
 
     /// Returns the time between a failed renewal and the earliest expiry of the lock.
@@ -154,8 +154,8 @@ impl Lease {
         Ok((revision.ok_or_else(|| RequestError::OutcomeUnknown("the response has no revision".into()))?, lost_at))
     }
 
-    /// Renews the lock until it is lost, and then drops `_holding`.
-    async fn renew(self, mut lost_at: Instant, _holding: watch::Sender<()>) {
+    /// Renews the lock until it is lost, and then drops `_renewing`.
+    async fn renew(self, mut lost_at: Instant, _renewing: watch::Sender<()>) {
         while let Ok(Some(later)) = timeout_at(lost_at, self.renew_once()).await {
             lost_at = later;
         }

@@ -395,8 +395,8 @@ fn serve_exits_if_the_membership_port_is_in_use() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = &["--nodes", "a=127.0.0.1:7400", "--replicas", "1"];
     stderr_with_status(&init(directory.path(), nodes), 0);
-    let held = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let taken = held.local_addr().unwrap().to_string();
+    let occupied = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let taken = occupied.local_addr().unwrap().to_string();
     let config = directory.path().join("a/node.toml");
     let free = "127.0.0.1:0";
     let addresses = ["--node-peer-address", free, "--node-http-address", free, "--membership-address", &taken];

@@ -16,21 +16,21 @@ const GOLDEN: &str = "tests/golden/placement.txt";
 /// Tolerance for comparing exact shares with floating-point ones.
 const EPSILON: f64 = 1e-6;
 
-fn node(place: usize, zone: usize, capacity: u32) -> LayoutNode {
+fn node(position: usize, zone: usize, capacity: u32) -> LayoutNode {
     // An odd multiplier gives distinct, reproducible and well-spread ids.
-    let id = (place as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let id = (position as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     LayoutNode {
         id: NodeId(id),
-        name: format!("n{place:02}"),
+        name: format!("n{position:02}"),
         zone: format!("z{zone}"),
         capacity,
-        address: format!("n{place}:7400"),
-        membership_address: format!("n{place}:7401"),
+        address: format!("n{position}:7400"),
+        membership_address: format!("n{position}:7401"),
     }
 }
 
 fn equal_nodes(count: usize) -> Vec<LayoutNode> {
-    (0..count).map(|place| node(place, 0, 1)).collect()
+    (0..count).map(|position| node(position, 0, 1)).collect()
 }
 
 fn first(partitions: u32, replicas: usize, nodes: Vec<LayoutNode>) -> Layout {
@@ -43,7 +43,8 @@ fn load(layout: &Layout, id: NodeId) -> usize {
 
 /// Divides `total` by weight within bounds. Uses bisection, so that it is independent of the planner's algorithm.
 fn bounded_shares(total: f64, claims: &[(f64, f64, f64)]) -> Vec<f64> {
-    let at = |price: f64| claims.iter().map(move |&(weight, least, most)| (weight * price).clamp(least, most));
+    let at =
+        |price: f64| claims.iter().map(move |&(weight, minimum, maximum)| (weight * price).clamp(minimum, maximum));
     let (mut low, mut high) = (0.0, 1e12);
     for _ in 0..200 {
         let middle = (low + high) / 2.0;
@@ -57,8 +58,9 @@ fn zone_bounds(layout: &Layout) -> BTreeMap<&str, (usize, usize)> {
     let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
     layout.nodes.iter().for_each(|node| *sizes.entry(&node.zone).or_default() += 1);
     let copies = layout.copies();
-    let most = (1..).find(|&most| sizes.values().map(|&size| size.min(most)).sum::<usize>() >= copies).unwrap();
-    sizes.into_iter().map(|(zone, size)| (zone, (size.min(most - 1), size.min(most)))).collect()
+    let maximum =
+        (1..).find(|&maximum| sizes.values().map(|&size| size.min(maximum)).sum::<usize>() >= copies).unwrap();
+    sizes.into_iter().map(|(zone, size)| (zone, (size.min(maximum - 1), size.min(maximum)))).collect()
 }
 
 /// Returns each node's ideal share, dividing among zones first.
@@ -66,9 +68,9 @@ fn fair_shares(layout: &Layout) -> BTreeMap<NodeId, f64> {
     let partitions = f64::from(layout.partitioning.count());
     let bounds = zone_bounds(layout);
     let members = |zone: &str| layout.nodes.iter().filter(move |node| node.zone == zone).collect::<Vec<_>>();
-    let claim = |(&zone, &(least, most)): (&&str, &(usize, usize))| {
+    let claim = |(&zone, &(minimum, maximum)): (&&str, &(usize, usize))| {
         let weight: f64 = members(zone).iter().map(|node| f64::from(node.capacity)).sum();
-        (weight, least as f64 * partitions, most as f64 * partitions)
+        (weight, minimum as f64 * partitions, maximum as f64 * partitions)
     };
     let zone_shares =
         bounded_shares(partitions * layout.copies() as f64, &bounds.iter().map(claim).collect::<Vec<_>>());
@@ -87,14 +89,14 @@ fn assert_sound(layout: &Layout) {
         let primaries = layout.primaries(partition);
         assert_eq!(primaries.len(), layout.copies());
         assert_eq!(layout.fallbacks(partition).len(), (layout.nodes.len() - layout.copies()).min(MAX_FALLBACKS));
-        for (zone, &(least, most)) in &bounds {
-            let held = primaries.iter().filter(|&&id| layout.node(id).unwrap().zone == **zone).count();
-            assert!((least..=most).contains(&held), "{partition}: {held} copies in {zone}");
+        for (zone, &(minimum, maximum)) in &bounds {
+            let assigned = primaries.iter().filter(|&&id| layout.node(id).unwrap().zone == **zone).count();
+            assert!((minimum..=maximum).contains(&assigned), "{partition}: {assigned} copies in {zone}");
         }
     }
     for (id, share) in fair_shares(layout) {
-        let held = load(layout, id) as f64;
-        assert!((held - share).abs() < 1.0 + EPSILON, "{id} holds {held} partitions, but its share is {share}");
+        let assigned = load(layout, id) as f64;
+        assert!((assigned - share).abs() < 1.0 + EPSILON, "{id} holds {assigned} partitions, but its share is {share}");
     }
     assert_led_fairly(layout);
 }
@@ -103,8 +105,12 @@ fn assert_sound(layout: &Layout) {
 fn assert_led_fairly(layout: &Layout) {
     for node in &layout.nodes {
         let led = layout.partitioning.all().filter(|&partition| layout.primaries(partition)[0] == node.id).count();
-        let (held, copies) = (load(layout, node.id), layout.copies());
-        assert!((held / copies..=held.div_ceil(copies)).contains(&led), "{} leads {led} of {held}", node.id);
+        let (assigned, copies) = (load(layout, node.id), layout.copies());
+        assert!(
+            (assigned / copies..=assigned.div_ceil(copies)).contains(&led),
+            "{} leads {led} of {assigned}",
+            node.id
+        );
     }
 }
 
@@ -122,11 +128,11 @@ fn adding_a_node_moves_only_its_share() {
         let to = from.change(nodes, 3).unwrap();
         assert_sound(&from);
         assert_sound(&to);
-        let (moved, least) = (moves(&from, &to).len(), least_possible(&from, &to));
-        println!("{count} -> {} nodes: {moved} copies moved, lower bound {least}", count + 1);
+        let (moved, minimum) = (moves(&from, &to).len(), least_possible(&from, &to));
+        println!("{count} -> {} nodes: {moved} copies moved, lower bound {minimum}", count + 1);
         assert!(
-            moved as f64 <= 1.05 * least as f64,
-            "adding a node to {count}: {moved} copies moved, lower bound {least}"
+            moved as f64 <= 1.05 * minimum as f64,
+            "adding a node to {count}: {moved} copies moved, lower bound {minimum}"
         );
     }
 }
@@ -183,9 +189,9 @@ fn raising_a_capacity_moves_copies_only_to_that_node() {
     nodes[4].capacity = 2;
     let to = from.change(nodes.clone(), 3).unwrap();
     assert_sound(&to);
-    let (gained, least) = (moves(&from, &to), least_possible(&from, &to));
+    let (gained, minimum) = (moves(&from, &to), least_possible(&from, &to));
     let heavier = gained.iter().filter(|gain| gain.node == nodes[4].id).count();
-    assert_eq!((gained.len(), heavier), (least, least));
+    assert_eq!((gained.len(), heavier), (minimum, minimum));
 }
 
 #[test]
@@ -224,7 +230,7 @@ fn single_partition_can_be_planned() {
 
 #[test]
 fn node_order_does_not_affect_the_layout() {
-    let nodes: Vec<_> = (0..12).map(|place| node(place, place % 4, 1 + place as u32 % 3)).collect();
+    let nodes: Vec<_> = (0..12).map(|position| node(position, position % 4, 1 + position as u32 % 3)).collect();
     let reference = first(256, 3, nodes.clone());
     let mut shuffled = nodes;
     Random::from_seed(5).shuffle(&mut shuffled);
@@ -250,9 +256,9 @@ fn possible_rows(layout: &Layout) -> Vec<Vec<usize>> {
     let members = |set: u32| (0..layout.nodes.len()).filter(move |node| set >> node & 1 == 1);
     let spreads = |set: &u32| {
         members(*set).count() == layout.copies()
-            && bounds.iter().all(|(zone, (least, most))| {
-                let held = members(*set).filter(|&node| layout.nodes[node].zone == **zone).count();
-                (least..=most).contains(&&held)
+            && bounds.iter().all(|(zone, (minimum, maximum))| {
+                let assigned = members(*set).filter(|&node| layout.nodes[node].zone == **zone).count();
+                (minimum..=maximum).contains(&&assigned)
             })
     };
     (0..1u32 << layout.nodes.len()).filter(spreads).map(|set| members(set).collect()).collect()
@@ -261,7 +267,7 @@ fn possible_rows(layout: &Layout) -> Vec<Vec<usize>> {
 /// Returns the minimum number of transfers for every possible load vector, by dynamic programming over all tables.
 fn fewest_transfers(from: &Layout, to: &Layout) -> BTreeMap<Vec<usize>, usize> {
     let rows = possible_rows(to);
-    let most: Vec<usize> = fair_shares(to).values().map(|share| (share - EPSILON).ceil() as usize).collect();
+    let maximum: Vec<usize> = fair_shares(to).values().map(|share| (share - EPSILON).ceil() as usize).collect();
     let mut best = BTreeMap::from([(vec![0; to.nodes.len()], 0)]);
     for partition in to.partitioning.all() {
         let gained = |row: &[usize]| row.iter().filter(|&&n| !from.is_primary(partition, to.nodes[n].id)).count();
@@ -270,7 +276,7 @@ fn fewest_transfers(from: &Layout, to: &Layout) -> BTreeMap<Vec<usize>, usize> {
             for row in &rows {
                 let mut load = load.clone();
                 row.iter().for_each(|&node| load[node] += 1);
-                if load.iter().zip(&most).all(|(held, most)| held <= most) {
+                if load.iter().zip(&maximum).all(|(assigned, maximum)| assigned <= maximum) {
                     let known = next.entry(load).or_insert(usize::MAX);
                     *known = (*known).min(cost + gained(row));
                 }
@@ -288,20 +294,21 @@ fn compare_with_all_tables(from: &Layout, to: &Layout) -> (usize, usize) {
     let moved = moves(from, to).len();
     assert_eq!(Some(&moved), all.get(&loads), "transfers are not minimal for these quotas: {from:?} to {to:?}");
     let shares = fair_shares(to);
-    let fair =
-        |load: &[usize]| load.iter().zip(shares.values()).all(|(&held, share)| held >= (share + EPSILON) as usize);
+    let fair = |load: &[usize]| {
+        load.iter().zip(shares.values()).all(|(&assigned, share)| assigned >= (share + EPSILON) as usize)
+    };
     (moved, all.into_iter().filter(|(load, _)| fair(load)).map(|(_, cost)| cost).min().unwrap())
 }
 
 #[test]
 fn transfers_are_minimal_compared_with_brute_force() {
     let mut random = Random::from_seed(11);
-    let (mut moved, mut least, mut changes) = (0, 0, 0);
+    let (mut moved, mut minimum, mut changes) = (0, 0, 0);
     let members = |random: &mut Random, zones: u64| -> Vec<LayoutNode> {
-        let places: BTreeSet<u64> = (0..random.between(1, 6)).map(|_| random.below(8)).collect();
-        places
+        let positions: BTreeSet<u64> = (0..random.between(1, 6)).map(|_| random.below(8)).collect();
+        positions
             .iter()
-            .map(|&place| node(place as usize, random.below(zones) as usize, random.between(1, 4) as u32))
+            .map(|&position| node(position as usize, random.below(zones) as usize, random.between(1, 4) as u32))
             .collect()
     };
     for _ in 0..400 {
@@ -313,12 +320,12 @@ fn transfers_are_minimal_compared_with_brute_force() {
             let to = from.change(nodes, random.between(1, 4) as usize).unwrap();
             assert_sound(&to);
             let (done, possible) = compare_with_all_tables(&from, &to);
-            (moved, least, changes) = (moved + done, least + possible, changes + 1);
+            (moved, minimum, changes) = (moved + done, minimum + possible, changes + 1);
             from = to;
         }
     }
-    println!("{changes} random changes: {moved} copies moved, {least} with optimal rounding");
-    assert!(moved as f64 <= 1.05 * least as f64, "{moved} copies moved, lower bound {least}");
+    println!("{changes} random changes: {moved} copies moved, {minimum} with optimal rounding");
+    assert!(moved as f64 <= 1.05 * minimum as f64, "{moved} copies moved, lower bound {minimum}");
 }
 
 /// Returns a random change, which may be invalid.
@@ -343,10 +350,11 @@ fn any_change(random: &mut Random, layout: &Layout, born: &mut usize, zones: u64
 fn sequences_of_changes_keep_balance_and_move_little() {
     let mut random = Random::from_seed(3);
     for zones in [1, 6] {
-        let (mut moved, mut least, mut changes) = (0, 0, 0);
+        let (mut moved, mut minimum, mut changes) = (0, 0, 0);
         for count in [4, 12, 40] {
             let mut born = count;
-            let nodes = (0..count).map(|place| node(place, place % zones as usize, random.between(1, 8) as u32));
+            let nodes =
+                (0..count).map(|position| node(position, position % zones as usize, random.between(1, 8) as u32));
             let mut layout = first(256, 3, nodes.collect());
             while layout.version < 12 {
                 let mut staged = StagedChanges::on(&layout);
@@ -356,14 +364,14 @@ fn sequences_of_changes_keep_balance_and_move_little() {
                 let next = staged.plan(&layout).unwrap();
                 assert_sound(&next);
                 moved += moves(&layout, &next).len();
-                least += least_possible(&layout, &next);
+                minimum += least_possible(&layout, &next);
                 changes += 1;
                 layout = next;
             }
         }
-        println!("{changes} staged changes, {zones} zones: {moved} copies moved, lower bound {least}");
+        println!("{changes} staged changes, {zones} zones: {moved} copies moved, lower bound {minimum}");
         // The lower bound ignores the moves that zone changes force, so it is tight only with one zone.
-        assert!(zones > 1 || moved as f64 <= 1.05 * least as f64, "{moved} copies moved, lower bound {least}");
+        assert!(zones > 1 || moved as f64 <= 1.05 * minimum as f64, "{moved} copies moved, lower bound {minimum}");
     }
 }
 
@@ -380,7 +388,7 @@ proptest! {
     ) {
         let mut layout: Option<Layout> = None;
         for (members, replicas) in stages {
-            let nodes: Vec<_> = members.iter().map(|(&place, &(zone, capacity))| node(place, zone, capacity)).collect();
+            let nodes: Vec<_> = members.iter().map(|(&position, &(zone, capacity))| node(position, zone, capacity)).collect();
             let next = match &layout {
                 None => first(1 << bits, replicas, nodes),
                 Some(layout) => layout.change(nodes, replicas).unwrap(),
@@ -393,7 +401,7 @@ proptest! {
 
 /// Returns a first layout and three changes: a join, a leave with a capacity change, and a higher replication factor.
 fn golden_layouts() -> Vec<Layout> {
-    let mut nodes: Vec<_> = (0..6).map(|place| node(place, place % 3, 1 + place as u32 / 3)).collect();
+    let mut nodes: Vec<_> = (0..6).map(|position| node(position, position % 3, 1 + position as u32 / 3)).collect();
     let one = first(64, 3, nodes.clone());
     nodes.push(node(6, 1, 2));
     let two = one.change(nodes.clone(), 3).unwrap();
@@ -421,7 +429,7 @@ fn describe(layout: &Layout) -> String {
 #[test]
 fn placement_matches_the_golden_file() {
     let mut text: String = golden_layouts().iter().map(describe).collect();
-    let large = first(1024, 3, (0..40).map(|place| node(place, place % 5, 1 + place as u32 % 7)).collect());
+    let large = first(1024, 3, (0..40).map(|position| node(position, position % 5, 1 + position as u32 % 7)).collect());
     writeln!(text, "forty nodes, 1024 partitions: hash {:016x}", large.hash()).unwrap();
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(GOLDEN);
     if std::env::var_os("DUNLIN_REGENERATE_GOLDEN").is_some() {

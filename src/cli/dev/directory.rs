@@ -297,9 +297,9 @@ mod tests {
             assert_eq!(after.membership.address, before.membership.address);
             assert_eq!(after.node.http_address, node.http);
         }
-        let mut held = home();
-        let nodes = held.prepare(None, 0).unwrap();
-        let reserved: Vec<SocketAddr> = held.ports.iter().map(ReservedPort::address).collect();
+        let mut reopened = home();
+        let nodes = reopened.prepare(None, 0).unwrap();
+        let reserved: Vec<SocketAddr> = reopened.ports.iter().map(ReservedPort::address).collect();
         for node in nodes.iter().map(settings) {
             let own = [node.node.http_address, node.node.peer_address, node.membership.address.unwrap()];
             assert!(own.iter().all(|address| reserved.contains(address)), "{own:?} not all in {reserved:?}");

@@ -25,17 +25,17 @@ mod tests {
 
     #[test]
     fn hung_blocking_task_does_not_prevent_exit() {
-        let (hold, held) = channel::<()>();
+        let (sender, receiver) = channel::<()>();
         let done = block_on(async move {
             let (started, begun) = tokio::sync::oneshot::channel();
             // Simulates a DNS lookup that never returns.
             tokio::task::spawn_blocking(move || {
                 let _ = started.send(());
-                held.recv()
+                receiver.recv()
             });
             begun.await.is_ok()
         });
         assert!(done.unwrap());
-        drop(hold);
+        drop(sender);
     }
 }

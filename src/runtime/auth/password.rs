@@ -101,7 +101,7 @@ impl PasswordVerifierCache {
         let (stored, password) = (stored.cloned(), password.to_vec());
         let checked = move || {
             // Hashing continues if the client disconnects, so the permits are held by this closure.
-            let _held = (queue_permit, run_permit);
+            let _permits = (queue_permit, run_permit);
             match stored {
                 Some(stored) => stored.verify(&password),
                 None => {
@@ -124,12 +124,12 @@ impl PasswordVerifierCache {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.retain(|other| other.strong_count() > 0);
         let of_address = || waiting.iter().filter_map(Weak::upgrade).filter(|other| other.address == from.address);
-        let has_room = waiting.len() < MAX_WAITING
+        let has_capacity = waiting.len() < MAX_WAITING
             && of_address().count() < MAX_WAITING_PER_ADDRESS
             && of_address().filter(|other| other.user == from.user).count() < MAX_WAITING_PER_USER;
-        let place = has_room.then(|| Arc::new(from))?;
-        waiting.push(Arc::downgrade(&place));
-        Some(place)
+        let slot = has_capacity.then(|| Arc::new(from))?;
+        waiting.push(Arc::downgrade(&slot));
+        Some(slot)
     }
 
     fn digest(&self, stored: Option<&PasswordHash>, password: &[u8]) -> [u8; 32] {

@@ -163,7 +163,7 @@ impl LayoutService {
         let [reads, writes] = self.quorums.map(quorum_size);
         let partitions = layout.partitioning.count() as usize;
         let status = Arc::clone(&self.status.borrow());
-        let estimate = TransferEstimate::of(&status.holdings, partitions, self.max_transfer_rate);
+        let estimate = TransferEstimate::of(&status.local_partitions, partitions, self.max_transfer_rate);
         let estimates = estimate.as_ref().map(TransferEstimate::for_plan).unwrap_or_default();
         let now = Estimates { down: &down, reading: Some(reading), synced: &synced, reads, writes, ..estimates };
         Ok(ChangePlan::of(&layout, &next, &now))

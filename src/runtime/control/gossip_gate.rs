@@ -5,7 +5,7 @@ use bytes::Bytes;
 use std::time::{Duration, Instant};
 
 /// Maximum number of packets that are held. Further packets are dropped, and the detector repeats them.
-const MAX_HELD_PACKETS: usize = 256;
+const MAX_BUFFERED_PACKETS: usize = 256;
 
 /// The failure detector's endpoint, which neither sends nor receives until it is opened.
 ///
@@ -15,7 +15,7 @@ pub(super) struct GossipGate {
     endpoint: DetectorEndpoint,
     created: Instant,
     /// The packets to send on opening, or `None` once the gate is open.
-    held: Option<Vec<Packet>>,
+    buffered: Option<Vec<Packet>>,
 }
 
 /// A payload and its destination.
@@ -26,7 +26,7 @@ enum Packet {
 
 impl GossipGate {
     pub(super) fn new(endpoint: DetectorEndpoint) -> Self {
-        Self { endpoint, created: Instant::now(), held: Some(Vec::new()) }
+        Self { endpoint, created: Instant::now(), buffered: Some(Vec::new()) }
     }
 
     pub(super) fn age(&self) -> Duration {
@@ -34,11 +34,11 @@ impl GossipGate {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.held.is_some()
+        self.buffered.is_some()
     }
 
     pub(super) fn open(&mut self) {
-        self.held.take().into_iter().flatten().for_each(|packet| self.pass(packet));
+        self.buffered.take().into_iter().flatten().for_each(|packet| self.pass(packet));
     }
 
     /// Waits for the next packet. Never completes while the gate is closed. Cancel-safe.
@@ -55,8 +55,8 @@ impl GossipGate {
     }
 
     fn pass(&mut self, packet: Packet) {
-        match (&mut self.held, packet) {
-            (Some(held), packet) => held.extend((held.len() < MAX_HELD_PACKETS).then_some(packet)),
+        match (&mut self.buffered, packet) {
+            (Some(buffered), packet) => buffered.extend((buffered.len() < MAX_BUFFERED_PACKETS).then_some(packet)),
             (None, Packet::Datagram(address, bytes)) => self.endpoint.send(address, bytes),
             (None, Packet::FullSync(address, bytes)) => self.endpoint.send_full_sync(address, bytes),
         }

@@ -31,7 +31,7 @@ impl ClusterStore {
     }
 
     pub(super) fn holds_internal_keys(&self) -> bool {
-        self.core.status().holdings.iter().any(|partition| partition.internal_keys > 0)
+        self.core.status().local_partitions.iter().any(|partition| partition.internal_keys > 0)
     }
 }
 

@@ -290,7 +290,7 @@ async fn hash_password(password: String) -> Result<PasswordHash, AccessError> {
     let permit = HASHING.acquire().await;
     let hash = move || {
         // Hashing continues if the client disconnects, so the permit is held by this closure.
-        let _held = permit;
+        let _permit = permit;
         PasswordHash::of(password.as_bytes())
     };
     let hashed = tokio::task::spawn_blocking(hash).await;

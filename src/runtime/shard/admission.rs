@@ -25,7 +25,7 @@ pub(super) struct AdmissionQueue {
     arrivals: u64,
     overloaded_until: Time,
     /// If set, no request starts before this time.
-    held_until: Option<Time>,
+    paused_until: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl AdmissionQueue {
             waiting: BTreeMap::new(),
             arrivals: 0,
             overloaded_until: Time(0),
-            held_until: None,
+            paused_until: None,
         }
     }
 
@@ -83,11 +83,11 @@ impl AdmissionQueue {
 
     /// Queues all requests until `until`, as if no slot were free.
     pub(super) fn hold(&mut self, until: Time) {
-        self.held_until = Some(until);
+        self.paused_until = Some(until);
     }
 
     fn can_start(&self) -> bool {
-        self.held_until.is_none() && self.limiter.has_capacity()
+        self.paused_until.is_none() && self.limiter.has_capacity()
     }
 
     /// Records that a request has started. Request numbers must increase.
@@ -102,7 +102,7 @@ impl AdmissionQueue {
 
     /// Releases the slots of stalled requests and sheds queued requests whose deadline has passed.
     pub(super) fn advance(&mut self, now: Time) {
-        self.held_until = self.held_until.filter(|until| now < *until);
+        self.paused_until = self.paused_until.filter(|until| now < *until);
         self.limiter.release_stalled(now);
         while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= now) {
             shed(first.remove().request);
@@ -124,7 +124,7 @@ impl AdmissionQueue {
     /// Returns the latest time at which to call [`Self::advance`].
     pub(super) fn deadline(&self) -> Time {
         let Some(((shed_at, _), _)) = self.waiting.first_key_value() else { return Time::NEVER };
-        self.held_until.into_iter().chain(self.limiter.next_release()).fold(*shed_at, Time::min)
+        self.paused_until.into_iter().chain(self.limiter.next_release()).fold(*shed_at, Time::min)
     }
 
     /// Returns the numbers of requests in flight and in the queue.

@@ -66,7 +66,7 @@ impl StatusBuilder {
         &mut self,
         view: &View,
         node: &crate::node::NodeStatus,
-        holdings: Arc<Vec<PartitionStatus>>,
+        local_partitions: Arc<Vec<PartitionStatus>>,
     ) -> ClusterStatus {
         if self.rows_version != view.layout().version {
             (self.rows, self.rows_version) = (rows_of(view), view.layout().version);
@@ -97,7 +97,7 @@ impl StatusBuilder {
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),
-            holdings,
+            local_partitions,
             actors: Arc::new(actors),
         }
     }

@@ -263,11 +263,11 @@ mod tests {
             assert_eq!(seen, expected.len() as u64);
             for n in 0..100 {
                 let record = record(round * 100 + n + 1);
-                let places = store.log.append(std::slice::from_ref(&record)).unwrap();
-                expected.push((places[0].0, record));
+                let locations = store.log.append(std::slice::from_ref(&record)).unwrap();
+                expected.push((locations[0].0, record));
             }
-            for (place, record) in expected.iter().rev().take(100) {
-                assert_eq!(&store.reader.read(*place).unwrap(), record);
+            for (location, record) in expected.iter().rev().take(100) {
+                assert_eq!(&store.reader.read(*location).unwrap(), record);
             }
             if round % 2 == 0 {
                 store.log.close().unwrap();
@@ -297,9 +297,9 @@ mod tests {
     #[test]
     fn directory_lock_is_exclusive() {
         let directory = tempfile::tempdir().unwrap();
-        let held = open(disk(directory.path()), options(1)).unwrap();
+        let opened = open(disk(directory.path()), options(1)).unwrap();
         assert_eq!(open(disk(directory.path()), options(2)).err(), Some(OpenError::Locked));
-        drop(held);
+        drop(opened);
         assert!(open(disk(directory.path()), options(3)).is_ok());
     }
 

@@ -92,8 +92,8 @@ pub(crate) fn start(
 ) -> std::io::Result<Sender<FlushRequest>> {
     let (sender, requests) = channel();
     let results = ShardSenders(results);
-    let (jobs, held, failing) = (LogJobs::start()?, VecDeque::new(), BTreeSet::new());
-    let flusher = Flusher { log, jobs, requests, held, memory, shards: results, failing, metrics };
+    let (jobs, deferred, failing) = (LogJobs::start()?, VecDeque::new(), BTreeSet::new());
+    let flusher = Flusher { log, jobs, requests, deferred, memory, shards: results, failing, metrics };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
 }
@@ -103,7 +103,7 @@ struct Flusher {
     jobs: LogJobs,
     requests: Receiver<FlushRequest>,
     /// Requests that were received while appends waited for compaction. They precede those in `requests`.
-    held: VecDeque<FlushRequest>,
+    deferred: VecDeque<FlushRequest>,
     memory: Option<Arc<MemoryBudget>>,
     shards: ShardSenders,
     /// Shards with a failed append. Their later appends may depend on it, so they also fail until the shard resumes
@@ -173,7 +173,7 @@ impl Flusher {
                 Ok(FlushRequest::WithLog(work)) => {
                     self.execute(Batch { barrier: Some(Barrier::WithLog(work)), ..Batch::default() })?;
                 }
-                Ok(request) => self.held.push_back(request),
+                Ok(request) => self.deferred.push_back(request),
                 Err(RecvTimeoutError::Timeout) => self.poll_jobs()?,
                 Err(RecvTimeoutError::Disconnected) => return Err(Exit::Stopped),
             }
@@ -183,7 +183,7 @@ impl Flusher {
 
     /// Waits for the next request, polling the log job in the meantime.
     fn next(&mut self) -> Result<FlushRequest, Exit> {
-        if let Some(request) = self.held.pop_front() {
+        if let Some(request) = self.deferred.pop_front() {
             return Ok(request);
         }
         while self.jobs.is_running() {
@@ -220,7 +220,7 @@ impl Flusher {
             if batch.barrier.is_some() || batch.records.len() >= MAX_BATCH_RECORDS || batch.bytes >= max_bytes {
                 break;
             }
-            next = self.held.pop_front().map_or_else(|| self.requests.try_recv(), Ok);
+            next = self.deferred.pop_front().map_or_else(|| self.requests.try_recv(), Ok);
         }
         batch
     }

@@ -329,9 +329,9 @@ impl Network {
         };
         match self.connection_to(&address) {
             // A DNS failure must not break a working connection.
-            Some(held) => {
+            Some(existing) => {
                 tracing::debug!(address, %error, "lookup failed; keeping the existing connection");
-                self.on_connected(&address, &held);
+                self.on_connected(&address, &existing);
             }
             None => self.on_dial_failed(&address, &error),
         }
@@ -460,7 +460,7 @@ impl Network {
     fn prefer_connection(&self, connection: &Connection, from: &str) {
         let mut contacts = lock(&self.contacts);
         let contact = contacts.at(from);
-        if contact.connection.as_ref().is_none_or(|held| held.stable_id() != connection.stable_id()) {
+        if contact.connection.as_ref().is_none_or(|existing| existing.stable_id() != connection.stable_id()) {
             contact.connect(connection, &self.counters);
         }
     }

@@ -152,7 +152,7 @@ impl Decoder {
 
     /// Returns buffer space for the next read, at most [`READ_BYTES`]. The buffer grows only with received data, never
     /// based on the length in a header.
-    pub fn room(&mut self) -> bytes::buf::Limit<&mut BytesMut> {
+    pub fn read_buffer(&mut self) -> bytes::buf::Limit<&mut BytesMut> {
         if self.buffer.is_empty() && self.buffer.capacity() > RETAINED_BUFFER_BYTES {
             self.buffer = BytesMut::new();
         }
@@ -160,13 +160,13 @@ impl Decoder {
         bytes::BufMut::limit(&mut self.buffer, READ_BYTES)
     }
 
-    /// Counts the complete frames in the buffer without decoding them, up to `most`.
-    pub(super) fn whole_frames(&self, most: usize) -> usize {
+    /// Counts the complete frames in the buffer without decoding them, up to `limit`.
+    pub(super) fn whole_frames(&self, limit: usize) -> usize {
         let behind = std::iter::successors(Some(&*self.buffer), |bytes| {
             let (header, rest) = bytes.split_first_chunk::<FRAME_HEADER_BYTES>()?;
             rest.get(u32::from_le_bytes(*header) as usize..)
         });
-        behind.skip(1).take(most).count()
+        behind.skip(1).take(limit).count()
     }
 
     /// Returns the next message and its frame size, or `None` if no complete frame is buffered.

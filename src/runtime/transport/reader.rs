@@ -95,7 +95,7 @@ impl StreamReader {
         (self.on_epoch)(from, preamble.epoch);
         let mut decoder = Decoder::new(self.max_frame_bytes);
         loop {
-            match stream.read_buf(&mut decoder.room()).await {
+            match stream.read_buf(&mut decoder.read_buffer()).await {
                 Ok(0) | Err(_) => return End::Closed,
                 Ok(_) => {}
             }

@@ -51,14 +51,14 @@ fn fallback_rejects_hints_beyond_its_limit() {
 
     let write_everywhere =
         |timeout: &str| first.send(Request::put(b"k", "v").query("w", "all").query("timeout", timeout));
-    let held = write_everywhere("60s");
-    assert_eq!((held.status.as_u16(), held.header("dunlin-hinted")), (201, Some("1")));
+    let hinted = write_everywhere("60s");
+    assert_eq!((hinted.status.as_u16(), hinted.header("dunlin-hinted")), (201, Some("1")));
     assert_eq!(status_and_code(&write_everywhere("1s")), (504, "outcome_unknown".into()));
     wait_for("the rejected hint to appear in the metrics", || {
         let metrics = fallback.send(Request::raw(Method::GET, "/metrics")).body;
         String::from_utf8_lossy(&metrics).contains("dunlin_events_total{event=\"hint_refused\"} ").then_some(())
     });
-    let held =
+    let hinted =
         wait_for("the hint to appear in /cluster", || fallback.get_json("/cluster")["hints"][0]["count"].as_u64());
-    assert_eq!(held, 1);
+    assert_eq!(hinted, 1);
 }

@@ -80,7 +80,7 @@ fn multi_shard_node_behaves_like_a_single_node() {
     assert_eq!(listed(&cluster), left);
     let shown = cluster.send(Request::raw(Method::GET, "/cluster/partitions")).json().unwrap();
     let numbers: Vec<u64> =
-        shown["partitions"].as_array().unwrap().iter().map(|held| held["partition"].as_u64().unwrap()).collect();
+        shown["partitions"].as_array().unwrap().iter().map(|replica| replica["partition"].as_u64().unwrap()).collect();
     assert!(numbers.len() > 3 && numbers.iter().copied().eq(0..numbers.len() as u64), "{numbers:?}");
 }
 

@@ -119,8 +119,8 @@ fn file_descriptor_exhaustion_is_reported() {
 fn unknown_files_are_logged_and_locked_directory_is_rejected() {
     let node = Node::new();
     fs::write(node.data().join("notes.txt"), "").unwrap();
-    let held = RealDisk::open(node.data()).unwrap();
-    held.lock().unwrap();
+    let locked = RealDisk::open(node.data()).unwrap();
+    locked.lock().unwrap();
     let pid = node.home().join("pid");
     fs::write(&pid, "pid of the running node").unwrap();
     let output = node.serve().output().unwrap();
@@ -131,7 +131,7 @@ fn unknown_files_are_logged_and_locked_directory_is_rejected() {
     );
     assert_eq!(fs::read_to_string(pid).unwrap(), "pid of the running node");
 
-    drop(held);
+    drop(locked);
     let log = node.0.serve("a", &[]).wait_ready().log();
     let logged: Vec<&str> = log.lines().filter(|line| line.contains("unknown files")).collect();
     assert!(matches!(logged[..], [line] if line.contains("INFO") && line.contains("notes.txt")), "{log}");

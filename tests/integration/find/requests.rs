@@ -22,7 +22,7 @@ fn queries_follow_the_rules_of_reads_and_listings() {
 
 fn check_errors(cluster: &Cluster) {
     let second = |condition: Value| json!({"where": [{"ge": "a", "lt": "b"}, condition]});
-    for (query, place, reason) in [
+    for (query, field_path, reason) in [
         (second(json!({"field": "city", "eq": 1})), "where[1].field", "must start with a slash"),
         (second(json!({"field": "/a~2", "eq": 1})), "where[1].field", "offset 2"),
         (second(json!({"field": "/a"})), "where[1]", "no operator"),
@@ -38,7 +38,7 @@ fn check_errors(cluster: &Cluster) {
         (json!({"were": []}), "were", "unknown field"),
     ] {
         let problem = cluster.send(post("/query", &query)).json().unwrap();
-        assert_eq!((&problem["status"], &problem["parameter"]), (&json!(400), &json!(place)), "{problem}");
+        assert_eq!((&problem["status"], &problem["parameter"]), (&json!(400), &json!(field_path)), "{problem}");
         assert!(problem["detail"].as_str().unwrap().contains(reason), "{problem}");
     }
     for indexes in [json!(["", "city"]), json!(["/a", "/a"])] {

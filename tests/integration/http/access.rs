@@ -88,8 +88,8 @@ fn bearer(address: SocketAddr, token: &str) -> Client {
 fn every_route_requires_its_role() {
     let routes = permissions();
     assert!(routes.len() > 25 && routes.iter().any(|(_, _, role)| *role == Role::Admin));
-    for held in Role::GRANTABLE {
-        let (authenticator, token) = authenticator(&format!(r#"[{{"role":"{}"}}]"#, held.name()));
+    for granted in Role::GRANTABLE {
+        let (authenticator, token) = authenticator(&format!(r#"[{{"role":"{}"}}]"#, granted.name()));
         with_server(access_with(authenticator), HttpLimits::default(), async |address| {
             let (known, anonymous) = (bearer(address, &token), Client::new([format!("http://{address}")]).unwrap());
             let wrong = bearer(address, &BearerToken::generate().reveal());
@@ -102,9 +102,9 @@ fn every_route_requires_its_role() {
                         .join("/");
                     Request::raw(Method::from_bytes(method.as_bytes()).unwrap(), path).body("{}")
                 };
-                let here = format!("{} calls {method} {path}, which requires {}", held.name(), needed.name());
+                let here = format!("{} calls {method} {path}, which requires {}", granted.name(), needed.name());
                 // A batch is authorized per operation, so the request itself needs only `read`.
-                let allowed = held >= *needed;
+                let allowed = granted >= *needed;
                 let status = known.send(request()).await.unwrap().status;
                 assert_eq!(status != 401 && status != 403, allowed, "{here}: {status}");
                 for unauthenticated in [&anonymous, &wrong] {

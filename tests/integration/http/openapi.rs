@@ -67,8 +67,8 @@ fn text(example: &Value) -> String {
 }
 
 /// Adds a query parameter or header.
-fn with(request: Request, place: &str, name: &str, value: &str) -> Request {
-    match place {
+fn with(request: Request, location: &str, name: &str, value: &str) -> Request {
+    match location {
         "query" => request.query(name, value),
         _ => request.header(HeaderName::from_bytes(name.as_bytes()).unwrap(), value),
     }
@@ -196,8 +196,8 @@ impl Explorer {
                 Some(pointer) => text(response.json().unwrap().pointer(pointer).unwrap()),
                 None => response.header(at.strip_prefix("$response.header.").unwrap()).unwrap().to_owned(),
             };
-            let (place, name) = name.split_once('.').unwrap();
-            with(request, place, name, &value)
+            let (location, name) = name.split_once('.').unwrap();
+            with(request, location, name, &value)
         });
         self.send_checked(target, request);
     }

@@ -27,7 +27,7 @@ pub(crate) struct FakeCore {
     /// The queries of the listing requests received so far.
     pub(crate) listings: Vec<KeyQuery>,
     /// While this is `Some`, listing requests are parked here without a response.
-    pub(crate) held: Option<Vec<oneshot::Sender<Outcome>>>,
+    pub(crate) pending: Option<Vec<oneshot::Sender<Outcome>>>,
     /// The entry hashes of every page.
     pub(crate) entry_hashes: Vec<u64>,
     writes: u64,
@@ -71,8 +71,8 @@ impl FakeCore {
                 }
                 ClientRequest::List(command) => {
                     core.listings.push(command.query.clone());
-                    if let Some(held) = &mut core.held {
-                        held.push(reply);
+                    if let Some(pending) = &mut core.pending {
+                        pending.push(reply);
                         continue;
                     }
                     core.forced_listings.pop_front().unwrap_or_else(|| Outcome::Listed(core.page(&command.query)))

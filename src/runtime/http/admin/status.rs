@@ -116,5 +116,8 @@ pub(super) async fn get_key_placement(request: ApiRequest) -> Result<Response, P
     (status = 200, description = "The size and hashes of each partition that this node is a primary of", body = Partitions),
 ))]
 pub(super) async fn get_partitions(request: ApiRequest) -> Response {
-    response::json(StatusCode::OK, &Partitions { partitions: request.state.service.core().status().holdings.to_vec() })
+    response::json(
+        StatusCode::OK,
+        &Partitions { partitions: request.state.service.core().status().local_partitions.to_vec() },
+    )
 }

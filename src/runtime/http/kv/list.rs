@@ -70,13 +70,13 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
         let problem = Problem::new(Code::NotAcceptable, "a listing is available only as JSON or NDJSON");
         return Err(problem.allowed(["application/json", NDJSON]));
     }
-    let ListQuery { mut request, limit, places } = query;
+    let ListQuery { mut request, limit, field_paths } = query;
     request.options = headers::in_transaction(request.options, &head.headers)?;
     let (prefix, is_query) = (request.prefix.clone(), request.filter.is_some() || head.method == Method::POST);
     let mut listing = state.service.list(&caller, request)?;
     let first = match listing.next_page(limit.unwrap_or(if is_ndjson { CHUNK_ITEMS } else { DEFAULT_LIMIT })).await {
         Err(ServiceError::InvalidPattern(error)) => {
-            return Err(invalid_at(places.get(error.condition).map_or("where", String::as_str), error));
+            return Err(invalid_at(field_paths.get(error.condition).map_or("where", String::as_str), error));
         }
         page => page?,
     };

@@ -41,7 +41,7 @@ pub(super) struct ListQuery {
     pub(super) request: ListRequest,
     pub(super) limit: Option<usize>,
     /// The place in the request of each condition of the filter.
-    pub(super) places: Vec<String>,
+    pub(super) field_paths: Vec<String>,
 }
 
 impl ListQuery {
@@ -73,7 +73,7 @@ impl ListQuery {
         let conditions = fields.remove("where").map(Conditions::parse).transpose()?.unwrap_or_default();
         if !conditions.parsed.is_empty() {
             parsed.request.filter = Some(Arc::new(Filter { value: None, conditions: conditions.parsed }));
-            parsed.places = conditions.places;
+            parsed.field_paths = conditions.field_paths;
         }
         for (name, value) in fields {
             let bytes = parameter_bytes(&name, value)?;

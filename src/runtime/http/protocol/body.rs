@@ -35,7 +35,7 @@ pub(crate) struct BodyLimits {
 #[derive(Debug)]
 pub(crate) struct Received<'a> {
     pub(crate) value: Bytes,
-    _held: SemaphorePermit<'a>,
+    _permit: SemaphorePermit<'a>,
 }
 
 /// Reads a whole body. Fails with 411 if the request declares none, 413 if it is too large, 408 if it is too slow, and
@@ -92,20 +92,20 @@ impl<'a> Pieces<'a> {
     async fn collect(&mut self, bytes: usize, mut partial: PartialBodyGuard<'a>) -> Result<Received<'a>, Problem> {
         // A client that has sent nothing yet gets no buffer.
         let mut piece = BytesMut::with_capacity(self.received.min(bytes));
-        let mut held = self.budget.acquire(0).await?;
+        let mut reserved = self.budget.acquire(0).await?;
         while let Some(unused) = &mut self.unused {
             if unused.is_empty() {
                 self.unused = next_chunk(self.body, self.received, self.limits.max_bytes).await?;
                 self.received += self.unused.as_ref().map_or(0, Bytes::len);
             } else if piece.len() < bytes {
                 let data = unused.split_to(unused.len().min(bytes - piece.len()));
-                held.merge(partial.grow(data.len()).await?);
+                reserved.merge(partial.grow(data.len()).await?);
                 piece.extend_from_slice(&data);
             } else {
                 break;
             }
         }
-        Ok(Received { value: piece.freeze(), _held: held })
+        Ok(Received { value: piece.freeze(), _permit: reserved })
     }
 }
 
@@ -130,18 +130,18 @@ async fn within<T>(timeout: Duration, receive: impl Future<Output = Result<T, Pr
 
 async fn collect<'a>(body: &mut Incoming, max_bytes: usize, budget: &'a BodyBudget) -> Result<Received<'a>, Problem> {
     let Some(first) = next_chunk(body, 0, max_bytes).await? else {
-        return Ok(Received { value: Bytes::new(), _held: budget.acquire(0).await? });
+        return Ok(Received { value: Bytes::new(), _permit: budget.acquire(0).await? });
     };
-    let held = budget.acquire(first.len()).await?;
+    let reserved = budget.acquire(first.len()).await?;
     if body.is_end_stream() {
         let value = if first.len() <= COPIED_BYTES { Bytes::copy_from_slice(&first) } else { first };
-        return Ok(Received { value, _held: held });
+        return Ok(Received { value, _permit: reserved });
     }
     let partial = budget.track(first.len());
     tokio::select! {
         biased;
         problem = partial.evicted() => Err(problem),
-        whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), held), partial) => whole,
+        whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), reserved), partial) => whole,
     }
 }
 
@@ -149,14 +149,14 @@ async fn collect<'a>(body: &mut Incoming, max_bytes: usize, budget: &'a BodyBudg
 async fn collect_rest<'a>(
     body: &mut Incoming,
     max_bytes: usize,
-    (mut collected, mut held): (BytesMut, SemaphorePermit<'a>),
+    (mut collected, mut reserved): (BytesMut, SemaphorePermit<'a>),
     mut partial: PartialBodyGuard<'a>,
 ) -> Result<Received<'a>, Problem> {
     while let Some(data) = next_chunk(body, collected.len(), max_bytes).await? {
-        held.merge(partial.grow(data.len()).await?);
+        reserved.merge(partial.grow(data.len()).await?);
         collected.extend_from_slice(&data);
     }
-    Ok(Received { value: collected.freeze(), _held: held })
+    Ok(Received { value: collected.freeze(), _permit: reserved })
 }
 
 /// Returns the next data chunk, or `None` at the end of the body. `received` is the size so far.

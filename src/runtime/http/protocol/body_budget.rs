@@ -168,7 +168,7 @@ mod tests {
 
     /// Holds `bytes` until it is evicted.
     async fn stalled(budget: &BodyBudget, bytes: usize) {
-        let _held = budget.acquire(bytes).await.unwrap();
+        let _permit = budget.acquire(bytes).await.unwrap();
         budget.track(bytes).evicted().await;
     }
 
@@ -177,7 +177,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
-            let held = budget.acquire(300).await.unwrap();
+            let reserved = budget.acquire(300).await.unwrap();
             let mut active = budget.track(300);
             let first = async {
                 stalled(&budget, 400).await;
@@ -190,7 +190,7 @@ mod tests {
                 assert_eq!(budget.parts().by_arrival.len(), 2, "the growing body should still be registered");
             };
             tokio::join!(first, others);
-            drop((held, active));
+            drop((reserved, active));
             assert!(budget.parts().by_arrival.is_empty());
         });
     }

@@ -18,13 +18,13 @@ pub(crate) struct Conditions {
     /// One entry per operator.
     pub(crate) parsed: Vec<ValueCondition>,
     /// For each entry, its place in the request, such as `where[2].eq`.
-    pub(crate) places: Vec<String>,
+    pub(crate) field_paths: Vec<String>,
 }
 
-/// Returns a problem that names the `place` of the error in the request.
-pub(crate) fn invalid_at(place: &str, reason: impl std::fmt::Display) -> Problem {
-    Problem::new(Code::ParameterInvalid, format!("{place}: {reason}"))
-        .with(|details| details.parameter = Some(place.into()))
+/// Returns a problem that names the `field_path` of the error in the request.
+pub(crate) fn invalid_at(field_path: &str, reason: impl std::fmt::Display) -> Problem {
+    Problem::new(Code::ParameterInvalid, format!("{field_path}: {reason}"))
+        .with(|details| details.parameter = Some(field_path.into()))
 }
 
 /// The JSON parser limits the nesting depth, and therefore this recursion.
@@ -54,11 +54,11 @@ impl Conditions {
         Ok(conditions)
     }
 
-    fn add(&mut self, place: &str, condition: Value) -> Result<(), Problem> {
+    fn add(&mut self, field_path: &str, condition: Value) -> Result<(), Problem> {
         let Value::Object(mut members) = condition else {
-            return Err(invalid_at(place, r#"must be an object, such as {"field": "/age", "ge": 18}"#));
+            return Err(invalid_at(field_path, r#"must be an object, such as {"field": "/age", "ge": 18}"#));
         };
-        let invalid_field = |reason: String| invalid_at(&format!("{place}.field"), reason);
+        let invalid_field = |reason: String| invalid_at(&format!("{field_path}.field"), reason);
         let field = match members.remove("field") {
             None => None,
             Some(Value::String(text)) => {
@@ -67,30 +67,31 @@ impl Conditions {
             Some(_) => return Err(invalid_field("must be a JSON Pointer in a string, such as \"/city\"".into())),
         };
         let names = Operator::ALL.map(Operator::name);
-        let needs_operator = |place: &str, reason: &str| {
-            invalid_at(place, format!("{reason}; the operators are {}", names.join(", "))).allowed(names.as_slice())
+        let needs_operator = |field_path: &str, reason: &str| {
+            invalid_at(field_path, format!("{reason}; the operators are {}", names.join(", ")))
+                .allowed(names.as_slice())
         };
         if members.is_empty() {
-            return Err(needs_operator(place, "has no operator"));
+            return Err(needs_operator(field_path, "has no operator"));
         }
         for (name, operand) in members {
-            let place = format!("{place}.{name}");
+            let field_path = format!("{field_path}.{name}");
             let operator = Operator::ALL.into_iter().find(|operator| operator.name() == name);
-            let operator = operator.ok_or_else(|| needs_operator(&place, "unknown operator"))?;
+            let operator = operator.ok_or_else(|| needs_operator(&field_path, "unknown operator"))?;
             operator
                 .check(&operand)
-                .map_err(|expected| invalid_at(&place, format!("the operand must be {expected}")))?;
+                .map_err(|expected| invalid_at(&field_path, format!("the operand must be {expected}")))?;
             let is_structured = operator == Operator::Matches || operand.is_array() || operand.is_object();
             if is_structured && operand.to_string().len() > MAX_STRUCTURED_OPERAND_BYTES {
                 let reason = format!("the operand exceeds {MAX_STRUCTURED_OPERAND_BYTES} bytes");
-                return Err(invalid_at(&place, reason).limit(MAX_STRUCTURED_OPERAND_BYTES));
+                return Err(invalid_at(&field_path, reason).limit(MAX_STRUCTURED_OPERAND_BYTES));
             }
             if depth(&operand) > MAX_OPERAND_DEPTH {
                 let reason = format!("the operand has more than {MAX_OPERAND_DEPTH} levels of arrays and objects");
-                return Err(invalid_at(&place, reason).limit(MAX_OPERAND_DEPTH));
+                return Err(invalid_at(&field_path, reason).limit(MAX_OPERAND_DEPTH));
             }
             self.parsed.push(ValueCondition { field: field.clone(), operator, operand });
-            self.places.push(place);
+            self.field_paths.push(field_path);
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ pub struct Metrics {
     members: Family<StateLabel, Gauge>,
     partitions_bootstrapping: Gauge,
     transfers: TransferMetrics,
-    holdings: PartitionMetrics,
+    local_partitions: PartitionMetrics,
     memory: MemoryMetrics,
     large_values: LargeValueMetrics,
     peers: PeerMetrics,
@@ -157,7 +157,7 @@ impl Metrics {
             members: Family::default(),
             partitions_bootstrapping: Gauge::default(),
             transfers: TransferMetrics::default(),
-            holdings: PartitionMetrics::default(),
+            local_partitions: PartitionMetrics::default(),
             memory: MemoryMetrics::default(),
             large_values: LargeValueMetrics::default(),
             peers: PeerMetrics::default(),
@@ -214,7 +214,7 @@ impl Metrics {
             self.partitions_bootstrapping.clone(),
         );
         self.transfers.register(registry);
-        self.holdings.register(registry);
+        self.local_partitions.register(registry);
         self.memory.register(registry);
         self.large_values.register(registry);
         self.peers.register(registry);
@@ -410,7 +410,7 @@ impl Metrics {
         }
         self.partitions_bootstrapping.set(gauge(status.partitions_bootstrapping.len() as u64));
         self.transfers.observe(status);
-        self.holdings.observe(status);
+        self.local_partitions.observe(status);
         self.clocks.observe(status);
         self.memory.observe(status.memory.unwrap_or_default());
         self.layout_version.set(gauge(status.layout_version));
@@ -476,14 +476,15 @@ mod tests {
         metrics.observe_lag("shard", Duration::from_millis(2));
         metrics.flushed(7, Duration::from_millis(2));
         metrics.observe_peers(&TransportCounters { dropped_full: 5, ..TransportCounters::default() });
-        let held = PartitionStatus { keys: 3, bytes: 30, residual_contexts: 1, gaps: 2, ..PartitionStatus::default() };
-        let holdings = Arc::new(vec![held.clone(), held]);
+        let partition =
+            PartitionStatus { keys: 3, bytes: 30, residual_contexts: 1, gaps: 2, ..PartitionStatus::default() };
+        let local_partitions = Arc::new(vec![partition.clone(), partition]);
         metrics.observe_cache_resize(0, 10);
         metrics.observe_cache_resize(10, 7);
         let hints = vec![HintStatus::new(NodeId(7), 3, 99)];
         let text = metrics.render(&ClusterStatus {
             hints,
-            holdings,
+            local_partitions,
             ready: true,
             layout_version: 4,
             live_layouts: 2,

@@ -34,13 +34,13 @@ impl PartitionMetrics {
     }
 
     pub(super) fn observe(&self, status: &ClusterStatus) {
-        let sum = |part: fn(&PartitionStatus) -> u64| gauge(status.holdings.iter().map(part).sum());
-        self.keys.set(sum(|held| held.keys as u64));
-        self.internal_objects.set(sum(|held| held.internal_keys as u64));
-        self.record_bytes.set(sum(|held| held.bytes));
-        self.residual_contexts.set(sum(|held| held.residual_contexts as u64));
-        self.clock_gaps.set(sum(|held| held.gaps as u64));
-        self.register_entries.set(sum(|held| held.register_entries as u64));
+        let sum = |part: fn(&PartitionStatus) -> u64| gauge(status.local_partitions.iter().map(part).sum());
+        self.keys.set(sum(|partition| partition.keys as u64));
+        self.internal_objects.set(sum(|partition| partition.internal_keys as u64));
+        self.record_bytes.set(sum(|partition| partition.bytes));
+        self.residual_contexts.set(sum(|partition| partition.residual_contexts as u64));
+        self.clock_gaps.set(sum(|partition| partition.gaps as u64));
+        self.register_entries.set(sum(|partition| partition.register_entries as u64));
         self.missing_votes.set(gauge(status.missing_votes as u64));
     }
 }

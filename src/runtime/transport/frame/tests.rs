@@ -27,7 +27,7 @@ fn replicate(value: &[u8]) -> Message {
 }
 
 fn fed(decoder: &mut Decoder, bytes: &[u8]) {
-    bytes::BufMut::put_slice(&mut decoder.room(), bytes);
+    bytes::BufMut::put_slice(&mut decoder.read_buffer(), bytes);
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn decode(messages: usize) -> Operation {
     let frame = Encoder::default().encode(&replicate(), MAX_FRAME_BYTES).expect("the message fits in a frame");
     let (bytes, mut decoder) = (frame.repeat(messages), Decoder::new(MAX_FRAME_BYTES));
     operation(move || {
-        decoder.room().put_slice(black_box(&bytes));
+        decoder.read_buffer().put_slice(black_box(&bytes));
         let next = || decoder.next_message().expect("the bytes are valid frames");
         let decoded: Vec<_> = iter::from_fn(next).collect();
         assert_eq!(decoded.len(), messages, "all frames must fit in one read");

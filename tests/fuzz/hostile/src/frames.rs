@@ -46,7 +46,7 @@ fn check_stream(stream: &[u8]) {
 fn read<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Message>, Option<FrameError>) {
     let (mut decoder, mut messages) = (Decoder::new(MAX_FRAME_BYTES), Vec::new());
     for piece in pieces {
-        piece.chunks(READ_BYTES).for_each(|piece| decoder.room().put_slice(piece));
+        piece.chunks(READ_BYTES).for_each(|piece| decoder.read_buffer().put_slice(piece));
         loop {
             match decoder.next_message() {
                 Ok(Some((message, _))) => messages.push(message),

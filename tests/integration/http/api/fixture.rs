@@ -116,7 +116,7 @@ pub(crate) fn status() -> ClusterStatus {
         ready: true,
         reasons: Vec::new(),
         rows: Arc::new(rows.collect()),
-        holdings: Arc::new(vec![PartitionStatus {
+        local_partitions: Arc::new(vec![PartitionStatus {
             partition: 3,
             clock: 0x0a,
             complete: true,

@@ -51,8 +51,8 @@ async fn store_many(api: &Api) {
     assert_eq!(api.send(Request::raw(Method::POST, "/batch").body(batch)).await.status, 200);
 }
 
-async fn wait_for_held_listings(api: &Api, count: usize) {
-    while api.core.lock().unwrap().held.as_ref().is_some_and(|held| held.len() < count) {
+async fn wait_for_pending_listings(api: &Api, count: usize) {
+    while api.core.lock().unwrap().pending.as_ref().is_some_and(|pending| pending.len() < count) {
         tokio::task::yield_now().await;
     }
 }
@@ -102,15 +102,15 @@ fn idle_connection_is_shed_with_a_503_before_an_older_upload() {
 #[test]
 fn request_in_execution_keeps_its_connection_and_the_new_one_gets_503() {
     with_limits(HttpLimits { max_connections: 1, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
-        api.core.lock().unwrap().held = Some(Vec::new());
+        api.core.lock().unwrap().pending = Some(Vec::new());
         let executing = send(&api, "GET /kv?timeout=60s HTTP/1.1\r\nHost: x\r\n\r\n").await;
-        wait_for_held_listings(&api, 1).await;
+        wait_for_pending_listings(&api, 1).await;
         for _ in 0..2 {
             let response = api.raw("").await;
             assert!(response.starts_with("HTTP/1.1 503 ") && response.contains("\"overloaded\""), "{response}");
         }
         // Dropping the reply channel makes the listing fail with 504.
-        api.core.lock().unwrap().held = None;
+        api.core.lock().unwrap().pending = None;
         let response = rest(executing).await.unwrap();
         assert!(response.starts_with("HTTP/1.1 504 ") && response.contains("connection: close"), "{response}");
     });

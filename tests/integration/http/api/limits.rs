@@ -123,16 +123,16 @@ fn batch_and_page_limits_are_configurable() {
 #[test]
 fn listing_over_the_limit_gets_503_until_another_ends() {
     with_limits(HttpLimits { max_listings: 2, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
-        api.core.lock().unwrap().held = Some(Vec::new());
-        let held = async {
-            while api.core.lock().unwrap().held.as_ref().is_some_and(|held| held.len() < 2) {
+        api.core.lock().unwrap().pending = Some(Vec::new());
+        let pending = async {
+            while api.core.lock().unwrap().pending.as_ref().is_some_and(|pending| pending.len() < 2) {
                 tokio::task::yield_now().await;
             }
             assert_eq!(status_and_code(&api.get("/kv?timeout=10ms").await), problem(503, "overloaded"));
             // Dropping the reply channels makes the parked listings fail with 504.
-            api.core.lock().unwrap().held = None;
+            api.core.lock().unwrap().pending = None;
         };
-        let (first, second, ()) = tokio::join!(api.get("/kv"), api.get("/kv"), held);
+        let (first, second, ()) = tokio::join!(api.get("/kv"), api.get("/kv"), pending);
         assert_eq!(
             [&first, &second].map(status_and_code),
             [problem(504, "outcome_unknown"), problem(504, "outcome_unknown")]
@@ -176,18 +176,18 @@ fn request_gets_503_when_the_core_queue_is_full() {
 fn cross_thread_wakeups_work_until_the_last_connection_closes() {
     runtime().block_on(async {
         let (api, stop, served) = start(HttpLimits::default(), VALUE_LIMIT, true).await;
-        api.core.lock().unwrap().held = Some(Vec::new());
+        api.core.lock().unwrap().pending = Some(Vec::new());
         let mut idle = TcpStream::connect(api.address).await.unwrap();
         let ends = async {
-            while api.core.lock().unwrap().held.as_ref().is_some_and(Vec::is_empty) {
+            while api.core.lock().unwrap().pending.as_ref().is_some_and(Vec::is_empty) {
                 tokio::task::yield_now().await;
             }
             drop(stop);
             // After the idle connection closes, only the wake-up from the other thread can complete the listing.
             assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
             tokio::task::yield_now().await;
-            let held = api.core.lock().unwrap().held.take();
-            std::thread::spawn(|| drop(held)).join().unwrap();
+            let pending = api.core.lock().unwrap().pending.take();
+            std::thread::spawn(|| drop(pending)).join().unwrap();
         };
         let (response, ()) = tokio::join!(api.raw("GET /kv?timeout=60s HTTP/1.1\r\nHost: x\r\n\r\n"), ends);
         assert!(response.starts_with("HTTP/1.1 504"), "{response}");

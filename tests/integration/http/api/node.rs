@@ -115,10 +115,10 @@ fn status_endpoints_describe_the_node_and_cluster() {
         );
         let ring = api.get("/cluster/ring").await.json().unwrap();
         assert_eq!(ring["partitions"][1], json!({"partition": 1, "primaries": ["n2", "n3", "n4"]}));
-        let held = api.get("/cluster/partitions").await.json().unwrap();
-        assert_eq!(held["partitions"][0]["partition"], 3);
+        let local = api.get("/cluster/partitions").await.json().unwrap();
+        assert_eq!(local["partitions"][0]["partition"], 3);
         assert_eq!(
-            (&held["partitions"][0]["clock"], &held["partitions"][0]["keys"]),
+            (&local["partitions"][0]["clock"], &local["partitions"][0]["keys"]),
             (&"000000000000000a".into(), &9.into())
         );
         let of_key = api.get("/cluster/ring/a%2Fb").await.json().unwrap();
