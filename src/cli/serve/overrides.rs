@@ -27,7 +27,7 @@ pub(super) struct Overrides(pub(super) Vec<(String, String)>);
 
 impl Args for Overrides {
     fn augment_args(command: Command) -> Command {
-        SETTING_SPECS.iter().fold(command, |command, knob| command.arg(argument(knob)))
+        SETTING_SPECS.iter().fold(command, |command, spec| command.arg(argument(spec)))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -37,7 +37,7 @@ impl Args for Overrides {
 
 impl FromArgMatches for Overrides {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let given = |knob: &SettingSpec| Some((knob.flag(), matches.get_one::<String>(&knob.flag())?.clone()));
+        let given = |spec: &SettingSpec| Some((spec.flag(), matches.get_one::<String>(&spec.flag())?.clone()));
         Ok(Self(SETTING_SPECS.iter().filter_map(given).collect()))
     }
 
@@ -49,19 +49,19 @@ impl FromArgMatches for Overrides {
 
 /// Builds the flag for one setting. The settings module validates the value later, so that flags, variables and the
 /// file share the same rules and errors.
-fn argument(knob: &SettingSpec) -> Arg {
-    let of_setup = SETUP_DEFAULTS.iter().find(|(name, _)| knob.name() == *name);
-    let help = match of_setup.map_or(knob.default, |(_, default)| default) {
-        "" => knob.doc.trim().to_owned(),
-        default => format!("{} [default: {default}]", knob.doc.trim()),
+fn argument(spec: &SettingSpec) -> Arg {
+    let of_setup = SETUP_DEFAULTS.iter().find(|(name, _)| spec.name() == *name);
+    let help = match of_setup.map_or(spec.default, |(_, default)| default) {
+        "" => spec.doc.trim().to_owned(),
+        default => format!("{} [default: {default}]", spec.doc.trim()),
     };
-    let argument = Arg::new(knob.flag()).long(knob.flag()).value_name("VALUE").help(help);
-    let argument = argument.help_heading(format!("[{}]", knob.section));
-    let argument = argument.hide_short_help(!COMMON_SETTINGS.contains(&knob.name().as_str()));
-    let argument = argument.visible_aliases((knob.name() == "cluster.consistency").then_some("consistency"));
-    match knob.shape {
+    let argument = Arg::new(spec.flag()).long(spec.flag()).value_name("VALUE").help(help);
+    let argument = argument.help_heading(format!("[{}]", spec.section));
+    let argument = argument.hide_short_help(!COMMON_SETTINGS.contains(&spec.name().as_str()));
+    let argument = argument.visible_aliases((spec.name() == "cluster.consistency").then_some("consistency"));
+    match spec.shape {
         // A boolean flag without a value means `true`.
-        Shape::Plain if knob.allowed() == "true or false" => {
+        Shape::Plain if spec.allowed() == "true or false" => {
             argument.num_args(0..=1).require_equals(true).default_missing_value("true")
         }
         _ => argument,

@@ -22,10 +22,10 @@ pub struct HttpLimits {
     /// Maximum size of the request line and headers in bytes. A percent-encoded key takes up to 3 KiB and a token 1 KiB.
     pub max_header_bytes: usize,
     /// Maximum total size of the buffered request bodies in bytes. Raised if necessary to fit one chunk or batch.
-    pub max_held_body_bytes: usize,
+    pub max_buffered_body_bytes: usize,
     /// Limit on the total size of the responses that wait for their clients to read, in bytes. The values of the batches
     /// in progress have a separate budget of the same size.
-    pub max_held_response_bytes: usize,
+    pub max_buffered_response_bytes: usize,
     /// Maximum number of operations in a batch.
     pub max_batch_operations: usize,
     /// Maximum size of a batch request body in bytes.
@@ -60,8 +60,8 @@ impl From<&Limits> for HttpLimits {
             max_connections: limits.max_connections as usize,
             max_requests_in_flight: limits.max_requests_in_flight as usize,
             max_header_bytes: bytes(limits.max_header_bytes),
-            max_held_body_bytes: bytes(limits.max_held_body_bytes),
-            max_held_response_bytes: bytes(limits.max_held_response_bytes),
+            max_buffered_body_bytes: bytes(limits.max_buffered_body_bytes),
+            max_buffered_response_bytes: bytes(limits.max_buffered_response_bytes),
             max_batch_operations: limits.max_batch_operations as usize,
             max_batch_bytes: bytes(limits.max_batch_bytes),
             max_page_keys: limits.max_page_keys as usize,
@@ -80,8 +80,8 @@ impl Default for HttpLimits {
             max_connections: 10_240,
             max_requests_in_flight: 256,
             max_header_bytes: 32 << 10,
-            max_held_body_bytes: 256 << 20,
-            max_held_response_bytes: 256 << 20,
+            max_buffered_body_bytes: 256 << 20,
+            max_buffered_response_bytes: 256 << 20,
             max_batch_operations: DEFAULT_MAX_BATCH_OPERATIONS,
             max_batch_bytes: 16 << 20,
             max_page_keys: MAX_PAGE_KEYS,

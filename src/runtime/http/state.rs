@@ -61,7 +61,8 @@ pub struct HttpState {
 impl HttpState {
     /// Creates the state for plain HTTP without the admin services.
     pub fn new(name: String, service: KeyValueService, limits: HttpLimits) -> HttpState {
-        let body_bytes = limits.max_held_body_bytes.max(limits.max_inline_value_bytes()).max(limits.max_batch_bytes);
+        let body_bytes =
+            limits.max_buffered_body_bytes.max(limits.max_inline_value_bytes()).max(limits.max_batch_bytes);
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
             watches: NodeIo::new(service.core().clone()),
@@ -76,7 +77,7 @@ impl HttpState {
             issuer: None,
             reports: None,
             tls: None,
-            batch_values: Semaphore::new(limits.max_held_response_bytes.min(Semaphore::MAX_PERMITS)),
+            batch_values: Semaphore::new(limits.max_buffered_response_bytes.min(Semaphore::MAX_PERMITS)),
             audit: AuditLog::default(),
             draining: AtomicBool::new(false),
             draining_started: Notify::new(),

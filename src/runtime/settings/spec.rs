@@ -44,8 +44,8 @@ impl Bounds {
     pub const NONE: Bounds = Bounds { min: 0, max: u64::MAX };
 
     /// Creates inclusive bounds.
-    pub const fn between(least: u64, most: u64) -> Self {
-        Self { min: least, max: most }
+    pub const fn between(min: u64, max: u64) -> Self {
+        Self { min, max }
     }
 
     /// Returns whether `value` is within the bounds.

@@ -239,12 +239,12 @@ settings! {
         "Raise it if a proxy adds large headers."
         /// The maximum total size of the request bodies held in memory. Requests beyond it are refused (503). One value
         /// or one batch always fits.
-        max_held_body_bytes: Size = "256MiB", Bounds::between(1 << 20, 1 << 40);
+        max_buffered_body_bytes: Size = "256MiB", Bounds::between(1 << 20, 1 << 40);
         "Lower it on machines with little memory. Raise it for many concurrent large values."
         /// The total size of the responses that may wait in memory for their clients to read. Above it, connections
         /// that have read nothing for a second are closed, and above twice this size the slowest others too. The values
         /// of the batches in progress have a separate budget of the same size.
-        max_held_response_bytes: Size = "256MiB", Bounds::between(64 << 20, 1 << 40);
+        max_buffered_response_bytes: Size = "256MiB", Bounds::between(64 << 20, 1 << 40);
         "Lower it on machines with little memory. Raise it for many concurrent downloads of large values."
         /// The maximum number of operations in a batch. Clients rely on at least 1000. Must be the same on all nodes.
         max_batch_operations: u32 = "1000", Bounds::between(DEFAULT_MAX_BATCH_OPERATIONS as u64, MAX_BATCH_OPERATIONS as u64);
@@ -445,13 +445,13 @@ mod tests {
         let bounded: Vec<_> = SETTING_SPECS.iter().filter(|spec| spec.bounds != Bounds::NONE).collect();
         assert!(bounded.len() > 30);
         for spec in bounded {
-            let Bounds { min: least, max: most } = spec.bounds;
-            let below = least.checked_sub(1);
-            for size in below.into_iter().chain([least, least + 1, most - 1, most, most + 1]) {
+            let Bounds { min, max } = spec.bounds;
+            let below = min.checked_sub(1);
+            for size in below.into_iter().chain([min, min + 1, max - 1, max, max + 1]) {
                 let flags = vec![(spec.flag(), flag_of(spec, size))];
                 let read = Sources { flags, ..Sources::default() }.read();
                 assert_eq!(read.is_ok(), spec.bounds.contains(size), "{} = {size}", spec.name());
-                if size == most && ["limits", "repair", "membership", "defaults"].contains(&spec.section) {
+                if size == max && ["limits", "repair", "membership", "defaults"].contains(&spec.section) {
                     assert_ne!(parts(&read.unwrap()), parts(&defaults()), "{}", spec.name());
                 }
             }

@@ -144,9 +144,9 @@ impl Setting for CompressionRules {
     }
 
     fn allowed(bounds: Bounds) -> String {
-        let most = bounds.max;
+        let max = bounds.max;
         format!(
-            "{}, or a table of up to {most} key prefixes such as {{ \"\" = \"lz4\", \"logs/\" = \"zstd\" }} (as \
+            "{}, or a table of up to {max} key prefixes such as {{ \"\" = \"lz4\", \"logs/\" = \"zstd\" }} (as \
              a flag: =lz4,logs/=zstd)",
             Compression::allowed(bounds)
         )

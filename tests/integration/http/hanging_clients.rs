@@ -190,7 +190,7 @@ fn stalled_clients_are_disconnected_while_others_are_served() {
         for phase in ["HEADER", "BODY", "WRITE"] {
             dev.env(format!("DUNLIN_LIMITS_{phase}_TIMEOUT"), DEADLINE.as_millis().to_string());
         }
-        dev.env("DUNLIN_LIMITS_MAX_HELD_BODY_BYTES", "1MiB");
+        dev.env("DUNLIN_LIMITS_MAX_BUFFERED_BODY_BYTES", "1MiB");
         // Leaves few spare connections: one per regular client, and some for those still open from startup.
         dev.env("DUNLIN_LIMITS_MAX_CONNECTIONS", (STALLED + 2 * (OTHERS + 1)).to_string());
     });

@@ -19,7 +19,7 @@ const CACHE_BYTES: u64 = 24 << 20;
 /// Memory allowed per key (see docs/guide/operations.md).
 const KEY_BYTES: u64 = 90;
 
-/// The default of `limits.max_held_body_bytes`, which bounds the bodies of all requests in flight.
+/// The default of `limits.max_buffered_body_bytes`, which bounds the bodies of all requests in flight.
 const MAX_BODY_BYTES: u64 = 256 << 20;
 
 /// How much memory the request bodies of a scenario may take.
@@ -27,7 +27,7 @@ const MAX_BODY_BYTES: u64 = 256 << 20;
 pub(crate) enum BodyMemory {
     /// A few hundred clients with small values.
     Negligible,
-    /// A thousand clients or more, which may reach `limits.max_held_body_bytes`.
+    /// A thousand clients or more, which may reach `limits.max_buffered_body_bytes`.
     AtLimit,
 }
 

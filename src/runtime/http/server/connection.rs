@@ -42,7 +42,7 @@ enum Ending {
 /// Serves plain HTTP on an arbitrary stream until either side closes it. The stream does not count toward
 /// `max_connections`.
 pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, state: &Arc<HttpState>) {
-    let Some(connection) = ConnectionTable::new(1, state.limits.max_held_response_bytes).admit(None).await else {
+    let Some(connection) = ConnectionTable::new(1, state.limits.max_buffered_response_bytes).admit(None).await else {
         return;
     };
     let peer = Peer { connected_while_draining: state.is_draining(), ..Peer::default() };

@@ -102,7 +102,7 @@ pub async fn serve_shared(
 }
 
 fn new_table(state: &HttpState) -> Arc<ConnectionTable> {
-    ConnectionTable::new(state.limits.max_connections, state.limits.max_held_response_bytes)
+    ConnectionTable::new(state.limits.max_connections, state.limits.max_buffered_response_bytes)
 }
 
 /// Accepted connections inherit the option from the listener.

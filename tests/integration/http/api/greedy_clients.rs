@@ -134,7 +134,7 @@ fn unread_listings_do_not_block_other_listings() {
 #[test]
 fn oldest_unread_response_is_dropped_at_the_memory_limit() {
     with_limits(
-        HttpLimits { max_held_response_bytes: 2 * MEBIBYTE, ..HttpLimits::default() },
+        HttpLimits { max_buffered_response_bytes: 2 * MEBIBYTE, ..HttpLimits::default() },
         VALUE_LIMIT,
         async |api| {
             api.put("/kv/large", &"v".repeat(MEBIBYTE)).await;
@@ -151,14 +151,18 @@ fn oldest_unread_response_is_dropped_at_the_memory_limit() {
 
 #[test]
 fn batch_values_beyond_the_shared_budget_get_503_and_the_budget_is_released() {
-    with_limits(HttpLimits { max_held_response_bytes: 250_000, ..HttpLimits::default() }, VALUE_LIMIT, async |api| {
-        api.put("/kv/k", &"v".repeat(100_000)).await;
-        let batch = json!({"ops": vec![json!({"op": "get", "key": "k"}); 3]}).to_string();
-        for _ in 0..2 {
-            let response = api.send(Request::raw(Method::POST, "/batch").body(batch.clone())).await.json().unwrap();
-            assert_eq!([0, 1, 2].map(|index| response["results"][index]["status"].clone()), [200, 200, 503]);
-        }
-    });
+    with_limits(
+        HttpLimits { max_buffered_response_bytes: 250_000, ..HttpLimits::default() },
+        VALUE_LIMIT,
+        async |api| {
+            api.put("/kv/k", &"v".repeat(100_000)).await;
+            let batch = json!({"ops": vec![json!({"op": "get", "key": "k"}); 3]}).to_string();
+            for _ in 0..2 {
+                let response = api.send(Request::raw(Method::POST, "/batch").body(batch.clone())).await.json().unwrap();
+                assert_eq!([0, 1, 2].map(|index| response["results"][index]["status"].clone()), [200, 200, 503]);
+            }
+        },
+    );
 }
 
 /// HTTP/1.0 has no chunked encoding, so a normal close would make the truncated listing look complete.
