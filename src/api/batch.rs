@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
 
-/// Largest allowed value of `limits.max_batch_operations`. All operations of a batch are held in memory at once.
-pub const MAX_BATCH_OPERATIONS: usize = 10_000;
+/// Maximum number of operations in a batch. Larger batches do not improve throughput.
+pub const MAX_BATCH_OPERATIONS: usize = 1000;
 
 /// Independent operations. Operations on the same key run in order. The batch is not atomic.
 #[derive(Debug, Deserialize, ToSchema)]

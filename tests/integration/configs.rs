@@ -204,10 +204,6 @@ fn conflicting_values_are_rejected() {
         ("peer_address = \"10.0.0.1:65535\"", "membership.address"),
         ("[membership]\naddress = \"127.0.0.1:7400\"", "two sockets"),
         ("[defaults]\nw = 4", "1 to 3 are allowed"),
-        (
-            "[membership]\nping_timeout = \"1s\"",
-            "membership.ping_timeout: 1s is longer than membership.probe_interval = 500ms",
-        ),
     ];
     for (text, part) in cases {
         assert_contains(&load_error(text), &[part]);

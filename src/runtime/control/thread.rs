@@ -3,7 +3,7 @@
 use super::addresses::{last_addresses, persist_addresses};
 use super::task::{ControlContext, ControlTask};
 use crate::base::Random;
-use crate::control::{Control, LayoutReplicator, PolicyReplicator, RunHistory};
+use crate::control::{ActorGcMode, Control, LayoutReplicator, PolicyReplicator, RunHistory};
 use crate::membership::{Detector, Identity};
 use crate::runtime::data_dir::identity::NodeIdentity;
 use crate::runtime::data_dir::policies::SavedPolicies;
@@ -43,7 +43,7 @@ impl ControlThread {
         let policies =
             PolicyReplicator::new(identity.node, identity.policies.clone(), entropy()).with_initial_sync(nodes);
         let control = Control::new(identity.node, layouts, policies, detector, runs, shards)
-            .with_actor_gc(settings.cluster.actor_gc)
+            .with_actor_gc(ActorGcMode::Automatic)
             .with_durability(settings.storage.durability);
         let saved = SavedPolicies { policies: identity.policies.clone(), history: identity.policy_history };
         let task = ControlTask::new(control, endpoint, settings, saved, context);

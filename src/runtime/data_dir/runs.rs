@@ -4,7 +4,7 @@
 
 use super::identity::{NodeIdentity, write_durably};
 use super::layouts::{PersistStall, layouts_after_recovery, retry_while_full};
-use crate::control::{ActorGcMode, LayoutState, RunHistory};
+use crate::control::{LayoutState, RunHistory};
 use crate::runtime::process::error::ServeError;
 use crate::runtime::settings::Settings;
 use crate::store::{Disk, Opened};
@@ -36,7 +36,7 @@ pub(crate) fn start_run<D: Disk>(
         Some(history) => (identity.layouts.clone(), history),
         None => (layouts_after_recovery(directory, identity, &store.recovered)?, RunHistory::default()),
     };
-    if store.recovered.outcome.may_have_lost_unsynced_records() && settings.cluster.actor_gc != ActorGcMode::Never {
+    if store.recovered.outcome.may_have_lost_unsynced_records() {
         history = history.assume_lost_records();
     }
     let history = history.start_run(boot_id, store.log.last_sequence().0);

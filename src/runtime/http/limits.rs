@@ -1,12 +1,17 @@
 //! Limits on the resources that clients can use.
 
 use crate::base::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_INLINE_VALUE_BYTES};
-use crate::replication::MAX_PAGE_KEYS;
-use crate::runtime::settings::{DEFAULT_MAX_BATCH_OPERATIONS, Limits, Size};
+use crate::runtime::settings::{Limits, Size};
 use std::time::Duration;
 
 /// Maximum number of header fields in a request.
 pub const MAX_HEADERS: usize = 100;
+
+/// Maximum size of the request line and headers in bytes. A percent-encoded key takes up to 3 KiB and a token 1 KiB.
+pub const MAX_HEADER_BYTES: usize = 32 << 10;
+
+/// Maximum size of a batch request body in bytes.
+pub const MAX_BATCH_BYTES: usize = 16 << 20;
 
 /// The configurable size, count and time limits of the HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,19 +24,11 @@ pub struct HttpLimits {
     /// Maximum number of requests that each shard processes concurrently. A few hundred saturate a shard; more only add
     /// latency.
     pub max_requests_in_flight: usize,
-    /// Maximum size of the request line and headers in bytes. A percent-encoded key takes up to 3 KiB and a token 1 KiB.
-    pub max_header_bytes: usize,
     /// Maximum total size of the buffered request bodies in bytes. Raised if necessary to fit one chunk or batch.
     pub max_buffered_body_bytes: usize,
     /// Limit on the total size of the responses that wait for their clients to read, in bytes. The values of the batches
     /// in progress have a separate budget of the same size.
     pub max_buffered_response_bytes: usize,
-    /// Maximum number of operations in a batch.
-    pub max_batch_operations: usize,
-    /// Maximum size of a batch request body in bytes.
-    pub max_batch_bytes: usize,
-    /// Maximum value of the `limit` parameter of a listing.
-    pub max_page_keys: usize,
     /// Maximum number of listing pages that are built concurrently. Each can hold about 40 MB of values.
     pub max_listings: usize,
     /// Timeout for receiving the headers of a request. Also the idle timeout of a connection.
@@ -59,12 +56,8 @@ impl From<&Limits> for HttpLimits {
             max_value_bytes: bytes(limits.max_value_bytes),
             max_connections: limits.max_connections as usize,
             max_requests_in_flight: limits.max_requests_in_flight as usize,
-            max_header_bytes: bytes(limits.max_header_bytes),
             max_buffered_body_bytes: bytes(limits.max_buffered_body_bytes),
             max_buffered_response_bytes: bytes(limits.max_buffered_response_bytes),
-            max_batch_operations: limits.max_batch_operations as usize,
-            max_batch_bytes: bytes(limits.max_batch_bytes),
-            max_page_keys: limits.max_page_keys as usize,
             max_listings: limits.max_listings as usize,
             header_timeout: limits.header_timeout,
             body_timeout: limits.body_timeout,
@@ -79,12 +72,8 @@ impl Default for HttpLimits {
             max_value_bytes: bytes(Size(DEFAULT_MAX_VALUE_BYTES)),
             max_connections: 10_240,
             max_requests_in_flight: 256,
-            max_header_bytes: 32 << 10,
             max_buffered_body_bytes: 256 << 20,
             max_buffered_response_bytes: 256 << 20,
-            max_batch_operations: DEFAULT_MAX_BATCH_OPERATIONS,
-            max_batch_bytes: 16 << 20,
-            max_page_keys: MAX_PAGE_KEYS,
             max_listings: 16,
             header_timeout: Duration::from_secs(30),
             body_timeout: Duration::from_secs(30),

@@ -2,7 +2,7 @@
 
 use super::audit::AuditLog;
 use super::connections;
-use super::limits::HttpLimits;
+use super::limits::{HttpLimits, MAX_BATCH_BYTES};
 use super::protocol::body::{self, BodyLimits, Received};
 use super::protocol::body_budget::BodyBudget;
 use super::protocol::problem::Problem;
@@ -61,8 +61,7 @@ pub struct HttpState {
 impl HttpState {
     /// Creates the state for plain HTTP without the admin services.
     pub fn new(name: String, service: KeyValueService, limits: HttpLimits) -> HttpState {
-        let body_bytes =
-            limits.max_buffered_body_bytes.max(limits.max_inline_value_bytes()).max(limits.max_batch_bytes);
+        let body_bytes = limits.max_buffered_body_bytes.max(limits.max_inline_value_bytes()).max(MAX_BATCH_BYTES);
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
             watches: NodeIo::new(service.core().clone()),

@@ -71,8 +71,6 @@ impl UnsavedSettings {
         ]);
         given.extend(node.advertise_address.iter().map(|at| ("node.advertise_address", at.to_string())));
         given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
-        let gc_disabled = settings.cluster.actor_gc == crate::control::ActorGcMode::Never;
-        given.extend(gc_disabled.then(|| ("cluster.actor_gc", "never".into())));
         let is_strong = settings.cluster.consistency == Consistency::Strong;
         given.extend(is_strong.then(|| ("cluster.consistency", "strong".into())));
         write_durably(&self.directory, SETTINGS_FILE, file_with(HEADING, &given).as_bytes())?;

@@ -1,8 +1,8 @@
 //! Validation of constraints that involve several settings.
 
+use super::Settings;
 use super::error::Problem;
 use super::value::Values;
-use super::{Settings, duration_text};
 use crate::base::ClusterId;
 use crate::membership::MAX_NAME_BYTES;
 
@@ -20,7 +20,7 @@ pub fn is_name(text: &str) -> bool {
 
 /// Returns the problems that remain when each value is valid on its own.
 pub(super) fn check(settings: &Settings, values: &Values) -> Vec<Problem> {
-    let rules = [identity, addresses, numbers, timings];
+    let rules = [identity, addresses, numbers];
     let found = rules.iter().flat_map(|rule| rule(settings));
     found
         .map(|(setting, text)| Problem { origin: values.origin(setting), text: format!("{setting}: {text}") })
@@ -99,29 +99,6 @@ fn numbers(settings: &Settings) -> Vec<Finding> {
         }
     }
     found
-}
-
-fn timings(settings: &Settings) -> Vec<Finding> {
-    let ordered = [
-        (
-            "membership.ping_timeout",
-            settings.membership.ping_timeout,
-            "membership.probe_interval",
-            settings.membership.probe_interval,
-        ),
-        (
-            "membership.retry_base",
-            settings.membership.retry_base,
-            "membership.retry_cap",
-            settings.membership.retry_cap,
-        ),
-    ];
-    let wrong = ordered.into_iter().filter(|(_, short, _, long)| short > long);
-    wrong
-        .map(|(setting, short, other, long)| {
-            (setting, format!("{} is longer than {other} = {}", duration_text(short), duration_text(long)))
-        })
-        .collect()
 }
 
 #[cfg(test)]

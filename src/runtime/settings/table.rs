@@ -3,21 +3,17 @@
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
-use crate::api::{Consistency, MAX_BATCH_OPERATIONS};
+use crate::api::{Consistency, };
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
 use crate::base::{ClusterId, NodeId};
-use crate::control::ActorGcMode;
-use crate::membership::{DetectorConfig, Lifeguard, MAX_NAME_BYTES, MAX_ZONE_BYTES};
+use crate::membership::{DetectorConfig, MAX_NAME_BYTES, MAX_ZONE_BYTES};
 use crate::node::NodeConfig;
-use crate::replication::{MAX_PAGE_KEYS, Options, Quorum, Sloppiness};
+use crate::replication::{Options, Quorum, Sloppiness};
 use crate::ring::{MAX_REPLICAS, Partitioning};
 use crate::store::{CompressionRules, Durability};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-
-/// Default and smallest allowed value of `limits.max_batch_operations`. Larger batches do not improve throughput.
-pub const DEFAULT_MAX_BATCH_OPERATIONS: usize = 1000;
 
 /// Maximum number of banned nodes. The list is checked for every connection.
 const MAX_BANNED: u64 = 1024;
@@ -97,12 +93,6 @@ settings! {
         /// Ids of nodes that are refused even though they have a valid certificate.
         banned: Vec<NodeId> = "", Bounds::between(0, MAX_BANNED);
         "Add a node whose disk or key was compromised. Set it on all nodes and restart them one at a time."
-        /// Whether to remove retired actors from clocks and context tokens once sixteen have accumulated. Every start of
-        /// a node retires one actor, which otherwise permanently adds about 20 bytes. Must be the same on all nodes.
-        /// With automatic, a cluster restored from backups accepts writes only after every node has returned or been
-        /// declared dead.
-        actor_gc: ActorGcMode = "automatic", Bounds::NONE;
-        "Keep the default. After switching to never, do not restore backups or snapshots from before the switch."
     }
 
     /// Defaults for requests that do not set these options.
@@ -174,33 +164,9 @@ settings! {
         address: Option<SocketAddr> = "", Bounds::NONE;
         "Set it if that port is in use."
         /// A neighbor is pinged after being silent for this long, or somewhat longer in clusters of more than four
-        /// nodes. Adjust the other membership timings together with it.
+        /// nodes. The ping and suspicion timeouts, the retry delays and the full sync interval are proportional to it.
         probe_interval: Duration = "500ms", Bounds::between(10, 60_000);
-        "Raise it on slow networks. Failures are then detected later, with fewer false positives."
-        /// The number of neighbors probed per interval.
-        probes_per_round: u32 = "2", Bounds::between(1, 16);
-        "Raise it to detect failures sooner in large clusters, at the cost of more packets."
-        /// An unanswered ping is repeated after half this time and sent through other members after the full time.
-        /// After twice this time the neighbor is suspected. Keep it well above the round-trip time and below half of
-        /// probe_interval.
-        ping_timeout: Duration = "200ms", Bounds::between(1, 60_000);
-        "Raise it if round trips take more than 50 ms."
-        /// The number of other members that ping an unresponsive neighbor on this node's behalf.
-        indirect_probes: u32 = "3", Bounds::between(0, 16);
-        "Raise it if individual links often fail."
-        /// The number of probe intervals that a suspected member has to refute the suspicion.
-        suspicion_multiplier: u32 = "2", Bounds::between(1, 100);
-        "Raise it if slow nodes are wrongly marked down."
-        /// The interval between exchanges of the full membership state with one member.
-        full_sync_interval: Duration = "10s", Bounds::between(100, 3_600_000);
-        "Raise it in clusters of hundreds of nodes."
-        /// The initial delay before retrying a member that is down or a seed that has not responded. It doubles after
-        /// each attempt.
-        retry_base: Duration = "500ms", Bounds::between(10, 600_000);
-        "Rarely needs changing."
-        /// The maximum delay between those retries. It bounds how late a healed network partition is noticed.
-        retry_cap: Duration = "5s", Bounds::between(10, 3_600_000);
-        "Raise it if many nodes stay down for long periods."
+        "Raise it if round trips take more than 50 ms. Failures are then detected later, with fewer false positives."
     }
 
     /// Anti-entropy, hinted handoff and bootstrapping.
@@ -233,10 +199,6 @@ settings! {
         /// their timeout and then refused (503).
         max_requests_in_flight: u32 = "256", Bounds::between(1, MAX_OPEN_COMMANDS as u64);
         "Raise it if replicas are far apart, because a shard completes at most this many requests per round trip."
-        /// The maximum size of a request's path and headers. Larger requests are refused (431). Clients rely on at
-        /// least 32 KiB.
-        max_header_bytes: Size = "32KiB", Bounds::between(32 << 10, 1 << 20);
-        "Raise it if a proxy adds large headers."
         /// The maximum total size of the request bodies held in memory. Requests beyond it are refused (503). One value
         /// or one batch always fits.
         max_buffered_body_bytes: Size = "256MiB", Bounds::between(1 << 20, 1 << 40);
@@ -246,16 +208,6 @@ settings! {
         /// of the batches in progress have a separate budget of the same size.
         max_buffered_response_bytes: Size = "256MiB", Bounds::between(64 << 20, 1 << 40);
         "Lower it on machines with little memory. Raise it for many concurrent downloads of large values."
-        /// The maximum number of operations in a batch. Clients rely on at least 1000. Must be the same on all nodes.
-        max_batch_operations: u32 = "1000", Bounds::between(DEFAULT_MAX_BATCH_OPERATIONS as u64, MAX_BATCH_OPERATIONS as u64);
-        "Raise it for bulk loads of very small values."
-        /// The maximum size of a batch request. Clients rely on at least 16 MiB. Must be the same on all nodes.
-        max_batch_bytes: Size = "16MiB", Bounds::between(16 << 20, 1 << 30);
-        "Raise it for batches of large values. Each batch is held in memory whole."
-        /// The maximum number of keys in one page of a listing. Clients rely on at least 1000. Must be the same on all
-        /// nodes.
-        max_page_keys: u32 = "1000", Bounds::between(MAX_PAGE_KEYS as u64, 100_000);
-        "Raise it to list keys with fewer requests. Streamed listings do not need pages."
         /// The maximum number of listing pages that are built at once, each of which may hold 40 MiB of values. Further
         /// listings wait for up to their timeout and are then refused (503). A listing that is waiting for its client
         /// does not count.
@@ -379,17 +331,16 @@ impl Defaults {
 impl Membership {
     /// Returns the failure detector's configuration. `first_incarnation` must exceed that of all previous starts.
     pub fn detector(&self, first_incarnation: u64) -> DetectorConfig {
+        let default = DetectorConfig::default();
+        let scale = self.probe_interval.div_duration_f64(default.probe_interval);
         DetectorConfig {
-            lifeguard: Lifeguard::On,
             first_incarnation,
             probe_interval: self.probe_interval,
-            probes_per_round: self.probes_per_round as usize,
-            ping_timeout: self.ping_timeout,
-            indirect_probes: self.indirect_probes as usize,
-            suspicion_multiplier: self.suspicion_multiplier,
-            full_sync_interval: self.full_sync_interval,
-            retry_base: self.retry_base,
-            retry_cap: self.retry_cap,
+            ping_timeout: default.ping_timeout.mul_f64(scale),
+            full_sync_interval: default.full_sync_interval.mul_f64(scale),
+            retry_base: default.retry_base.mul_f64(scale),
+            retry_cap: default.retry_cap.mul_f64(scale),
+            ..default
         }
     }
 }
@@ -456,6 +407,13 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn detector_timers_are_proportional_to_the_probe_interval() {
+        let config = Membership { address: None, probe_interval: Duration::from_secs(2) }.detector(1);
+        let timers = [config.ping_timeout, config.full_sync_interval, config.retry_base, config.retry_cap];
+        assert_eq!(timers.map(|timer| timer.as_millis()), [800, 40_000, 2_000, 20_000]);
     }
 
     #[test]

@@ -7,7 +7,6 @@ use super::value::{Input, Setting};
 use super::{Bounds, Shape};
 use crate::api::Consistency;
 use crate::base::{ClusterId, NodeId};
-use crate::control::ActorGcMode;
 use crate::replication::{Quorum, Sloppiness};
 use crate::store::{Compression, CompressionRules, Durability};
 use std::net::SocketAddr;
@@ -91,10 +90,6 @@ impl Choice for Durability {
 
 impl Choice for Compression {
     const CHOICES: &'static [(&'static str, Self)] = &[("none", Self::None), ("lz4", Self::Lz4), ("zstd", Self::Zstd)];
-}
-
-impl Choice for ActorGcMode {
-    const CHOICES: &'static [(&'static str, Self)] = &[("never", Self::Never), ("automatic", Self::Automatic)];
 }
 
 impl Choice for LogLevel {

@@ -78,8 +78,8 @@ impl Drivers {
             StorageHandle::start(&finder, log, &reader, shards, cache.records_bytes, memory.clone(), &metrics);
         let (storage, flusher) = storage.map_err(cannot_start)?;
 
-        let (actor_gc, durability) = (settings.cluster.actor_gc, settings.storage.durability);
-        let config = NodeConfig { actor_gc, durability, cached_versions: cache.versions, ..settings.repair.timings() };
+        let durability = settings.storage.durability;
+        let config = NodeConfig { durability, cached_versions: cache.versions, ..settings.repair.timings() };
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
         let options = NodeOptions { node: view.me, boot_id: epoch, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);

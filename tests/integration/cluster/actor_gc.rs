@@ -7,7 +7,7 @@ use dunlin::causal::{Actor, Dot, DotSet};
 use dunlin::client::Request;
 use dunlin::ring::{PartitionId, Partitioning};
 use dunlin::runtime::storage::disk::RealDisk;
-use dunlin::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
+use dunlin::store::{Body, OpenOptions, Record, open};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,20 +17,14 @@ const DEAD_ACTORS: u64 = 20;
 /// Minimum size of one clock entry in a context token. Actor ids are mostly random, so they do not compress.
 const ENTRY_BYTES: usize = 8;
 
-/// Simulates repeated power loss on a node that does not fsync. Each boot takes a new actor, which writes once.
+/// Adds one dot of each dead actor to the clock of `partition` in the store of a stopped node.
 fn add_dead_actors(data: &Path, partition: PartitionId) {
-    for boot in 1..=DEAD_ACTORS {
-        let options = OpenOptions {
-            fresh_actor: Actor::from_random(0, boot.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
-            segment_bytes: 1 << 20,
-            durability: Durability::Os,
-            boot,
-            initial_state: InitialState::Bootstrapping,
-            codec: CodecOptions::default(),
-        };
-        let mut store = open(Arc::new(RealDisk::open(data).unwrap()), options).unwrap();
-        let dots = DotSet::from(Dot { actor: store.recovered.actor, counter: 1 });
-        store.log.append(&[Record { partition, body: Body::Abort { dots, allocated: 1 } }]).unwrap();
+    let options = OpenOptions::new(Actor::from_random(0, 1), 1 << 20);
+    let mut store = open(Arc::new(RealDisk::open(data).unwrap()), options).unwrap();
+    for number in 1..=DEAD_ACTORS {
+        let actor = Actor::from_random(0, number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let dots = DotSet::from(Dot { actor, counter: 1 });
+        store.log.append(&[Record { partition, body: Body::Join { dots } }]).unwrap();
     }
 }
 
@@ -43,14 +37,19 @@ fn token_length(node: &Node, key: &str) -> usize {
 
 #[test]
 fn actor_gc_shrinks_clocks_without_losing_data() {
-    let cluster = Cluster::init(&[("a", free_port_pair()), ("b", free_port_pair())]);
+    let cluster = Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())));
+    let serve = |name| cluster.serve(name, &[]);
+    let nodes = ["a", "b", "c"].map(serve);
+    for node in &nodes {
+        node.wait_ready();
+    }
+    nodes.into_iter().for_each(Node::stop);
     let key = "worn";
     let partition = Partitioning::new(8).unwrap().of(&Key::new(key).unwrap());
     add_dead_actors(&cluster.home().join("a").join("data"), partition);
 
-    // Start with actor GC disabled, so that the dead actors spread to both clocks.
-    let serve = |flags: &[&str]| ["a", "b"].map(|name| cluster.serve(name, flags));
-    let nodes = serve(&["--cluster-actor-gc", "never"]);
+    // Actor GC cannot start while c is down, so the dead actors spread to both clocks.
+    let nodes = ["a", "b"].map(serve);
     for node in &nodes {
         node.wait_ready();
     }
@@ -62,12 +61,9 @@ fn actor_gc_shrinks_clocks_without_losing_data() {
         let bytes = nodes.each_ref().map(|node| token_length(node, key));
         bytes.iter().all(|bytes| *bytes > DEAD_ACTORS as usize * ENTRY_BYTES).then_some(bytes)
     });
-    nodes.into_iter().for_each(Node::stop);
 
-    let nodes = serve(&[]);
-    for node in &nodes {
-        node.wait_ready();
-    }
+    let returned = serve("c");
+    returned.wait_ready();
     wait_for("both clocks to drop the dead actors", || {
         let bytes = nodes.each_ref().map(|node| token_length(node, key));
         bytes.iter().zip(sizes_before).all(|(bytes, sizes_before)| *bytes < sizes_before / 2).then_some(())

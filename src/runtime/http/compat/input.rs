@@ -4,6 +4,7 @@ use crate::api::header::TRANSACTION;
 use crate::api::{Code, Role};
 use crate::base::Key;
 use crate::runtime::auth::{Caller, Credentials};
+use crate::runtime::http::limits::{MAX_BATCH_BYTES};
 use crate::runtime::http::protocol::body::Received;
 use crate::runtime::http::protocol::endpoint::Endpoint;
 use crate::runtime::http::protocol::path::{parse_key, percent_decoded};
@@ -66,7 +67,7 @@ impl<'a> Input<'a> {
 
     /// Parses the JSON body, authenticates its `user`, and checks that the caller has `role` for some key.
     pub(super) async fn from_body(request: &'a ApiRequest, role: Role) -> Result<Self, Problem> {
-        let body = request.read_body(request.state.limits.max_batch_bytes).await?;
+        let body = request.read_body(MAX_BATCH_BYTES).await?;
         let CompatRequest { key, value, finish_value, user } = serde_json::from_slice(&body.value)
             .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
         let (service, mut caller) = (&request.state.service, request.caller.clone());

@@ -1,10 +1,12 @@
 //! `POST /batch`: several operations in one request, each with the result that it would have on its own.
 
+use crate::api::MAX_BATCH_OPERATIONS;
 use super::key_response::{KeyResponse, Payload};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
 use crate::api::{Batch, BatchOperation, BatchResult, BatchResults, Code, TimeToLive};
+use crate::runtime::http::limits::{MAX_BATCH_BYTES, };
 use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::path;
 use crate::runtime::http::protocol::problem::Problem;
@@ -74,12 +76,12 @@ pub(super) type KeyFields = (Option<String>, Option<String>);
     responses((status = 200, description = "One result per operation, in request order", body = BatchResults)),
 )]
 pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> {
-    let (service, limits) = (&request.state.service, &request.state.limits);
+    let service = &request.state.service;
     let options =
         headers::in_transaction(KeyQuery::parse(&BATCH, request.head.uri.query())?.options, &request.head.headers)?;
-    let received = request.read_body(limits.max_batch_bytes).await?;
+    let received = request.read_body(MAX_BATCH_BYTES).await?;
     let batch: Batch = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
-    let max = limits.max_batch_operations;
+    let max = MAX_BATCH_OPERATIONS;
     if batch.ops.len() > max {
         return Err(
             Problem::new(Code::RequestMalformed, format!("a batch may have at most {max} operations")).limit(max)

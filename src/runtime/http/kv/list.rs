@@ -38,7 +38,7 @@ const CHUNK_ITEMS: usize = 256;
         content((Page = "application/json"), ("application/x-ndjson"))),
 ))]
 pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> {
-    let query = ListQuery::parse(request.head.uri.query(), request.state.limits.max_page_keys)?;
+    let query = ListQuery::parse(request.head.uri.query())?;
     respond(request, query).await
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> 
 pub(super) async fn query_keys(request: ApiRequest) -> Result<Response, Problem> {
     let options = KeyQuery::parse(&QUERY, request.head.uri.query())?.options;
     let body = request.read_body(MAX_QUERY_BYTES).await?;
-    let query = ListQuery::from_json(&body.value, options, request.state.limits.max_page_keys)?;
+    let query = ListQuery::from_json(&body.value, options)?;
     // The body counts toward the memory limit for bodies until the first page is built.
     respond(request.clone(), query).await
 }

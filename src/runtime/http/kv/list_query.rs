@@ -6,6 +6,7 @@ use crate::api::Code;
 use crate::base::Key;
 use crate::base::limits::MAX_KEY_BYTES;
 use crate::filter::Filter;
+use crate::replication::MAX_PAGE_KEYS;
 use crate::runtime::http::protocol::conditions::{Conditions, invalid_at};
 use crate::runtime::http::protocol::path::percent_decoded;
 use crate::runtime::http::protocol::problem::Problem;
@@ -46,19 +47,19 @@ pub(super) struct ListQuery {
 
 impl ListQuery {
     /// Parses a query string. Unknown, repeated and malformed parameters are errors.
-    pub(super) fn parse(query: Option<&str>, max_limit: usize) -> Result<ListQuery, Problem> {
+    pub(super) fn parse(query: Option<&str>) -> Result<ListQuery, Problem> {
         let (mut parsed, mut cursor) = (ListQuery::default(), Vec::new());
         LIST.visit_query(query, |name, raw| {
             let bytes = percent_decoded(raw).ok_or_else(|| {
                 Problem::invalid_parameter(name, "has a malformed percent escape", &["%XX for any byte"])
             })?;
-            parsed.set(name, bytes, &mut cursor, max_limit)
+            parsed.set(name, bytes, &mut cursor)
         })?;
         parsed.resume(&cursor)
     }
 
     /// Parses the body of `POST /query`. Its fields override the `options` of the query string.
-    pub(super) fn from_json(body: &[u8], options: RequestOptions, max_limit: usize) -> Result<ListQuery, Problem> {
+    pub(super) fn from_json(body: &[u8], options: RequestOptions) -> Result<ListQuery, Problem> {
         let mut fields: Map<String, Value> = serde_json::from_slice(body).map_err(|error| {
             Problem::new(Code::RequestMalformed, format!("invalid query: {error}")).allowed(JSON_FIELDS.as_slice())
         })?;
@@ -77,12 +78,12 @@ impl ListQuery {
         }
         for (name, value) in fields {
             let bytes = parameter_bytes(&name, value)?;
-            parsed.set(name.trim_end_matches("_b64"), bytes, &mut cursor, max_limit)?;
+            parsed.set(name.trim_end_matches("_b64"), bytes, &mut cursor)?;
         }
         parsed.resume(&cursor)
     }
 
-    fn set(&mut self, name: &str, bytes: Vec<u8>, cursor: &mut Vec<u8>, max_limit: usize) -> Result<(), Problem> {
+    fn set(&mut self, name: &str, bytes: Vec<u8>, cursor: &mut Vec<u8>) -> Result<(), Problem> {
         let request = &mut self.request;
         match (name, std::str::from_utf8(&bytes).unwrap_or_default()) {
             ("prefix" | "start", _) if bytes.len() > MAX_KEY_BYTES => {
@@ -91,7 +92,7 @@ impl ListQuery {
             ("prefix", _) => request.prefix = bytes.into(),
             ("start", _) => request.start = bytes.into(),
             ("cursor", _) => *cursor = bytes,
-            ("limit", text) => self.limit = Some(parse_limit(text, max_limit)?),
+            ("limit", text) => self.limit = Some(parse_limit(text)?),
             ("value", _) => Arc::make_mut(request.filter.get_or_insert_default()).value = Some(bytes.into()),
             ("values", "true") => request.detail = ListDetail::Values,
             ("values", "false") => request.detail = ListDetail::Summary,
@@ -158,9 +159,10 @@ fn checksum(last: &[u8], prefix: &[u8]) -> [u8; 8] {
     xxh3_64_with_seed(last, xxh3_64(prefix)).to_le_bytes()
 }
 
-fn parse_limit(text: &str, max: usize) -> Result<usize, Problem> {
-    let limit = digits(text).and_then(|limit| usize::try_from(limit).ok()).filter(|limit| (1..=max).contains(limit));
-    limit.ok_or_else(|| invalid_value("limit", &[&format!("1..{max}")]).limit(max))
+fn parse_limit(text: &str) -> Result<usize, Problem> {
+    let limit =
+        digits(text).and_then(|limit| usize::try_from(limit).ok()).filter(|limit| (1..=MAX_PAGE_KEYS).contains(limit));
+    limit.ok_or_else(|| invalid_value("limit", &[&format!("1..{MAX_PAGE_KEYS}")]).limit(MAX_PAGE_KEYS))
 }
 
 #[cfg(test)]
@@ -169,7 +171,7 @@ mod tests {
     use crate::replication::Quorum;
 
     fn parse(query: &str) -> Result<ListQuery, Problem> {
-        ListQuery::parse(Some(query), 1000)
+        ListQuery::parse(Some(query))
     }
 
     #[test]

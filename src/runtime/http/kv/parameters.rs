@@ -108,12 +108,7 @@ const CURSOR: Parameter = query(
     FromResponse { operation_id: "list_keys", status: 200, expression: "$response.body#/next" },
     "The `next` field of the previous page. The prefix must be the same.",
 );
-const LIMIT: Parameter = query(
-    "limit",
-    Kind::Integer(1, MAX_PAGE_KEYS),
-    Value("10"),
-    "Maximum number of items. The setting `limits.max_page_keys` changes the upper bound.",
-);
+const LIMIT: Parameter = query("limit", Kind::Integer(1, MAX_PAGE_KEYS), Value("10"), "Maximum number of items.");
 const VALUE: Parameter =
     query("value", Kind::Text, Value("hello"), "List only keys with exactly this value, percent-encoded");
 const VALUES: Parameter = query("values", Kind::Boolean, Value("true"), "Include values and context tokens");

@@ -1,14 +1,16 @@
 //! `POST /txn`: a one-shot transaction.
 
+use crate::api::MAX_BATCH_OPERATIONS;
 use super::batch::{self, KeyFields, decode};
 use super::key_response::KeyResponse;
 use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
 use crate::api::header::TRANSACTION;
-use crate::api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
+use crate::api::{BatchOperation, BatchResult, Code,  Txn, TxnComparison, TxnResults};
 use crate::base::Key;
 use crate::replication::Comparison;
+use crate::runtime::http::limits::{MAX_BATCH_BYTES, };
 use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::path;
 use crate::runtime::http::protocol::problem::Problem;
@@ -34,15 +36,15 @@ use serde_json::json;
     responses((status = 200, description = "One of the branches was executed", body = TxnResults)),
 )]
 pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
-    let (service, limits) = (&request.state.service, &request.state.limits);
+    let service = &request.state.service;
     let timeout_ms = KeyQuery::parse(&TXN, request.head.uri.query())?.options.timeout_ms;
     if request.head.headers.contains_key(TRANSACTION) {
         let reason = "cannot be used here, because a one-shot transaction commits at once";
         return Err(Problem::invalid_parameter("Dunlin-Transaction", reason, &["/kv/<key>", "/kv", "/batch"]));
     }
-    let received = request.read_body(limits.max_batch_bytes).await?;
+    let received = request.read_body(MAX_BATCH_BYTES).await?;
     let txn: Txn = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
-    let max = limits.max_batch_operations.min(MAX_BATCH_OPERATIONS);
+    let max = MAX_BATCH_OPERATIONS;
     if txn.comparisons.len().max(txn.then.len()).max(txn.otherwise.len()) > max {
         let detail = format!("each list of a transaction may have at most {max} entries");
         return Err(Problem::new(Code::TransactionTooLarge, detail).limit(max));

@@ -4,7 +4,7 @@ use super::dispatch;
 use crate::runtime::http::connections::{
     Connection, ConnectionTable, Stage, TrackedBody, TrackedStream, on_connection,
 };
-use crate::runtime::http::limits::MAX_HEADERS;
+use crate::runtime::http::limits::{MAX_HEADER_BYTES, MAX_HEADERS};
 use crate::runtime::http::peer::Peer;
 use crate::runtime::http::state::HttpState;
 use crate::runtime::http::tls::{HttpTls, common_name};
@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_io_timeout::TimeoutWriter;
 
-/// Size of a connection's read buffer, unless `max_header_bytes` is larger.
+/// Size of a connection's read buffer. The headers of a request must fit in it.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// The response to a connection that is refused or shed. Sending it needs no task and no parsing.
@@ -132,8 +132,8 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
                 .timer(TokioTimer::new())
                 .header_read_timeout(state.limits.header_timeout)
                 .max_headers(MAX_HEADERS)
-                .max_header_size(state.limits.max_header_bytes)
-                .max_buf_size(BUFFER_BYTES.max(state.limits.max_header_bytes))
+                .max_header_size(MAX_HEADER_BYTES)
+                .max_buf_size(BUFFER_BYTES)
                 .serve_connection(TokioIo::new(TrackedStream::new(&mut stream, connection)), service)
         );
         let (mut is_stopping, mut is_shed) = (false, false);

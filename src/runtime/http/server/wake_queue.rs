@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 /// one system call for each task that is woken from another thread.
 pub(super) struct WakeQueue {
     owner_thread: ThreadId,
-    /// One waker per completed command, so at most `max_connections * max_batch_operations`: a connection submits no
+    /// One waker per completed command, so at most `max_connections * MAX_BATCH_OPERATIONS`: a connection submits no
     /// further commands until it is woken.
     pending: Mutex<Vec<Waker>>,
     notify: Notify,

@@ -1,12 +1,12 @@
 //! `POST /batch`.
 
+use dunlin::api::MAX_BATCH_OPERATIONS;
 use super::fixture::*;
 use crate::support::requests::status_and_code;
 use dunlin::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin::client::{Method, Request};
 use dunlin::replication::Quorum;
-use dunlin::runtime::http::{HttpLimits, MAX_BATCH_VALUE_BYTES};
-use dunlin::runtime::settings::DEFAULT_MAX_BATCH_OPERATIONS;
+use dunlin::runtime::http::{HttpLimits,  MAX_BATCH_VALUE_BYTES};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ fn malformed_batch_is_rejected_as_a_whole() {
             assert!(response.json().unwrap()["allowed"]["ops"].is_array());
         }
         for (extra, status) in [(0, 200), (1, 400)] {
-            let ops = vec![json!({"op": "get", "key": ""}); DEFAULT_MAX_BATCH_OPERATIONS + extra];
+            let ops = vec![json!({"op": "get", "key": ""}); MAX_BATCH_OPERATIONS + extra];
             let response = api.send(Request::raw(Method::POST, "/batch").body(json!({"ops": ops}).to_string())).await;
             assert_eq!(response.status, status);
         }

@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::support::process::runtime;
 use crate::support::requests::status_and_code;
 use dunlin::client::{Method, Request};
-use dunlin::runtime::http::{HttpLimits, MAX_HEADERS};
+use dunlin::runtime::http::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
 use serde_json::json;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -74,18 +74,13 @@ fn slow_headers_and_bodies_time_out() {
 
 #[test]
 fn header_size_and_count_are_limited() {
-    for limit in [HttpLimits::default().max_header_bytes, 100 << 10] {
-        let limits = HttpLimits { max_header_bytes: limit, ..HttpLimits::default() };
-        with_limits(limits, VALUE_LIMIT, async |api| {
-            for (length, status) in [(limit - 1, 404), (limit, 404), (limit + 1, 431)] {
-                let head = "GET /kv/k HTTP/1.1\r\nHost: x\r\nConnection: close\r\nA: ";
-                let long = "x".repeat(length - head.len() - "\r\n\r\n".len());
-                let response = api.raw(format!("{head}{long}\r\n\r\n")).await;
-                assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{length}: {response}");
-            }
-        });
-    }
     with_api(async |api| {
+        for (length, status) in [(MAX_HEADER_BYTES - 1, 404), (MAX_HEADER_BYTES, 404), (MAX_HEADER_BYTES + 1, 431)] {
+            let head = "GET /kv/k HTTP/1.1\r\nHost: x\r\nConnection: close\r\nA: ";
+            let long = "x".repeat(length - head.len() - "\r\n\r\n".len());
+            let response = api.raw(format!("{head}{long}\r\n\r\n")).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{length}: {response}");
+        }
         for (fields, status) in [(MAX_HEADERS - 1, 404), (MAX_HEADERS, 404), (MAX_HEADERS + 1, 431)] {
             let others = "A: b\r\n".repeat(fields - 1);
             let response = api.raw(format!("GET /kv/k HTTP/1.1\r\nConnection: close\r\n{others}\r\n")).await;
@@ -95,26 +90,24 @@ fn header_size_and_count_are_limited() {
 }
 
 #[test]
-fn batch_and_page_limits_are_configurable() {
-    const BATCH_BYTES: usize = 5_000;
-    let limits = HttpLimits {
-        max_batch_operations: 7,
-        max_batch_bytes: BATCH_BYTES,
-        max_page_keys: 2_000,
-        ..HttpLimits::default()
-    };
-    with_limits(limits, VALUE_LIMIT, async |api| {
+fn batch_and_page_sizes_are_limited() {
+    with_limits(HttpLimits::default(), 2 * MAX_BATCH_BYTES, async |api| {
         let batch = |operations: usize, length: usize| {
             let ops = vec![json!({"op": "get", "key": ""}); operations];
-            api.send(Request::raw(Method::POST, "/batch").body(format!("{:length$}", json!({"ops": ops}).to_string())))
+            let body = json!({"ops": ops}).to_string();
+            let padding = " ".repeat(length.saturating_sub(body.len()));
+            api.send(Request::raw(Method::POST, "/batch").body(body + &padding))
         };
-        for (operations, status) in [(6, 200), (7, 200), (8, 400)] {
+        for (operations, status) in [(999, 200), (1_000, 200), (1_001, 400)] {
             assert_eq!(batch(operations, 0).await.status, status, "{operations}");
         }
-        for (length, status) in [(BATCH_BYTES - 1, 200), (BATCH_BYTES, 200), (BATCH_BYTES + 1, 413)] {
-            assert_eq!(batch(1, length).await.status, status, "{length}");
+        for length in [MAX_BATCH_BYTES - 1, MAX_BATCH_BYTES] {
+            assert_eq!(batch(1, length).await.status, 200, "{length}");
         }
-        for (keys, status) in [(0, 400), (1, 200), (1_999, 200), (2_000, 200), (2_001, 400)] {
+        let head = format!("Content-Length: {}\r\nExpect: 100-continue\r\nConnection: close", MAX_BATCH_BYTES + 1);
+        let response = api.raw(format!("POST /batch HTTP/1.1\r\nHost: x\r\n{head}\r\n\r\n")).await;
+        assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
+        for (keys, status) in [(0, 400), (1, 200), (999, 200), (1_000, 200), (1_001, 400)] {
             assert_eq!(api.get(&format!("/kv?limit={keys}")).await.status, status, "{keys}");
         }
     });
