@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+import generate_sync
 from dunlin import AsyncClient, Client, Condition, Delete, DunlinError, Entry, Get, Put, Sibling, errors
 
 ROOT = Path(__file__).parents[3]
@@ -210,3 +211,7 @@ def test_both_clients_have_the_same_methods() -> None:
         return {name: (list(inspect.signature(f).parameters), f.__doc__) for name, f in found if name[0] != "_"}
 
     assert methods(Client) == methods(AsyncClient)
+
+
+def test_generated_client_is_up_to_date() -> None:
+    assert generate_sync.TARGET.read_text(encoding="utf-8") == generate_sync.generate(), "run generate_sync.py"

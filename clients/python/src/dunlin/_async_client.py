@@ -1,4 +1,4 @@
-"""The asyncio client. It has the same methods as `Client`."""
+"""The asyncio client. After a change, run `generate_sync.py` to update the synchronous client."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
 from ._operations import Page, Where, query_of
+from ._renewal import renewal_task
 from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
@@ -276,22 +277,13 @@ class AsyncClient(Connection):
         ttl: how long the lock outlives this process.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit.
         """
-        lock, released = Lock(self._operations, key, ttl, wait), asyncio.Event()
+        lock = Lock(self._operations, key, ttl, wait)
         while (pause := await self._run(lock._try_acquire())) is not None:
             await asyncio.sleep(pause)
-
-        async def renew() -> None:
-            pause, release = lock._renewal_interval, asyncio.ensure_future(released.wait())
-            while not (await asyncio.wait([release], timeout=pause))[0] and not lock.lost:
-                pause = await self._run(lock._renew())
-            await release
-
-        renewer = asyncio.ensure_future(renew())
         try:
-            yield lock
+            async with renewal_task(lock, self._run):
+                yield lock
         finally:
-            released.set()
-            await renewer
             await self._run(lock._release())
 
     async def close(self) -> None:

@@ -1,10 +1,11 @@
+# Generated from _async_client.py by generate_sync.py. Do not edit.
+# ruff: noqa: I001, UP028
 """The synchronous client."""
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Callable, Iterable, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, BinaryIO, TypeVar
 
@@ -14,6 +15,7 @@ from ._connection import Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
 from ._operations import Page, Where, query_of
+from ._renewal import renewal_thread
 from ._strong import Lock, Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
@@ -174,12 +176,14 @@ class Client(Connection):
     def list(self, prefix: str | bytes = "", *, start: str | bytes = "") -> Iterator[Listed]:
         """Yields the keys with a prefix in byte order, beginning at `start` (inclusive)."""
         for page in self._pages(prefix, start, values=False):
-            yield from map(listed, page.items)
+            for item in page.items:
+                yield listed(item)
 
     def entries(self, prefix: str | bytes = "", *, start: str | bytes = "") -> Iterator[Entry]:
         """Yields the same keys as `list`, with their values."""
         for page in self._pages(prefix, start, values=True):
-            yield from map(entry_of_item, page.items)
+            for item in page.items:
+                yield entry_of_item(item)
 
     def find(
         self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
@@ -190,13 +194,15 @@ class Client(Connection):
         applies to the whole value as text. The operators are `eq`, `ne`, `lt`, `le`, `gt`, `ge`, `starts_with`,
         `contains`, `matches` and `exists`.
         """
-        return map(listed, self._matches(query_of(value, where, prefix, values=False), start))
+        for item in self._matches(query_of(value, where, prefix, values=False), start):
+            yield listed(item)
 
     def find_entries(
         self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
     ) -> Iterator[Entry]:
         """Yields the same keys as `find`, with their values."""
-        return map(entry_of_item, self._matches(query_of(value, where, prefix, values=True), start))
+        for item in self._matches(query_of(value, where, prefix, values=True), start):
+            yield entry_of_item(item)
 
     def watch(
         self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
@@ -218,14 +224,17 @@ class Client(Connection):
                     if response.status_code == 200:
                         watch.connected()
                         for chunk in response.iter_bytes():
-                            yield from watch.receive(chunk)
+                            for event in watch.receive(chunk):
+                                yield event
                     body = b"" if response.is_closed else response.read()
                 watch.ended(Response(response.status_code, dict(response.headers), body))
             except httpx.TransportError as error:
                 watch.ended(failure_of(error))
 
     @contextmanager
-    def transaction(self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None) -> Iterator[Client]:
+    def transaction(
+        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+    ) -> Iterator[Client]:
         """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
 
         It includes this client's requests from the current thread or task. New tasks inherit it.
@@ -245,7 +254,9 @@ class Client(Connection):
             raise
         self._run(level.keep())
 
-    def transact(self, body: Callable[[], T], *, ttl: Ttl | None = None, exclusive: str | bytes | None = None) -> T:
+    def transact(
+        self, body: Callable[[], T], *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+    ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 
         No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
@@ -268,22 +279,13 @@ class Client(Connection):
         ttl: how long the lock outlives this process.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit.
         """
-        lock, released = Lock(self._operations, key, ttl, wait), threading.Event()
+        lock = Lock(self._operations, key, ttl, wait)
         while (pause := self._run(lock._try_acquire())) is not None:
             time.sleep(pause)
-
-        def renew() -> None:
-            pause = lock._renewal_interval
-            while not released.wait(pause) and not lock.lost:
-                pause = self._run(lock._renew())
-
-        renewer = threading.Thread(target=renew, name="dunlin-lock", daemon=True)
-        renewer.start()
         try:
-            yield lock
+            with renewal_thread(lock, self._run):
+                yield lock
         finally:
-            released.set()
-            renewer.join()
             self._run(lock._release())
 
     def close(self) -> None:
@@ -307,7 +309,8 @@ class Client(Connection):
         cursor = None
         while True:
             page = self._run(self._operations.matches(query, start, cursor))
-            yield from page.items
+            for item in page.items:
+                yield item
             if (cursor := page.next) is None:
                 return
 

@@ -1,0 +1,43 @@
+"""Generates the synchronous client from the asyncio client. Run it after changing `_async_client.py`.
+
+The `unasync` package replaces only single tokens, so it cannot translate types such as `Awaitable[T]`.
+"""
+
+import re
+from pathlib import Path
+
+SOURCE = Path(__file__).parent / "src/dunlin/_async_client.py"
+TARGET = SOURCE.with_name("_client.py")
+
+HEADER = '''# Generated from _async_client.py by generate_sync.py. Do not edit.
+# ruff: noqa: I001, UP028
+"""The synchronous client."""'''
+
+# Regular expressions and their replacements, applied in order.
+RULES = {
+    r'\A""".*"""': HEADER,
+    r"cluster client for the tasks of one event loop": "thread-safe cluster client",
+    r"an `async with`": "a `with`",
+    r"\b(async|await) ": "",
+    r"\basyncio\b": "time",
+    r"\basynccontextmanager\b": "contextmanager",
+    r"\bAwaitable, ": "",
+    r"\bAwaitable\[(\w+)\]": r"\1",
+    r"\bAsyncGenerator\[(\w+), None\]": r"Generator[\1, None, None]",
+    r"\bAsync(?=[A-Z])": "",
+    r"\ba(close|read|iter_bytes)\b": r"\1",
+    r"\b__a(enter|exit)__": r"__\1__",
+    r"\brenewal_task\b": "renewal_thread",
+}
+
+
+def generate() -> str:
+    """Returns the source code of the synchronous client."""
+    code = SOURCE.read_text(encoding="utf-8")
+    for pattern, replacement in RULES.items():
+        code = re.sub(pattern, replacement, code)
+    return code
+
+
+if __name__ == "__main__":
+    TARGET.write_text(generate(), encoding="utf-8")
