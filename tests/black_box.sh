@@ -55,7 +55,7 @@ run() (
         ;;
     python-client)
         cd clients/python
-        "$tools/ruff" check --quiet
+        "$tools/ruff" check --quiet . ../../tests/dev_cluster.py
         "$tools/mypy"
         "$tools/python" -m pytest --quiet
         ;;

@@ -4,20 +4,15 @@ from __future__ import annotations
 
 import http.client
 import json
-import os
-import signal
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
 
+from dev_cluster import TIMEOUT_SECONDS, dev_cluster
+from dev_cluster import Cluster as DevCluster
 from playwright.sync_api import Locator, Page, expect
-
-# Only a failing test waits this long.
-TIMEOUT_SECONDS = 60
 
 # Without the default strong namespace, a cluster starts and changes its layout sooner.
 SINGLE_NODE = ("--nodes", "1", "--consistency", "eventual")
@@ -36,9 +31,8 @@ class Response:
 class Cluster:
     """The nodes of `dunlin dev`. Requests go to one of them, with its admin token."""
 
-    def __init__(self, directory: Path, url: str, node: str = "node1") -> None:
-        self.directory, self.url = directory, url
-        self.token = (directory / node / "data/admin-token").read_text().strip()
+    def __init__(self, processes: DevCluster, node: str = "node1") -> None:
+        self.processes, self.url, self.token = processes, processes.nodes[node], processes.admin_token(node)
 
     def request(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Response:
         headers = {"Authorization": f"Bearer {self.token}", **(headers or {})}
@@ -65,40 +59,15 @@ class Cluster:
         response = self.request("PUT", f"/admin/users/{name}", {"password": password_of(name), "grants": grants})
         assert response.status == 204, response.body
 
-    def kill(self, node: str) -> None:
-        os.kill(int((self.directory / node / "pid").read_text()), signal.SIGKILL)
-
-    def restart(self, node: str) -> None:
-        """`dunlin dev` also stops the restarted node when it exits."""
-        command = [os.environ["DUNLIN_BINARY"], "serve", "--config", self.directory / node / "node.toml"]
-        subprocess.run(["sh", "-c", '"$@" &', "sh", *command], stderr=subprocess.DEVNULL, check=True)
-
-    @contextmanager
-    def joined(self, ticket: str, name: str) -> Iterator[None]:
-        """Runs a new node."""
-        command = [os.environ["DUNLIN_BINARY"], "serve", "--join", ticket, "--node-name", name]
-        command += ["--node-data-dir", self.directory / name, "--node-http-address", "127.0.0.1:0"]
-        with subprocess.Popen(command) as node:
-            try:
-                yield
-            finally:
-                node.kill()
-
 
 def password_of(name: str) -> str:
     return f"pässword of {name}"
 
 
 @contextmanager
-def running_cluster(directory: Path, *options: str) -> Iterator[Cluster]:
-    command = [os.environ["DUNLIN_BINARY"], "dev", "--http-port", "0", "--data", directory, *options]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as dev:
-        try:
-            ready, url, *_ = dev.stdout.readline().split()
-            assert ready == "ready"
-            yield Cluster(directory, url)
-        finally:
-            dev.terminate()
+def running_cluster(*options: str) -> Iterator[Cluster]:
+    with dev_cluster(*options) as processes:
+        yield Cluster(processes)
 
 
 class Console:

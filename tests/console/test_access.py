@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from playwright.sync_api import Page, expect
 
 from harness import SINGLE_NODE, Cluster, Console, running_cluster
@@ -40,8 +38,8 @@ def test_read_only_user_sees_its_prefix_and_no_controls_that_write(console: Cons
     assert page.evaluate("sessionStorage.length") == 0
 
 
-def test_first_user_turns_authentication_on_and_creates_a_token(page: Page, tmp_path: Path) -> None:
-    with running_cluster(tmp_path, *SINGLE_NODE) as cluster:
+def test_first_user_turns_authentication_on_and_creates_a_token(page: Page) -> None:
+    with running_cluster(*SINGLE_NODE) as cluster:
         console = Console(page, cluster.url)
         console.open("access")
         expect(page.get_by_text("Authentication is off.")).to_be_visible()

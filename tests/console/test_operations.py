@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from playwright.sync_api import Page, expect
 
 from harness import SINGLE_NODE, Cluster, Console, running_cluster
@@ -39,8 +37,8 @@ def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster
     assert cluster.request("POST", f"/transactions/{begun['id']}/begin").status == 404
 
 
-def test_layout_change_is_staged_planned_applied_and_followed(page: Page, tmp_path: Path) -> None:
-    with running_cluster(tmp_path, *SINGLE_NODE) as cluster:
+def test_layout_change_is_staged_planned_applied_and_followed(page: Page) -> None:
+    with running_cluster(*SINGLE_NODE) as cluster:
         cluster.put("moved", "value")
         assert cluster.request("POST", "/admin/layout/pause").status == 200
         console = Console(page, cluster.url)
@@ -48,23 +46,23 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page, tmp_pa
         console.button("Invite a node").click()
         ticket = console.dialog.get_by_role("textbox").input_value().removeprefix("dunlin serve --join ")
         console.submit("Close")
-        with cluster.joined(ticket, "added"):
-            pending = console.region("Pending changes")
-            expect(pending).to_contain_text("Add added, which is waiting to join")
-            console.button("Change", console.row("Current layout", "node1")).click()
-            console.dialog.get_by_label("Change").select_option("zone")
-            console.dialog.get_by_role("textbox", name="Zone").fill("east")
-            console.submit("Stage")
-            expect(pending).to_contain_text("Move node1 to zone east")
-            expect(console.row("Pending changes", "added")).to_contain_text("0 → 512")
+        cluster.processes.join("added", ticket)
+        pending = console.region("Pending changes")
+        expect(pending).to_contain_text("Add added, which is waiting to join")
+        console.button("Change", console.row("Current layout", "node1")).click()
+        console.dialog.get_by_label("Change").select_option("zone")
+        console.dialog.get_by_role("textbox", name="Zone").fill("east")
+        console.submit("Stage")
+        expect(pending).to_contain_text("Move node1 to zone east")
+        expect(console.row("Pending changes", "added")).to_contain_text("0 → 512")
 
-            console.button("Apply").click()
-            console.submit("Apply")
-            expect(page.get_by_role("row", name="added Copying data")).to_be_visible()
-            console.button("Resume transfers").click()
-            expect(page.get_by_role("heading", name="Changing to layout")).to_have_count(0)
-            expect(console.row("Current layout", "node1")).to_contain_text("east")
-            expect(console.row("Current layout", "added").locator("[data-label=Partitions]")).to_have_text("512")
-            assert len(cluster.request("GET", "/admin/layout").json()["live"]) == 1
-            console.open("overview")
-            expect(console.row("Nodes", "node1")).to_contain_text("east")
+        console.button("Apply").click()
+        console.submit("Apply")
+        expect(page.get_by_role("row", name="added Copying data")).to_be_visible()
+        console.button("Resume transfers").click()
+        expect(page.get_by_role("heading", name="Changing to layout")).to_have_count(0)
+        expect(console.row("Current layout", "node1")).to_contain_text("east")
+        expect(console.row("Current layout", "added").locator("[data-label=Partitions]")).to_have_text("512")
+        assert len(cluster.request("GET", "/admin/layout").json()["live"]) == 1
+        console.open("overview")
+        expect(console.row("Nodes", "node1")).to_contain_text("east")

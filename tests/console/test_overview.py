@@ -18,7 +18,7 @@ def test_killed_node_goes_down_and_its_hints_build_up_and_drain(admin: Console, 
     expect(health).to_contain_text(HEALTHY)
     expect(uptime).to_have_text(re.compile(r"\d+ "))
 
-    cluster.kill("node3")
+    cluster.processes.kill("node3")
     try:
         expect(health).to_contain_text("node3 is down; every key is available, but one more failure could leave all")
         expect(node).to_contain_text("Down")
@@ -31,15 +31,13 @@ def test_killed_node_goes_down_and_its_hints_build_up_and_drain(admin: Console, 
         expect(replicas.filter(has_text="node3")).to_contain_text("Down")
         admin.open("overview")
     finally:
-        cluster.restart("node3")
+        cluster.processes.start("node3")
         expect(health).to_have_text(HEALTHY)
     expect(hints).to_have_text("0")
 
 
 def test_charts_show_the_requests_of_other_nodes(admin: Console, cluster: Cluster) -> None:
-    members = cluster.request("GET", "/cluster").json()["members"]
-    address = next(member["addresses"]["http"] for member in members if member["name"] == "node2")
-    other = Cluster(cluster.directory, f"http://{address}", "node2")
+    other = Cluster(cluster.processes, "node2")
     rate = admin.row("Nodes", "node2").locator("[data-label='Requests/s']").filter(has_text=re.compile("[1-9]"))
     writes = admin.region("Requests per second").get_by_text(re.compile(r"Writes\s*[\d.]*[1-9]"))
     latency = admin.region("Latency").get_by_text(re.compile(r"Median\s*[\d.]+ m?s"))

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from conftest import Cluster
+from dev_cluster import Cluster
 
 from dunlin import AsyncClient, Client, errors
 
@@ -71,7 +71,7 @@ def test_both_clients_fail_over_when_a_node_is_killed(own_cluster: Cluster) -> N
         for tally in (plain, steady):
             assert tally.under_way.wait(60)
         assert not any(work.done() for work in writing), "the kill would meet nobody"
-        own_cluster.kill(1)
+        own_cluster.kill("node2")
         for work in writing:
             work.result(120)
 
@@ -101,8 +101,9 @@ def test_no_request_fails_during_a_rolling_restart(own_cluster: Cluster) -> None
     with Client(own_cluster.urls) as db, ThreadPoolExecutor(WRITERS) as pool:
         working = [pool.submit(work, writer) for writer in range(WRITERS)]
         try:
-            for node in range(3):
-                own_cluster.restart(node)
+            for node in own_cluster.nodes:
+                own_cluster.stop(node)
+                own_cluster.start(node)
         finally:
             over.set()
         assert all(work.result(60) > 3 for work in working)

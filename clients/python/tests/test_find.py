@@ -7,7 +7,7 @@ import json
 import uuid
 
 import pytest
-from conftest import Cluster
+from dev_cluster import Cluster
 
 from dunlin import AsyncClient, Client, DunlinError, Options
 

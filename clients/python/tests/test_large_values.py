@@ -8,7 +8,7 @@ import uuid
 from typing import Any
 
 import pytest
-from conftest import Cluster
+from dev_cluster import Cluster
 
 from dunlin import Client, Condition, Get, _large, errors
 

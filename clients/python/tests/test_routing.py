@@ -9,7 +9,7 @@ from typing import Any
 from urllib.request import urlopen
 
 import pytest
-from conftest import Cluster, run_cluster, wait_until
+from dev_cluster import Cluster, dev_cluster, wait_until
 
 from dunlin import Client, _placement, errors
 from dunlin._delivery import ConnectionFailure, Nodes, Options, Outcome, Request, Response, deliver
@@ -26,7 +26,8 @@ def _early_refresh(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     """A cluster with four nodes and three replicas."""
-    yield from run_cluster(4)
+    with dev_cluster("--nodes", "4") as cluster:
+        yield cluster
 
 
 def forwarded_writes(cluster: Cluster, db: Any) -> int:

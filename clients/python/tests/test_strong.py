@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
-from conftest import Cluster, wait_until
+from dev_cluster import Cluster, wait_until
 
 from dunlin import AsyncClient, Client, Options, errors
 

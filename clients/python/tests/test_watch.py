@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import Any
 
 import pytest
-from conftest import Cluster
+from dev_cluster import Cluster
 
 from dunlin import AsyncClient, Client, Event, Options, errors
 
@@ -59,7 +59,7 @@ def test_watch_resumes_after_a_cursor_and_after_a_kill(watch: Open, own_cluster:
         assert entry.text == "a\u2028b\n\nc"
         cursor = until(first, "synced").cursor
         db.delete("w/old")
-        own_cluster.kill(next(number for number, url in enumerate(urls) if has_watcher(url)))
+        own_cluster.kill(next(node for node, url in own_cluster.nodes.items() if has_watcher(url)))
         db.put("w/new", "1")
         until(first, "put", "w/new")
         second = watch(urls, "w/", values=False, after=cursor)
