@@ -15,7 +15,11 @@ defaults:
     shell: bash
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yaml
+
   binary:
+    needs: ci
     strategy:
       matrix:
         include:

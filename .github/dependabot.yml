@@ -1,0 +1,18 @@
+version: 2
+updates:
+  - package-ecosystem: cargo
+    directories: [/, /chaos/porcupine, /tests/fuzz/libfuzzer]
+    schedule: {interval: weekly}
+    groups:
+      minor:
+        update-types: [minor, patch]
+  - package-ecosystem: pip
+    directory: /clients/python
+    schedule: {interval: monthly}
+    versioning-strategy: increase-if-necessary
+  - package-ecosystem: github-actions
+    directory: /
+    schedule: {interval: monthly}
+    groups:
+      actions:
+        patterns: ["*"]

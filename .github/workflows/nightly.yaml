@@ -1,0 +1,129 @@
+# The checks that take too long for every change. Each run uses new seeds, and a rerun repeats them.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+env:
+  # A million seeds for each run.
+  SEED: ${{ github.run_number }}000000
+
+jobs:
+  # A new security advisory can fail these checks without any change.
+  ci:
+    uses: ./.github/workflows/ci.yaml
+
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    outputs:
+      scenarios: ${{ steps.list.outputs.scenarios }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo build --locked --release --workspace --bins
+      - name: List the live scenarios
+        id: list
+        run: |
+          scenarios=$(target/release/chaos list | jq -Rnce '[inputs | scan("^live ([^:]+):")[]] | select(length > 0)')
+          echo "scenarios=$scenarios" >> "$GITHUB_OUTPUT"
+      # An archive preserves the permission to execute.
+      - run: tar -cf binaries.tar target/release/{dunlin,chaos}
+      - uses: actions/upload-artifact@v4
+        with: {name: binaries, path: binaries.tar, retention-days: 7}
+
+  live:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        scenario: ${{ fromJSON(needs.build.outputs.scenarios) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      SCENARIO: ${{ matrix.scenario }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with: {name: binaries}
+      - run: tar -xf binaries.tar && sudo apt-get update && sudo apt-get install --yes strace
+      # Some scenarios need root to mount a file system or to attach strace. A skipped scenario fails the job.
+      - name: Run the scenario
+        run: |
+          mkdir run
+          trap 'sudo chown --recursive "$USER" run' EXIT
+          sudo TMPDIR="$PWD/run" target/release/chaos live --scenario "$SCENARIO" --duration 60s --seed "$SEED" \
+            --report run/report.json --html run/report.html
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: live-${{ matrix.scenario }}
+          path: |
+            run
+            !run/**/data/**
+
+  suite:
+    name: ${{ matrix.name }}
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: simulation
+            run: target/release/chaos sim --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
+          - name: storage
+            run: target/release/chaos crash --seed "$SEED" && target/release/chaos flips --seed "$SEED"
+          - name: mutations
+            run: cargo run --locked -p chaos -- mutants
+          - name: model
+            run: python3 chaos/model/forced_recovery.py
+          - name: porcupine
+            run: |
+              for scenario in register bank; do
+                target/release/chaos live --scenario $scenario --duration 60s --rate 500 --seed "$SEED" \
+                  --strong-history target/$scenario.ndjson
+                cargo run --release --manifest-path chaos/porcupine/Cargo.toml -- target/$scenario.ndjson
+              done
+          - name: otlp
+            run: cargo test --locked --workspace --features otlp --test integration traces
+          - name: black-box
+            # The walkthrough needs unprivileged user namespaces.
+            run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 && tests/black_box.sh
+    runs-on: ubuntu-24.04
+    # The mutations rebuild the core once for each patch.
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: {name: binaries}
+      - run: tar -xf binaries.tar && rm binaries.tar
+      - run: ${{ matrix.run }}
+      - uses: actions/upload-artifact@v4
+        if: failure() && matrix.name == 'porcupine'
+        with: {name: histories, path: target/*.ndjson}
+
+  fuzz:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install nightly --profile minimal && cargo install --locked cargo-fuzz
+      - name: Fuzz each target for five minutes
+        run: |
+          targets=$(grep -rhoP 'pub const \K\w+(?=: Target\b)' tests/fuzz/hostile/src)
+          status=0
+          for target in ${targets,,}; do
+            DUNLIN_FUZZ_TARGET=$target cargo +nightly fuzz run --fuzz-dir tests/fuzz/libfuzzer --sanitizer none \
+              fuzz "target/corpus/$target" -- -max_total_time=300 || { echo "::error::$target failed"; status=1; }
+          done
+          exit $status
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with: {name: fuzz, path: tests/fuzz/libfuzzer/artifacts}
