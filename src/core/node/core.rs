@@ -1,9 +1,9 @@
 //! The [`Node`]: distributes inputs over its shards and handles the work that spans them.
 
+use super::anti_entropy::{BootstrapProgress, Transfer};
 use super::context::{ClientActivity, Context, Effect, Identity, Input, NodeConfig, NodeEvent};
 use super::coordinator::{ListingContext, Listings};
 use super::local::{LocalStore, ReadablePartitions};
-use super::rebalance::{BootstrapProgress, Transfer};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
 use super::watch::{ChangeLog, Follower, FollowerContext};

@@ -8,8 +8,8 @@
 //! | `watch` | Records and follows the keys that change, and turns them into events |
 //! | `strong` | Strong keys and transactions |
 //! | `actor_gc` | Removes dead actors from partition clocks |
-//! | `anti_entropy` | Compares replicas and pulls missing data |
-//! | `rebalance` | Applies layout changes and tracks bootstrapping replicas |
+//! | `anti_entropy` | Compares replicas, pulls missing data and bootstraps replicas |
+//! | `rebalance` | Applies layout changes |
 //! | `handoff` | Hinted handoff: delivers hints to their targets |
 //! | `rate_control` | Adapts the rate of bootstrap, anti-entropy and hinted handoff to client latency |
 //! | `replica` | Serves coordinators' requests, expires versions and discards corrupt records |
@@ -38,9 +38,9 @@ mod tests;
 mod watch;
 
 pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport};
+pub use anti_entropy::{BootstrapProgress, Transfer, TransferError, Volume};
 pub use context::{
     ClientActivity, Clients, DiskSpace, Effect, Input, NodeConfig, NodeEvent, Reuse, StoreResponse, transfer_cost,
 };
-pub use rebalance::{BootstrapProgress, Transfer, TransferError, Volume};
 pub use sharding::{Route, Sharding};
 pub use watch::{Watch, WatchCursor, WatchEvent, WatchIo, WatchRequest, WatchStart};

@@ -1,7 +1,9 @@
 //! The [`Shard`]: routes inputs, timers and storage completions to the components that handle them.
 
 use super::actor_gc::ActorGc;
-use super::anti_entropy::{AntiEntropy, Comparison, SyncKind, SyncSessions, SyncSource};
+use super::anti_entropy::{
+    AntiEntropy, BootstrapProgress, Comparison, SyncKind, SyncSessions, SyncSource, TransferProgress,
+};
 use super::context::{
     AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, QueryId, StoreResponse, Timer,
 };
@@ -12,7 +14,7 @@ use super::local::{
     Update,
 };
 use super::rate_control::RateControl;
-use super::rebalance::{BootstrapProgress, Rebalance, Resync, TransferProgress, Transition};
+use super::rebalance::{Rebalance, Resync, Transition};
 use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
 use super::sharding::{Route, Sharding};
 use super::strong::{self, Strong};

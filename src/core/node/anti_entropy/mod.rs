@@ -7,8 +7,10 @@
 //! [`AntiEntropy`] runs the comparisons, [`SyncSessions`] pulls from peers, and [`SyncSource`] serves peers that pull
 //! from this node. Bootstrap uses the same sessions.
 
+mod bootstrap;
 mod digests;
 mod divergence;
+mod progress;
 mod pull_queue;
 mod recent_deletes;
 mod reported_clocks;
@@ -16,20 +18,25 @@ mod session;
 mod session_slots;
 mod sessions;
 mod source;
+mod transfer;
 
 pub(crate) use digests::Comparison;
 #[cfg(test)]
 pub(crate) use digests::ROUNDS_PER_QUERY;
+pub use progress::{BootstrapProgress, Volume};
 pub(crate) use session::SyncKind;
 pub(crate) use sessions::SyncSessions;
 pub(crate) use source::SyncSource;
+pub(crate) use transfer::TransferProgress;
+pub use transfer::{Transfer, TransferError};
 
 use crate::base::NodeId;
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, QueryId};
 use crate::node::local::LocalStore;
-use crate::node::rebalance::{Bootstrap, Rebalance, SourceState, is_bootstrap_paused};
+use crate::node::rebalance::Rebalance;
 use crate::replication::{AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport};
 use crate::ring::PartitionId;
+use bootstrap::{Bootstrap, SourceState, is_bootstrap_paused};
 use digests::ClockDigests;
 use divergence::{Compared, DataCheck, Divergence};
 use std::collections::{BTreeMap, BTreeSet};

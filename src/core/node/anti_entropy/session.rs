@@ -3,11 +3,12 @@
 //! A dot enters the local clock either together with its effect, or in the session's single join record. That record
 //! follows all objects of the session in the log. An aborted session joins nothing (anti-entropy commit rule).
 
+use super::bootstrap::SourceState;
+use super::transfer::TransferError;
 use crate::base::{Key, Mutation, NodeId, Time, broken};
 use crate::causal::{Actor, DotSet, Filled, Versions};
 use crate::node::context::{AntiEntropyTimer, Context, MAX_PAGE_COST, NodeEvent, PullId, SessionId, transfer_cost};
 use crate::node::local::{Base, Completion, HashRange, LocalStore, Merge, MergeOrigin, ReadTag, UpdateError};
-use crate::node::rebalance::{SourceState, TransferError};
 use crate::replication::{AntiEntropyMessage, ClockReport, PullRequest, PullResponse, PulledObject};
 use crate::ring::PartitionId;
 use crate::store::{Body, RecordLocation};

@@ -1,13 +1,15 @@
 //! Starts and ends the anti-entropy sessions in which this node pulls from peers.
 
+use super::bootstrap::{Bootstrap, BootstrapStep, is_bootstrap_paused};
 use super::pull_queue::PullQueue;
 use super::session::{Session, SessionStep, SyncKind};
 use super::session_slots::{MIN_SESSIONS, SessionSlots};
+use super::transfer::TransferError;
 use crate::base::{Key, NodeId, Time};
 use crate::causal::{Actor, bytes_of_all};
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, SessionId, Timer, transfer_cost};
 use crate::node::local::{Base, LocalStore, Merge, UpdateError};
-use crate::node::rebalance::{Bootstrap, BootstrapStep, Rebalance, TransferError, is_bootstrap_paused};
+use crate::node::rebalance::Rebalance;
 use crate::replication::{ClockReport, PullResponse, PulledObject};
 use crate::ring::PartitionId;
 use std::collections::BTreeMap;

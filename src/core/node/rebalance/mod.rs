@@ -9,16 +9,9 @@
 //! once its new partitions are complete and the partitions that it is leaving have been handed over. See
 //! docs/internals/layout-changes.md.
 
-mod bootstrap;
-mod progress;
 mod resync;
-mod transfer;
 
-pub(crate) use bootstrap::{Bootstrap, BootstrapStep, SourceState, is_bootstrap_paused};
-pub use progress::{BootstrapProgress, Volume};
 pub(crate) use resync::Resync;
-pub(crate) use transfer::TransferProgress;
-pub use transfer::{Transfer, TransferError};
 
 use crate::base::{Mutation, NodeId, broken};
 use crate::causal::DotSet;

@@ -2,9 +2,8 @@
 //!
 //! A replica bootstraps when it is new, wiped, restored or corrupt. It becomes complete after it has synchronized with
 //! N-W+1 other complete replicas. The first source needs a full sync. For further sources it is often enough to pull
-//! the missing dots. The `anti_entropy` module runs the sessions.
+//! the missing dots. `SyncSessions` owns this state and runs the sessions.
 
-use super::Rebalance;
 use super::progress::{BootstrapProgress, ProgressEstimate};
 use super::transfer::{TransferError, TransferProgress};
 use crate::base::{NodeId, Nodes, Time};
@@ -12,6 +11,7 @@ use crate::causal::DotSet;
 use crate::control::{LayoutFreshness, TransferMode};
 use crate::node::context::Context;
 use crate::node::local::{Completion, LocalStore, Replica};
+use crate::node::rebalance::Rebalance;
 use crate::replication::ClockReport;
 use crate::ring::PartitionId;
 use crate::store::Body;
