@@ -2,7 +2,7 @@
 
 use super::actor_gc::ActorGc;
 use super::anti_entropy::{
-    AntiEntropy, BootstrapProgress, Comparison, SyncKind, SyncSessions, SyncSource, TransferProgress,
+    AntiEntropy, BootstrapProgress, Comparison, RestartCause, SyncKind, SyncSessions, SyncSource, TransferProgress,
 };
 use super::context::{
     AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, QueryId, StoreResponse, Timer,
@@ -235,7 +235,7 @@ impl Shard {
             let partition = report.partition;
             self.actor_gc.on_peer_clock(&mut self.cx, &mut self.store, source.0, &report);
             if self.store.compare_restored(&self.cx, from, &report) == RestoredClock::Stale {
-                self.reset_partition(partition);
+                self.restart_bootstrap(partition, RestartCause::StaleClock);
             }
             self.rebalance.on_peer_clock(&self.cx, from, &report);
             let kind = if diverged.contains(&partition) { SyncKind::Diverged } else { SyncKind::Dots };
@@ -271,7 +271,7 @@ impl Shard {
             Timer::Expiry => self.expiry.on_timer(cx, store, self.coordinator.internal_writes()),
             Timer::Rebalance => {
                 for partition in self.rebalance.check_drained(cx, store, self.coordinator.oldest_revision()) {
-                    self.reset_partition(partition);
+                    self.restart_bootstrap(partition, RestartCause::StaleClock);
                 }
                 self.rebalance.advance(&mut self.cx, &mut self.store);
             }
@@ -282,9 +282,9 @@ impl Shard {
     fn run_anti_entropy_round(&mut self) {
         if self.anti_entropy.start_round(&mut self.cx, &self.store) == Comparison::ByPartition {
             // The records that complete a replica or reset its clock may have failed to append, so retry them.
-            self.sessions.bootstrap().complete_all(&mut self.cx, &mut self.store, &self.rebalance);
+            self.sessions.complete_bootstraps(&mut self.cx, &mut self.store, &self.rebalance);
             self.reset_corrupt_partitions();
-            self.sessions.bootstrap_mut().track_stall(&self.cx, &self.store, &self.rebalance);
+            self.sessions.track_stall(&self.cx, &self.store, &self.rebalance);
             self.actor_gc.measure_clocks(&self.cx, &self.store);
             self.anti_entropy.query_peers(&mut self.cx, &mut self.store, &self.sessions, &self.rebalance);
         }
@@ -431,7 +431,7 @@ impl Shard {
         let Self { cx, store, .. } = self;
         if previous.layouts.freshness != cx.view.layouts.freshness {
             // A replica without other owners only waits for the layout to be confirmed as current.
-            self.sessions.bootstrap().complete_all(cx, store, &self.rebalance);
+            self.sessions.complete_bootstraps(cx, store, &self.rebalance);
         }
         self.actor_gc.check_epoch(cx, store);
         cx.timers.set(cx.now.time, Timer::Handoff);
@@ -447,17 +447,12 @@ impl Shard {
             let Self { cx, store, .. } = self;
             match self.rebalance.transition(cx, store, partition) {
                 Transition::None => {}
-                Transition::Reset => self.reset_partition(partition),
-                Transition::Bootstrap => {
-                    self.sessions.restart_bootstrap(cx, store, partition);
-                    if store.replica(partition).pending_clock().is_empty() {
-                        self.sessions.bootstrap_mut().start_from_empty_clock(store, partition);
-                    }
-                }
+                Transition::Reset => self.restart_bootstrap(partition, RestartCause::StaleClock),
+                Transition::Bootstrap => self.restart_bootstrap(partition, RestartCause::Gained),
                 Transition::Release => {
                     self.sessions.abort_partition(cx, store, partition);
                     if !store.replica(partition).pending_clock().is_empty() {
-                        self.reset_partition(partition);
+                        self.restart_bootstrap(partition, RestartCause::StaleClock);
                     }
                 }
             }
@@ -469,28 +464,29 @@ impl Shard {
         cx.timers.set(cx.now.time, Timer::Rebalance);
     }
 
-    /// Clears a partition's clock (clock-reset rule). Its keys and its dot counter are kept.
-    fn reset_partition(&mut self, partition: PartitionId) {
+    /// Makes a replica incomplete, so that it bootstraps if this node owns it. Its keys and its dot counter are kept.
+    fn restart_bootstrap(&mut self, partition: PartitionId, cause: RestartCause) {
         let Self { cx, store, .. } = self;
-        self.sessions.restart_bootstrap(cx, store, partition);
-        self.sessions.bootstrap_mut().start_from_empty_clock(store, partition);
+        self.sessions.restart_bootstrap(cx, store, partition, cause);
+        match cause {
+            RestartCause::Gained => return,
+            RestartCause::StaleClock => {}
+            RestartCause::Rollback | RestartCause::Corruption => self.rebalance.on_clock_reset(partition),
+        }
         self.coordinator.on_clock_reset(cx, partition);
-        store.reset_clock(cx, partition);
+        if cause == RestartCause::Rollback {
+            store.mark_restored(cx, partition);
+        } else {
+            store.reset_clock(cx, partition);
+        }
     }
 
-    /// Makes all replicas bootstrap as after a restore. Their clocks still describe their data, so they are kept
-    /// (rollback rule).
+    /// Makes all replicas bootstrap as after a restore (rollback rule).
     fn on_rollback(&mut self) {
-        let Self { cx, store, .. } = self;
-        for partition in cx.owned_partitions() {
-            self.sessions.restart_bootstrap(cx, store, partition);
-            if store.replica(partition).pending_clock().is_empty() {
-                self.sessions.bootstrap_mut().start_from_empty_clock(store, partition);
-            }
-            self.rebalance.on_clock_reset(partition);
-            self.coordinator.on_clock_reset(cx, partition);
-            store.mark_restored(cx, partition);
+        for partition in self.cx.owned_partitions() {
+            self.restart_bootstrap(partition, RestartCause::Rollback);
         }
+        let Self { cx, store, .. } = self;
         // The node may have owned further partitions after the snapshot, under voter ids that it still has.
         let voting = store.replicas().filter(|(_, replica)| replica.pending_vote().voter.is_some());
         let voting: Vec<PartitionId> = voting.map(|(partition, _)| partition).collect();
@@ -508,10 +504,7 @@ impl Shard {
     /// Clears the clocks of partitions that have lost records, so that they bootstrap from the other replicas.
     fn reset_corrupt_partitions(&mut self) {
         for partition in self.store.partitions_to_reset() {
-            self.sessions.bootstrap_mut().forget(partition);
-            self.rebalance.on_clock_reset(partition);
-            self.coordinator.on_clock_reset(&mut self.cx, partition);
-            self.store.reset_clock(&mut self.cx, partition);
+            self.restart_bootstrap(partition, RestartCause::Corruption);
         }
     }
 
@@ -555,12 +548,12 @@ impl Shard {
     }
 
     pub(super) fn transfers(&self) -> &TransferProgress {
-        self.sessions.bootstrap().progress()
+        self.sessions.transfers()
     }
 
     /// Estimates the progress of bootstrap, given the result of [`Shard::bootstrapping`].
     pub(super) fn bootstrap_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
-        self.sessions.bootstrap_mut().estimate_progress(bootstrapping)
+        self.sessions.bootstrap_progress(bootstrapping)
     }
 
     /// Returns the owned partitions that do not count toward read quorums yet.

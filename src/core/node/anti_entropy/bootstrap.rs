@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The bootstrap state of one shard's partitions. It is not persisted, so a restart begins again.
 #[derive(Debug, Default)]
-pub(crate) struct Bootstrap {
+pub(super) struct Bootstrap {
     /// For each partition, the sources that have been synchronized, and their state at that time.
     sources: BTreeMap<PartitionId, BTreeMap<NodeId, SourceState>>,
     /// Partitions whose clock describes their data exactly: each dot came with its full effect. They started with no
@@ -32,14 +32,14 @@ pub(crate) struct Bootstrap {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SourceState {
+pub(super) enum SourceState {
     Complete,
     Bootstrapping,
 }
 
 /// The data that a bootstrapping replica needs from one source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BootstrapStep {
+pub(super) enum BootstrapStep {
     FullSync,
     /// The missing dots, which suffice to count this source as synchronized.
     Remainder,
@@ -47,44 +47,59 @@ pub(crate) enum BootstrapStep {
     CatchUp,
 }
 
+/// Why a replica's bootstrap starts again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RestartCause {
+    /// The node has gained a partition whose replica is incomplete already. The clock is kept.
+    Gained,
+    /// The clock is from an earlier ownership or from before an actor GC. It is cleared (clock-reset rule).
+    StaleClock,
+    /// The data directory was rolled back. The clock still describes the data, so it is kept (rollback rule).
+    Rollback,
+    /// The replica has lost records. The clock is cleared (clock-reset rule).
+    Corruption,
+}
+
 impl Bootstrap {
-    pub(crate) fn progress(&self) -> &TransferProgress {
+    pub(super) fn progress(&self) -> &TransferProgress {
         &self.progress
     }
 
     /// Estimates the data copied and left. `bootstrapping` must be sorted.
-    pub(crate) fn estimate_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
+    pub(super) fn estimate_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
         self.estimate.summarize(bootstrapping, |partition| if self.exact.contains(&partition) { 1 } else { 2 })
     }
 
     /// Records a source's report about a bootstrapping partition.
-    pub(crate) fn on_report(&mut self, report: &ClockReport) {
+    pub(super) fn on_report(&mut self, report: &ClockReport) {
         self.estimate.on_report(report);
     }
 
     /// Returns the state that `node` had when its synchronization finished, if one has.
-    pub(crate) fn source_state(&self, partition: PartitionId, node: NodeId) -> Option<SourceState> {
+    pub(super) fn source_state(&self, partition: PartitionId, node: NodeId) -> Option<SourceState> {
         self.sources.get(&partition)?.get(&node).copied()
     }
 
     /// Discards a partition's progress, because its clock is being reset or its owners have changed.
-    pub(crate) fn forget(&mut self, partition: PartitionId) {
+    pub(super) fn restart(&mut self, store: &mut LocalStore, partition: PartitionId, cause: RestartCause) {
         self.sources.remove(&partition);
         self.exact.remove(&partition);
         self.furthest.remove(&partition);
         self.estimate.forget(partition);
-    }
-
-    /// Records that a partition starts with an empty clock. The clock is exact only if there are no old keys either,
-    /// because their dots would enter it without their contexts.
-    pub(crate) fn start_from_empty_clock(&mut self, store: &mut LocalStore, partition: PartitionId) {
-        if store.replica(partition).is_empty() {
+        let starts_from_empty_clock = match cause {
+            RestartCause::Gained | RestartCause::Rollback => store.replica(partition).pending_clock().is_empty(),
+            RestartCause::StaleClock => true,
+            // `next_step` decides once the clock has been reset.
+            RestartCause::Corruption => return,
+        };
+        // The dots of old keys would enter an empty clock without their contexts.
+        if starts_from_empty_clock && store.replica(partition).is_empty() {
             self.exact.insert(partition);
         }
     }
 
     /// Returns what to pull from `peer`, given its clock report and the `missing` dots, or `None` if there is nothing.
-    pub(crate) fn next_step(
+    pub(super) fn next_step(
         &mut self,
         replica: &Replica,
         peer: NodeId,
@@ -123,7 +138,7 @@ impl Bootstrap {
     /// Accounts for a received page, given the number and total size of its objects. `full_sync_from` is its first key
     /// hash if it belongs to a full sync. `resume_at` is when the rate limit allows the next page: waiting for it is
     /// not a stall.
-    pub(crate) fn on_page(
+    pub(super) fn on_page(
         &mut self,
         from: NodeId,
         partition: PartitionId,
@@ -141,39 +156,32 @@ impl Bootstrap {
     }
 
     /// Records that all data of a source is durable locally.
-    pub(crate) fn on_source_synced(&mut self, now: Time, partition: PartitionId, source: NodeId, state: SourceState) {
+    pub(super) fn on_source_synced(&mut self, now: Time, partition: PartitionId, source: NodeId, state: SourceState) {
         self.sources.entry(partition).or_default().insert(source, state);
         self.furthest.remove(&partition);
         self.progress.on_completed(now, source);
     }
 
-    pub(crate) fn on_failure(&mut self, source: NodeId, error: TransferError) {
+    pub(super) fn on_failure(&mut self, source: NodeId, error: TransferError) {
         self.progress.on_failure(source, error);
     }
 
     /// Returns whether a partition has synchronized with one source and needs another. Such partitions go first,
     /// because a restart would lose their progress.
-    pub(crate) fn is_partial(&self, store: &LocalStore, partition: PartitionId) -> bool {
+    pub(super) fn is_partial(&self, store: &LocalStore, partition: PartitionId) -> bool {
         self.sources.contains_key(&partition)
             && store.get(partition).is_some_and(|replica| !replica.is_complete() && !replica.is_completing())
     }
 
     /// Returns the first primary that is up and has not been synchronized.
-    pub(crate) fn next_source(&self, cx: &Context, rebalance: &Rebalance, partition: PartitionId) -> Option<NodeId> {
+    pub(super) fn next_source(&self, cx: &Context, rebalance: &Rebalance, partition: PartitionId) -> Option<NodeId> {
         let is_candidate = |node: &NodeId| {
             *node != cx.me.node && cx.view.is_up(*node) && self.source_state(partition, *node).is_none()
         };
         cx.primaries(partition).iter().copied().find(is_candidate).filter(|_| rebalance.may_bootstrap(cx, partition))
     }
 
-    /// Marks every owned partition complete that has synchronized with enough sources.
-    pub(crate) fn complete_all(&self, cx: &mut Context, store: &mut LocalStore, rebalance: &Rebalance) {
-        cx.owned_partitions()
-            .into_iter()
-            .for_each(|partition| self.complete_if_synced(cx, store, rebalance, partition));
-    }
-
-    pub(crate) fn complete_if_synced(
+    pub(super) fn complete_if_synced(
         &self,
         cx: &mut Context,
         store: &mut LocalStore,
@@ -207,7 +215,7 @@ impl Bootstrap {
     }
 
     /// Updates how long bootstrap has been stalled. Time during which it may not run does not count.
-    pub(crate) fn track_stall(&mut self, cx: &Context, store: &LocalStore, rebalance: &Rebalance) {
+    pub(super) fn track_stall(&mut self, cx: &Context, store: &LocalStore, rebalance: &Rebalance) {
         let may_run = |partition| store.is_bootstrapping(partition) && rebalance.may_bootstrap(cx, partition);
         if !is_bootstrap_paused(cx) && cx.owned_partitions().into_iter().any(may_run) {
             self.progress.update_idle(cx.now.time);
@@ -218,7 +226,7 @@ impl Bootstrap {
 }
 
 /// Returns whether an operator has paused all transfers to bootstrapping replicas.
-pub(crate) fn is_bootstrap_paused(cx: &Context) -> bool {
+pub(super) fn is_bootstrap_paused(cx: &Context) -> bool {
     cx.view.layouts.transfers == TransferMode::Paused
 }
 

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! [`AntiEntropy`] runs the comparisons, [`SyncSessions`] pulls from peers, and [`SyncSource`] serves peers that pull
-//! from this node. Bootstrap uses the same sessions.
+//! from this node. Bootstrap uses the same sessions, and only [`SyncSessions`] changes its state.
 
 mod bootstrap;
 mod digests;
@@ -20,6 +20,7 @@ mod sessions;
 mod source;
 mod transfer;
 
+pub(crate) use bootstrap::RestartCause;
 pub(crate) use digests::Comparison;
 #[cfg(test)]
 pub(crate) use digests::ROUNDS_PER_QUERY;

@@ -1,10 +1,11 @@
 //! Starts and ends the anti-entropy sessions in which this node pulls from peers.
 
-use super::bootstrap::{Bootstrap, BootstrapStep, is_bootstrap_paused};
+use super::bootstrap::{Bootstrap, BootstrapStep, RestartCause, is_bootstrap_paused};
+use super::progress::BootstrapProgress;
 use super::pull_queue::PullQueue;
 use super::session::{Session, SessionStep, SyncKind};
 use super::session_slots::{MIN_SESSIONS, SessionSlots};
-use super::transfer::TransferError;
+use super::transfer::{TransferError, TransferProgress};
 use crate::base::{Key, NodeId, Time};
 use crate::causal::{Actor, bytes_of_all};
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, SessionId, Timer, transfer_cost};
@@ -22,7 +23,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(2);
 /// writes, whereas repair may have to copy whole partitions.
 const YIELD_TO_HINTS: Duration = Duration::from_secs(1);
 
-/// One shard's running sessions. There is at most one per partition.
+/// One shard's running sessions, at most one per partition, and the bootstrap state that they advance.
 #[derive(Debug)]
 pub(crate) struct SyncSessions {
     sessions: BTreeMap<SessionId, Session>,
@@ -49,12 +50,29 @@ impl SyncSessions {
         }
     }
 
-    pub(crate) fn bootstrap(&self) -> &Bootstrap {
+    pub(super) fn bootstrap(&self) -> &Bootstrap {
         &self.bootstrap
     }
 
-    pub(crate) fn bootstrap_mut(&mut self) -> &mut Bootstrap {
-        &mut self.bootstrap
+    pub(crate) fn transfers(&self) -> &TransferProgress {
+        self.bootstrap.progress()
+    }
+
+    /// Estimates the data that bootstrap has copied and has left. `bootstrapping` must be sorted.
+    pub(crate) fn bootstrap_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
+        self.bootstrap.estimate_progress(bootstrapping)
+    }
+
+    /// Marks every owned partition complete that has synchronized with enough sources.
+    pub(crate) fn complete_bootstraps(&self, cx: &mut Context, store: &mut LocalStore, rebalance: &Rebalance) {
+        for partition in cx.owned_partitions() {
+            self.bootstrap.complete_if_synced(cx, store, rebalance, partition);
+        }
+    }
+
+    /// Updates how long bootstrap has been stalled.
+    pub(crate) fn track_stall(&mut self, cx: &Context, store: &LocalStore, rebalance: &Rebalance) {
+        self.bootstrap.track_stall(cx, store, rebalance);
     }
 
     /// Returns the id of the oldest session.
@@ -329,9 +347,18 @@ impl SyncSessions {
     }
 
     /// Discards a partition's bootstrap progress and aborts its session.
-    pub(crate) fn restart_bootstrap(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
-        self.bootstrap.forget(partition);
-        self.abort_partition(cx, store, partition);
+    pub(crate) fn restart_bootstrap(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        partition: PartitionId,
+        cause: RestartCause,
+    ) {
+        self.bootstrap.restart(store, partition, cause);
+        // Corruption aborts all sessions when the actor is rotated or the append fails.
+        if cause != RestartCause::Corruption {
+            self.abort_partition(cx, store, partition);
+        }
     }
 
     pub(crate) fn abort_partition(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
