@@ -7,7 +7,7 @@
 //! An application that only needs the client should disable the default features and enable `client`.
 
 pub use dunlin_core::{
-    base, causal, control, filter, large, membership, node, paxos, policy, register, replication, ring, store,
+    base, causal, control, filter, large, membership, node, policy, register, replication, ring, store,
 };
 
 #[cfg(feature = "client")]

@@ -9,7 +9,7 @@
 //! | Layer | Modules |
 //! |---|---|
 //! | 0 | [`base`] |
-//! | 1 | [`causal`], [`paxos`], [`ring`], [`policy`], [`filter`] |
+//! | 1 | [`causal`], [`ring`], [`policy`], [`filter`] |
 //! | 2 | [`register`], [`membership`] |
 //! | 3 | [`store`] |
 //! | 4 | [`replication`] |
@@ -23,7 +23,6 @@ pub mod filter;
 pub mod large;
 pub mod membership;
 pub mod node;
-pub mod paxos;
 pub mod policy;
 pub mod register;
 pub mod replication;

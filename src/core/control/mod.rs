@@ -17,6 +17,7 @@
 mod actor_gc;
 mod cluster_time;
 mod layouts;
+mod paxos;
 mod plane;
 mod policies;
 mod runs;

@@ -1,11 +1,21 @@
 //! Messages for agreeing on layouts and gossiping them. See docs/internals/layout-changes.md.
 
 use crate::base::NodeId;
-use crate::paxos::Ballot;
 use crate::ring::Layout;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Identifies one attempt to decide a layout with Paxos. Ballots are ordered by round, then by proposer.
+///
+/// A proposer must never reuse a ballot, so it persists the ballot before sending it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ballot {
+    /// Higher than every round that the proposer has seen.
+    pub round: u64,
+    /// The proposing node.
+    pub proposer: NodeId,
+}
 
 /// One node's progress through the layout versions. Fields never decrease, so trackers merge by taking the maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

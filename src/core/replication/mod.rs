@@ -29,7 +29,7 @@ pub use command::{
     Sloppiness, WriteResult,
 };
 pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
-pub use layout_message::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
+pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
     ClientLoad, Eligibility, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest, Refusal,

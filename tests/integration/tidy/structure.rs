@@ -11,7 +11,7 @@ const CRATE_ROOTS: &[&str] = &["src/core", "src", "chaos/sim", "chaos/src"];
 /// The modules of the product, from the lowest layer to the highest. A module may use only lower layers.
 const LAYERS: &[&[&str]] = &[
     &["src/core/base"],
-    &["src/core/causal", "src/core/ring", "src/core/paxos", "src/core/policy", "src/core/filter"],
+    &["src/core/causal", "src/core/ring", "src/core/policy", "src/core/filter"],
     &["src/core/register", "src/core/membership"],
     &["src/core/store", "src/api"],
     &["src/core/replication"],

@@ -4,8 +4,7 @@ use super::effect::LayoutEffect;
 use super::state::{LayoutFreshness, LayoutState};
 use super::trackers;
 use crate::base::NodeId;
-use crate::paxos::Ballot;
-use crate::replication::{LayoutDigest, LayoutTracker, LayoutUpdate};
+use crate::replication::{Ballot, LayoutDigest, LayoutTracker, LayoutUpdate};
 use std::collections::BTreeMap;
 
 /// Maximum number of actions waiting for the disk, which may be full for days. Above the limit, Paxos actions are

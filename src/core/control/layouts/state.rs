@@ -3,7 +3,7 @@
 use super::live::{MAX_LIVE_LAYOUTS, TransferMode, active_members, members};
 use super::trackers::Trackers;
 use crate::base::{NodeId, WallTime};
-use crate::paxos::Acceptor;
+use crate::control::paxos::Acceptor;
 use crate::replication::LayoutTracker;
 use crate::ring::{Layout, MAX_NODES};
 use serde::{Deserialize, Serialize};

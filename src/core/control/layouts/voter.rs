@@ -2,8 +2,8 @@
 
 use super::context::Context;
 use crate::base::NodeId;
-use crate::paxos::{Ballot, Vote};
-use crate::replication::{LayoutMessage, VoterCoverage};
+use crate::control::paxos::Vote;
+use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;
 

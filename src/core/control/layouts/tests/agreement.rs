@@ -4,8 +4,7 @@ use super::{Fixture, first, is_persist, message_of, next, send};
 use crate::base::NodeId;
 use crate::control::layouts::durable::MAX_DEFERRED;
 use crate::control::layouts::{ApplyError, LayoutEffect, LayoutEvent, LayoutInput, TransferMode};
-use crate::paxos::Ballot;
-use crate::replication::{LayoutMessage, VoterCoverage};
+use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;
 

@@ -3,8 +3,7 @@
 use super::{Fixture, first, next};
 use crate::base::NodeId;
 use crate::control::layouts::{Confirmation, DiskLoss, LayoutEffect, LayoutInput, LayoutState};
-use crate::paxos::Ballot;
-use crate::replication::LayoutMessage;
+use crate::replication::{Ballot, LayoutMessage};
 
 #[test]
 fn member_with_equal_state_confirms_in_one_round_trip() {

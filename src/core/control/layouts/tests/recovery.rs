@@ -3,8 +3,7 @@
 use super::{Fixture, first, message_of, next, send};
 use crate::base::NodeId;
 use crate::control::layouts::{DiskLoss, LayoutEffect, LayoutFreshness, LayoutInput, LayoutState};
-use crate::paxos::Ballot;
-use crate::replication::{LayoutMessage, LayoutUpdate, VoterCoverage};
+use crate::replication::{Ballot, LayoutMessage, LayoutUpdate, VoterCoverage};
 use crate::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::{first, next};
 use crate::base::NodeId;
 use crate::control::layouts::LayoutState;
-use crate::paxos::Ballot;
+use crate::replication::Ballot;
 use std::sync::Arc;
 
 fn decoded(state: &LayoutState) -> Result<LayoutState, String> {

@@ -4,7 +4,7 @@ use super::{Fixture, first, next, tracker};
 use crate::base::NodeId;
 use crate::control::layouts::trackers::Trackers;
 use crate::control::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState};
-use crate::replication::LayoutTracker;
+use crate::replication::{Ballot, LayoutTracker};
 use crate::ring::Layout;
 use std::sync::Arc;
 
@@ -109,7 +109,6 @@ fn ended_version_is_removed_after_its_partitions_are_dropped() {
 
 #[test]
 fn reads_do_not_switch_while_a_next_layout_is_accepted() {
-    use crate::paxos::Ballot;
     use crate::replication::LayoutMessage;
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3]);

@@ -5,20 +5,19 @@ use dunlin::base::{ClusterId, HybridTime, Key, KeyPrefix, NodeId, WallTime};
 use dunlin::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
 use dunlin::filter::{Filter, Operator, ValueCondition};
 use dunlin::node::WatchCursor;
-use dunlin::paxos::Ballot;
 use dunlin::policy::Policies;
 use dunlin::register::{
     Attempt, Branch, KeyChange, KeyLock, KeyUpdate, PendingWrite, Register, RegisterBallot, RegisterHead, RegisterVote,
     Stamp, TransactionRecord, VoterId, revision_dot,
 };
 use dunlin::replication::{
-    AntiEntropyMessage, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command, Condition,
-    Eligibility, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyReport, KnownState, LayoutDigest,
-    LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent, NodePosition, Operation,
-    Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadReply, ReadRequest,
-    ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run, RunReport, Step,
-    StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, TransactionId,
-    VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
+    AntiEntropyMessage, Ballot, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command,
+    Condition, Eligibility, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyReport, KnownState,
+    LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent,
+    NodePosition, Operation, Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject,
+    ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId,
+    Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse,
+    TimeMessage, TransactionId, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin::store::{KeyPage, KeyQuery, PageEnd};

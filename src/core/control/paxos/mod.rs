@@ -1,20 +1,20 @@
-//! The Paxos acceptor.
+//! The acceptor of single-decree Paxos (Lamport, "Paxos Made Simple", 2001), which decides each layout version.
 
-use super::Ballot;
+use crate::replication::Ballot;
 use serde::{Deserialize, Serialize};
 
 /// Acceptor state for one decision on a value of type `V`.
 ///
 /// Paxos is safe only if this state survives restarts: persist it before responding to a granted vote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Acceptor<V> {
+pub(super) struct Acceptor<V> {
     promised: Option<Ballot>,
     accepted: Option<(Ballot, V)>,
 }
 
 /// The acceptor's decision on a prepare or accept request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Vote {
+pub(super) enum Vote {
     /// The state changed. Respond once it is durable.
     Granted,
     /// The same request was granted before. Do not respond, because that vote may not be durable yet. If the first
@@ -26,22 +26,22 @@ pub enum Vote {
 
 impl<V> Acceptor<V> {
     /// Returns the highest ballot promised so far.
-    pub fn promised(&self) -> Option<Ballot> {
+    pub(super) fn promised(&self) -> Option<Ballot> {
         self.promised
     }
 
     /// Returns the last accepted value with its ballot.
-    pub fn accepted(&self) -> Option<&(Ballot, V)> {
+    pub(super) fn accepted(&self) -> Option<&(Ballot, V)> {
         self.accepted.as_ref()
     }
 
     /// Returns the lowest round above the promised one.
-    pub fn next_round(&self) -> u64 {
+    pub(super) fn next_round(&self) -> u64 {
         self.promised.map_or(1, |ballot| ballot.round.saturating_add(1))
     }
 
     /// Phase 1: promises to reject ballots lower than `ballot`.
-    pub fn prepare(&mut self, ballot: Ballot) -> Vote {
+    pub(super) fn prepare(&mut self, ballot: Ballot) -> Vote {
         match self.promised {
             Some(promised) if promised > ballot => Vote::Rejected(promised),
             Some(promised) if promised == ballot => Vote::Duplicate,
@@ -53,7 +53,7 @@ impl<V> Acceptor<V> {
     }
 
     /// Phase 2: accepts `value` unless a higher ballot was promised.
-    pub fn accept(&mut self, ballot: Ballot, value: V) -> Vote {
+    pub(super) fn accept(&mut self, ballot: Ballot, value: V) -> Vote {
         match (self.promised, &self.accepted) {
             (Some(promised), _) if promised > ballot => Vote::Rejected(promised),
             (_, Some((accepted, _))) if *accepted == ballot => Vote::Duplicate,
@@ -67,13 +67,13 @@ impl<V> Acceptor<V> {
 
     /// Discards the promise of state restored from a backup, because later promises were lost. The caller must not
     /// vote until it has recovered the lost state from other acceptors.
-    pub fn discard_promise(&mut self) {
+    pub(super) fn discard_promise(&mut self) {
         self.promised = None;
     }
 
     /// Takes over a value that another acceptor has accepted, unless the local value has a higher ballot. Used to
     /// recover after disk loss.
-    pub fn recover(&mut self, accepted: Option<(Ballot, V)>) {
+    pub(super) fn recover(&mut self, accepted: Option<(Ballot, V)>) {
         self.accepted = self.accepted.take().into_iter().chain(accepted).max_by_key(|(ballot, _)| *ballot);
     }
 }
