@@ -134,7 +134,7 @@ fn restart_with_old_disk(world: &mut World, dead: usize) {
     let layouts = node.metadata.layouts();
     let death = match layouts.versions().iter().rfind(|layout| layout.node(node.id()).is_some()) {
         None => Death::ReturnedUnaware,
-        Some(layout) if layout.version >= layouts.reading() => Death::Returned,
+        Some(layout) if layout.version >= layouts.read_version() => Death::Returned,
         // The node had already left. Its peers may or may not reject it, so neither outcome could be checked.
         Some(_) => Death::Final,
     };

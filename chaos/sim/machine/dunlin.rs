@@ -413,12 +413,12 @@ impl Process for DunlinProcess {
         self.disk.file_names().iter().any(|name| name.starts_with("corrupt-"))
     }
 
-    fn read(&mut self, place: RecordLocation) -> Option<Record> {
+    fn read(&mut self, location: RecordLocation) -> Option<Record> {
         let share = *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if self.random.chance(share) {
             return None;
         }
-        self.reader.read(place).ok()
+        self.reader.read(location).ok()
     }
 
     fn list(&mut self, query: &KeyQuery, partitions: &[PartitionId]) -> Option<KeyPage> {

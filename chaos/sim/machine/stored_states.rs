@@ -26,8 +26,8 @@ pub(super) fn stored_states(
     let mut stored = Object::default();
     if let Some(table) = recovered.tables.get(&partition) {
         clock.union(&table.clock);
-        for place in table.index.candidates(key.hash64()) {
-            match reader.read(place).ok()?.body {
+        for location in table.index.candidates(key.hash64()) {
+            match reader.read(location).ok()?.body {
                 Body::Object { key: found, object, .. } if found == *key => stored = object,
                 _ => {}
             }

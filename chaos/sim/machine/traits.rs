@@ -182,7 +182,7 @@ pub trait Process {
         false
     }
     /// Reads a record. Returns `None` on any error.
-    fn read(&mut self, place: RecordLocation) -> Option<Record>;
+    fn read(&mut self, location: RecordLocation) -> Option<Record>;
     /// Lists one page of the keys in `partitions`. Returns `None` on any error.
     fn list(&mut self, _query: &KeyQuery, _partitions: &[PartitionId]) -> Option<KeyPage> {
         None

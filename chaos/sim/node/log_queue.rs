@@ -103,10 +103,9 @@ impl LogQueue {
         match process.append(&records) {
             AppendResult::Durable(locations) => {
                 self.unstored_writes -= records.iter().filter(|record| is_coordinated_write(record)).count();
-                let responses = ids
-                    .into_iter()
-                    .zip(locations)
-                    .map(|((shard, id), (place, sequence))| (shard, id, StoreResponse::Appended { place, sequence }));
+                let responses = ids.into_iter().zip(locations).map(|((shard, id), (location, sequence))| {
+                    (shard, id, StoreResponse::Appended { location, sequence })
+                });
                 FlushResult::Batch { responses: responses.collect(), durable: records }
             }
             AppendResult::Full => FlushResult::Batch { responses: self.fail(ids), durable: Vec::new() },

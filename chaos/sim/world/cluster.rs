@@ -296,7 +296,7 @@ impl World {
             }
             Effect::Loopback(message) => inputs.push_back(Input::Message { from: target.id(), message }),
             Effect::Append { shard, id, record } => target.append(cx, shard, id, record),
-            Effect::Read { shard, id, place, .. } => inputs.extend(target.begin_read(cx, shard, id, place)),
+            Effect::Read { shard, id, location, .. } => inputs.extend(target.begin_read(cx, shard, id, location)),
             Effect::RotateActor { actor } => target.rotate_actor(cx, actor),
             Effect::List { id, query, partitions } => target.after_io(cx, ProcessEvent::List { id, query, partitions }),
             Effect::Resume { shard } => {

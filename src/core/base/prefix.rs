@@ -131,8 +131,9 @@ mod tests {
     #[test]
     fn longest_prefix_wins() {
         let mut random = Random::from_seed(1);
-        let mut word =
-            |most: u64| -> Vec<u8> { (0..random.below(most)).map(|_| b'a' + random.below(2) as u8).collect() };
+        let mut word = |max_length: u64| -> Vec<u8> {
+            (0..random.below(max_length)).map(|_| b'a' + random.below(2) as u8).collect()
+        };
         for _ in 0..300 {
             let prefixes: Vec<Vec<u8>> = (0..8).map(|_| word(5)).collect();
             let map = PrefixMap::new(prefixes.iter().map(|prefix| (KeyPrefix::new(prefix.clone()), prefix.clone())));

@@ -228,8 +228,8 @@ impl DotSet {
                 // Keep this exact: a complete watermark would claim too much if `other` is later reset.
                 Some(theirs) if *actor == Actor::GC_WATERMARK => counters.difference(theirs),
                 Some(theirs) => {
-                    let most = counters.ranges().count().max(FEW_GAPS);
-                    counters.bounded_difference(most, theirs).unwrap_or_else(|| counters.clone())
+                    let max_ranges = counters.ranges().count().max(FEW_GAPS);
+                    counters.bounded_difference(max_ranges, theirs).unwrap_or_else(|| counters.clone())
                 }
             };
             (!left.is_empty()).then_some((*actor, left))
@@ -248,13 +248,13 @@ impl DotSet {
         )
     }
 
-    /// Returns whether every dot of `self` is in `most` or in `few`. Efficient if `few` is small.
-    pub fn is_subset_of_union(&self, most: &DotSet, few: &DotSet) -> bool {
+    /// Returns whether every dot of `self` is in `large` or in `small`. Efficient if `small` has few dots.
+    pub fn is_subset_of_union(&self, large: &DotSet, small: &DotSet) -> bool {
         let nothing = Intervals::default();
         self.entries.iter().all(|(actor, counters)| {
-            let theirs = most.of(*actor).unwrap_or(&nothing);
-            let rest = || few.of(*actor).is_some_and(|few| counters.difference(few).is_subset(theirs));
-            most.is_below_watermark(*actor) || counters.is_subset(theirs) || rest()
+            let theirs = large.of(*actor).unwrap_or(&nothing);
+            let rest = || small.of(*actor).is_some_and(|small| counters.difference(small).is_subset(theirs));
+            large.is_below_watermark(*actor) || counters.is_subset(theirs) || rest()
         })
     }
 

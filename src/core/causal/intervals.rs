@@ -136,8 +136,8 @@ impl Intervals {
         self.bounded_difference(usize::MAX, other).unwrap_or_default()
     }
 
-    /// Returns the difference, or `None` if it has more than `most` ranges.
-    pub fn bounded_difference(&self, most: usize, other: &Intervals) -> Option<Intervals> {
+    /// Returns the difference, or `None` if it has more than `max_ranges` ranges.
+    pub fn bounded_difference(&self, max_ranges: usize, other: &Intervals) -> Option<Intervals> {
         let mut left = Intervals::default();
         for (start, end) in self.ranges() {
             let mut next = other.base.checked_add(1).map(|above| above.max(start));
@@ -146,13 +146,13 @@ impl Intervals {
             for (first, last) in other.above.iter().skip(first).take_while(|(first, _)| *first <= end) {
                 next.filter(|from| from < first).inspect(|from| left.insert_range(*from, first - 1));
                 next = last.checked_add(1);
-                if left.ranges().count() > most {
+                if left.ranges().count() > max_ranges {
                     return None;
                 }
             }
             next.into_iter().for_each(|from| left.insert_range(from, end));
         }
-        (left.ranges().count() <= most).then_some(left)
+        (left.ranges().count() <= max_ranges).then_some(left)
     }
 
     /// Returns the highest counter of `self` that is missing in `other`.

@@ -59,7 +59,7 @@ impl View {
             store_check: StoreCheck::initial(me, layouts.live()),
             checked_by: BTreeSet::new(),
             namespaces: Arc::default(),
-            time: ClusterTime::initial(me, layouts.live().reading()),
+            time: ClusterTime::initial(me, layouts.live().read_layout()),
         }
     }
 
@@ -73,7 +73,7 @@ impl View {
         if broken(Mutation::ReadNewestLayout) {
             return self.layouts.newest();
         }
-        self.layouts.reading()
+        self.layouts.read_layout()
     }
 
     /// Returns whether requests may be sent to `node`. Always true for this node, and never for a peer while the local

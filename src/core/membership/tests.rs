@@ -30,8 +30,8 @@ pub(super) fn identity(node: u64) -> Identity {
     }
 }
 
-fn address(place: u64) -> String {
-    format!("10.0.0.{place}:7001")
+fn address(number: u64) -> String {
+    format!("10.0.0.{number}:7001")
 }
 
 fn seconds(n: u64) -> Duration {
@@ -197,9 +197,10 @@ impl World {
         let end = self.time + duration;
         loop {
             let up = self.hosts.iter().filter(|(_, host)| host.process == Process::Up);
-            let tick = up.map(|(place, host)| (host.detector.deadline(), place)).min();
+            let tick = up.map(|(host_address, host)| (host.detector.deadline(), host_address)).min();
             let arrival = self.in_flight.first_key_value().map_or(Time::NEVER, |((at, _), _)| *at);
-            let (due, place) = tick.map_or((Time::NEVER, None), |(at, place)| (at, Some(place.clone())));
+            let (due, host_address) =
+                tick.map_or((Time::NEVER, None), |(at, host_address)| (at, Some(host_address.clone())));
             if due.min(arrival) > end {
                 break;
             }
@@ -207,9 +208,9 @@ impl World {
                 let ((at, _), (to, input)) = self.in_flight.pop_first().unwrap();
                 self.time = self.time.max(at);
                 self.arrive(&to, input);
-            } else if let Some(place) = place {
+            } else if let Some(host_address) = host_address {
                 self.time = self.time.max(due);
-                self.input(&place, DetectorInput::Tick);
+                self.input(&host_address, DetectorInput::Tick);
             }
         }
         self.time = end;
@@ -258,10 +259,10 @@ impl World {
     }
 
     fn describe(&self) -> Vec<String> {
-        let row = |(place, host): (&String, &Host)| {
+        let row = |(host_address, host): (&String, &Host)| {
             let states = host.detector.members().values();
             let states = states.map(|member| format!("{}:{:?}@{}", member.node().0, member.state, member.incarnation));
-            format!("{place} {:?}: {}", host.process, states.collect::<Vec<_>>().join(" "))
+            format!("{host_address} {:?}: {}", host.process, states.collect::<Vec<_>>().join(" "))
         };
         self.hosts.iter().map(row).collect()
     }
@@ -462,13 +463,13 @@ fn member_can_change_addresses_without_a_conflict() {
 fn one_of_two_processes_with_the_same_id_stops() {
     for (seed, first_incarnation) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 900)] {
         let mut world = World::settled(seed, 4);
-        let twin = Identity {
+        let duplicate = Identity {
             membership_address: address(77),
             peer_address: "10.0.0.77:7000".into(),
             http_address: "10.0.0.77:8000".into(),
             ..identity(3)
         };
-        world.boot(twin, first_incarnation);
+        world.boot(duplicate, first_incarnation);
         world.run(seconds(120));
         let lost = world.events().filter(|(_, event)| *event == MemberEvent::IdentityLost).count();
         let reported = world.events().filter(|(_, event)| matches!(event, MemberEvent::Conflict { .. })).count();

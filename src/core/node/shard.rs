@@ -297,8 +297,8 @@ impl Shard {
 
     fn on_store_response(&mut self, id: u64, response: StoreResponse) {
         let loaded = match response {
-            StoreResponse::Appended { place, sequence } => {
-                if let Some(commit) = self.store.on_appended(&mut self.cx, id, place, sequence) {
+            StoreResponse::Appended { location, sequence } => {
+                if let Some(commit) = self.store.on_appended(&mut self.cx, id, location, sequence) {
                     self.on_commit(&commit);
                 }
                 return;

@@ -311,10 +311,10 @@ mod tests {
     fn total_size_is_limited() {
         let mut policies = Policies::default();
         let name = |number: usize| format!("{number:08}");
-        let most = MAX_DOCUMENT_BYTES / (MAX_VALUE_BYTES + 8);
-        for number in 0..=most {
+        let max_entries = MAX_DOCUMENT_BYTES / (MAX_VALUE_BYTES + 8);
+        for number in 0..=max_entries {
             let written = policies.write(WallTime(1), NodeId(1), &name(number), Some("x".repeat(MAX_VALUE_BYTES)));
-            assert_eq!(written.is_ok(), number < most, "{number}");
+            assert_eq!(written.is_ok(), number < max_entries, "{number}");
         }
     }
 
@@ -328,9 +328,9 @@ mod tests {
         let read = |document: (u64, BTreeMap<String, PolicyEntry>)| {
             rmp_serde::from_slice::<Policies>(&rmp_serde::to_vec(&document).unwrap())
         };
-        let most = MAX_MERGED_DOCUMENTS * (MAX_ENTRIES + MAX_TOMBSTONES);
-        assert!(read(document(most)).is_ok());
-        assert!(read(document(most + 1)).is_err());
+        let max_entries = MAX_MERGED_DOCUMENTS * (MAX_ENTRIES + MAX_TOMBSTONES);
+        assert!(read(document(max_entries)).is_ok());
+        assert!(read(document(max_entries + 1)).is_err());
     }
 
     #[test]

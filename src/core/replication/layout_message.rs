@@ -66,7 +66,7 @@ pub struct LayoutUpdate {
     /// that is behind then responds with its digest.
     pub versions: Vec<Arc<Layout>>,
     /// The sender's read version.
-    pub reading: u64,
+    pub read_version: u64,
     /// The trackers of the members of all live versions.
     pub trackers: BTreeMap<NodeId, LayoutTracker>,
 }
@@ -125,7 +125,7 @@ pub enum LayoutMessage {
         /// The ballot from the request.
         ballot: Ballot,
         /// The acceptor's read version when it accepted.
-        reading: u64,
+        read_version: u64,
     },
     /// The acceptor has promised a higher ballot.
     Rejected {

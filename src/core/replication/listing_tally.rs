@@ -153,9 +153,10 @@ impl ListingTally {
         let copies = self.layout.copies();
         for partition in partitions {
             let column = self.layout.primaries(*partition).iter().position(|primary| *primary == node);
-            if let Some(held) = column.and_then(|column| self.statuses.get_mut(partition.0 as usize * copies + column))
+            if let Some(stored) =
+                column.and_then(|column| self.statuses.get_mut(partition.0 as usize * copies + column))
             {
-                *held = status;
+                *stored = status;
             }
         }
     }
@@ -171,7 +172,7 @@ impl ListingTally {
 }
 
 fn count(row: &[ReplicaStatus], status: ReplicaStatus) -> usize {
-    row.iter().filter(|held| **held == status).count()
+    row.iter().filter(|stored| **stored == status).count()
 }
 
 #[cfg(test)]

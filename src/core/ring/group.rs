@@ -91,27 +91,27 @@ pub(super) fn assign(groups: &[Vec<usize>], before: &[Vec<usize>]) -> Vec<Vec<us
     let group_of = |node: &usize| groups.iter().position(|group| group.contains(node));
     // One entry per group that has copies of a partition: (copies, partition, group).
     let mut claims = BTreeSet::new();
-    let mut held = vec![0; groups.len()];
+    let mut counts = vec![0; groups.len()];
     for (partition, row) in before.iter().enumerate() {
         let holders: Vec<usize> = row.iter().filter_map(group_of).collect();
         for &group in &holders {
             claims.insert((Reverse(holders.iter().filter(|other| **other == group).count()), partition, group));
-            held[group] += 1;
+            counts[group] += 1;
         }
     }
     let mut fullest_first: Vec<usize> = (0..groups.len()).collect();
-    fullest_first.sort_by_key(|&group| Reverse(held[group]));
-    let mut room = vec![0; groups.len()];
-    fullest_first.iter().cycle().take(before.len()).for_each(|&group| room[group] += 1);
+    fullest_first.sort_by_key(|&group| Reverse(counts[group]));
+    let mut free_slots = vec![0; groups.len()];
+    fullest_first.iter().cycle().take(before.len()).for_each(|&group| free_slots[group] += 1);
 
     let mut rows = vec![Vec::new(); before.len()];
     for (_, partition, group) in claims {
-        if rows[partition].is_empty() && room[group] > 0 {
-            room[group] -= 1;
+        if rows[partition].is_empty() && free_slots[group] > 0 {
+            free_slots[group] -= 1;
             rows[partition].clone_from(&groups[group]);
         }
     }
-    let free = groups.iter().zip(room).flat_map(|(group, room)| std::iter::repeat_n(group, room));
+    let free = groups.iter().zip(free_slots).flat_map(|(group, free_slots)| std::iter::repeat_n(group, free_slots));
     rows.iter_mut().filter(|row| row.is_empty()).zip(free).for_each(|(row, group)| row.clone_from(group));
     rows
 }

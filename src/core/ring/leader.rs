@@ -13,8 +13,8 @@ struct Leaders<'a> {
     order: &'a RingOrder,
     of: Vec<Option<usize>>,
     led: Vec<usize>,
-    least: Vec<usize>,
-    most: Vec<usize>,
+    min_led: Vec<usize>,
+    max_led: Vec<usize>,
     /// At index `a * nodes + b`: the number of partitions led by `a` of which `b` is also a primary.
     passable: Vec<u32>,
 }
@@ -32,8 +32,8 @@ pub(super) fn arrange(
         order,
         of: vec![None; rows.len()],
         led: vec![0; load.len()],
-        least: load.iter().map(|held| held / copies).collect(),
-        most: load.iter().map(|held| held.div_ceil(copies)).collect(),
+        min_led: load.iter().map(|count| count / copies).collect(),
+        max_led: load.iter().map(|count| count.div_ceil(copies)).collect(),
         passable: vec![0; load.len() * load.len()],
     };
     leaders.keep(before);
@@ -47,7 +47,7 @@ impl Leaders<'_> {
     fn keep(&mut self, before: &[Option<usize>]) {
         for (partition, leader) in before.iter().enumerate() {
             let still = leader.filter(|leader| self.rows[partition].contains(leader));
-            if let Some(leader) = still.filter(|&leader| self.led[leader] < self.most[leader]) {
+            if let Some(leader) = still.filter(|&leader| self.led[leader] < self.max_led[leader]) {
                 self.lead(partition, leader);
             }
         }
@@ -61,7 +61,7 @@ impl Leaders<'_> {
             }
             let row = self.rows[partition].iter().copied();
             let preference =
-                |&node: &usize| (self.led[node] as i64 - self.most[node] as i64, self.order.rank(partition, node));
+                |&node: &usize| (self.led[node] as i64 - self.max_led[node] as i64, self.order.rank(partition, node));
             if let Some(leader) = row.min_by_key(preference) {
                 self.lead(partition, leader);
             }
@@ -70,16 +70,16 @@ impl Leaders<'_> {
 
     /// Reassigns leaders until each node leads its share, rounded up or down.
     fn even_out(&mut self) -> Result<(), LayoutError> {
-        while self.led.iter().zip(&self.most).any(|(led, most)| led > most) {
+        while self.led.iter().zip(&self.max_led).any(|(led, max_led)| led > max_led) {
             self.pass_along(
-                |leaders, node| leaders.led[node] > leaders.most[node],
-                |leaders, node| leaders.led[node] < leaders.most[node],
+                |leaders, node| leaders.led[node] > leaders.max_led[node],
+                |leaders, node| leaders.led[node] < leaders.max_led[node],
             )?;
         }
-        while self.led.iter().zip(&self.least).any(|(led, least)| led < least) {
+        while self.led.iter().zip(&self.min_led).any(|(led, min_led)| led < min_led) {
             self.pass_along(
-                |leaders, node| leaders.led[node] > leaders.least[node],
-                |leaders, node| leaders.led[node] < leaders.least[node],
+                |leaders, node| leaders.led[node] > leaders.min_led[node],
+                |leaders, node| leaders.led[node] < leaders.min_led[node],
             )?;
         }
         Ok(())
@@ -113,16 +113,16 @@ impl Leaders<'_> {
 
     /// Makes each node on the path to `end` take over one partition from its predecessor.
     fn shift_leaders(&mut self, before: &[Option<usize>], mut end: usize) {
-        while let Some(giver) = before[end] {
+        while let Some(donor) = before[end] {
             let preference = |&partition: &usize| (self.order.rank(partition, end), partition);
-            let led = (0..self.rows.len()).filter(|&partition| self.of[partition] == Some(giver));
+            let led = (0..self.rows.len()).filter(|&partition| self.of[partition] == Some(donor));
             if let Some(partition) = led.filter(|&partition| self.rows[partition].contains(&end)).min_by_key(preference)
             {
-                self.count(partition, giver, u32::saturating_sub);
-                self.led[giver] -= 1;
+                self.count(partition, donor, u32::saturating_sub);
+                self.led[donor] -= 1;
                 self.lead(partition, end);
             }
-            end = giver;
+            end = donor;
         }
     }
 
@@ -141,10 +141,10 @@ impl Leaders<'_> {
 
     fn ordered(self) -> Vec<Vec<usize>> {
         let leading = |partition: usize, node: usize| self.of[partition] == Some(node);
-        let place = |partition: usize, node: usize| (!leading(partition, node), self.order.rank(partition, node));
+        let sort_key = |partition: usize, node: usize| (!leading(partition, node), self.order.rank(partition, node));
         let mut rows = self.rows.to_vec();
         for (partition, row) in rows.iter_mut().enumerate() {
-            row.sort_by_key(|&node| place(partition, node));
+            row.sort_by_key(|&node| sort_key(partition, node));
         }
         rows
     }

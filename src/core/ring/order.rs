@@ -41,10 +41,10 @@ impl RingOrder {
         let mut order = Vec::with_capacity(partitioning.count() as usize * nodes.len());
         let mut rank = vec![0; partitioning.count() as usize * nodes.len()];
         for (PartitionId(partition), ranks) in partitioning.all().zip(rank.chunks_mut(nodes.len())) {
-            for (place, node) in ring.replicas(partition).enumerate() {
+            for (position, node) in ring.replicas(partition).enumerate() {
                 order.push(node.index);
                 if let Some(rank) = ranks.get_mut(usize::from(node.index)) {
-                    *rank = place as u16;
+                    *rank = position as u16;
                 }
             }
         }

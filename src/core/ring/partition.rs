@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn partitions_of_known_keys_are_stable() {
-        let place = |text: &'static str| Partitioning::default().of(&Key::new(text).unwrap()).0;
-        assert_eq!([place("a"), place("dunlin"), place("user:1")], [923, 744, 237]);
+        let partition_of = |text: &'static str| Partitioning::default().of(&Key::new(text).unwrap()).0;
+        assert_eq!([partition_of("a"), partition_of("dunlin"), partition_of("user:1")], [923, 744, 237]);
     }
 }

@@ -126,8 +126,8 @@ fn previous_rows(partitioning: Partitioning, nodes: &[LayoutNode], before: Optio
 fn load_of(nodes: usize, rows: &[Vec<usize>]) -> Vec<usize> {
     let mut load = vec![0; nodes];
     for &node in rows.iter().flatten() {
-        if let Some(held) = load.get_mut(node) {
-            *held += 1;
+        if let Some(count) = load.get_mut(node) {
+            *count += 1;
         }
     }
     load

@@ -55,8 +55,8 @@ mod tests {
         let (primaries, fallbacks) = (layout.primaries(PARTITION), layout.fallbacks(PARTITION));
         let down = [primaries[0], primaries[2], fallbacks[1]];
         let list = preference(&layout, PARTITION, |node| !down.contains(&node));
-        let fallback = |place: usize, primary: usize| Candidate {
-            node: fallbacks[place],
+        let fallback = |position: usize, primary: usize| Candidate {
+            node: fallbacks[position],
             role: Role::Fallback { primary: primaries[primary] },
         };
         let expected = [Candidate { node: primaries[1], role: Role::Primary }, fallback(0, 0), fallback(2, 2)];

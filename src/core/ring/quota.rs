@@ -33,13 +33,13 @@ impl Share {
 #[derive(Debug, Clone, Copy)]
 struct Claim {
     weight: u128,
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
 }
 
 /// Returns each node's quota. Copies are divided among the zones first and then among each zone's nodes. Every quota is
-/// the exact share rounded up or down. Rounding up is preferred where it lets a node keep a copy in `held`.
-pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, held: &[usize]) -> Vec<usize> {
+/// the exact share rounded up or down. Rounding up is preferred where it lets a node keep a copy in `load`.
+pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, load: &[usize]) -> Vec<usize> {
     let zone_shares = zone_shares(partitions, nodes, spread);
     let zones: Vec<Zone> = zone_shares
         .iter()
@@ -47,7 +47,7 @@ pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, h
         .map(|(&share, zone)| {
             let members: Vec<usize> = (0..nodes.len()).filter(|&node| spread.zone_of(node) == zone).collect();
             let shares = node_shares(partitions, share, members.iter().filter_map(|&node| nodes.get(node)));
-            let keeps = |(share, &node): (&Share, &usize)| held.get(node).is_some_and(|&held| held > share.floor());
+            let keeps = |(share, &node): (&Share, &usize)| load.get(node).is_some_and(|&load| load > share.floor());
             let retains = shares.iter().zip(&members).map(keeps).collect();
             Zone { members, shares, retains }
         })
@@ -101,11 +101,7 @@ pub(super) fn fair_shares(partitions: usize, nodes: &[LayoutNode], spread: &Spre
 /// Returns each zone's exact share, proportional to its capacity within the zone constraints.
 fn zone_shares(partitions: usize, nodes: &[LayoutNode], spread: &Spread) -> Vec<Share> {
     let mut claims: Vec<Claim> = (0..spread.zones())
-        .map(|zone| Claim {
-            weight: 0,
-            least: spread.floor(zone) * partitions,
-            most: spread.ceiling(zone) * partitions,
-        })
+        .map(|zone| Claim { weight: 0, min: spread.floor(zone) * partitions, max: spread.ceiling(zone) * partitions })
         .collect();
     for (node, member) in nodes.iter().enumerate() {
         if let Some(claim) = claims.get_mut(spread.zone_of(node)) {
@@ -117,7 +113,7 @@ fn zone_shares(partitions: usize, nodes: &[LayoutNode], spread: &Spread) -> Vec<
 
 /// Returns the exact share of each node of one zone, proportional to capacity and at most one copy per partition.
 fn node_shares<'a>(partitions: usize, total: Share, nodes: impl Iterator<Item = &'a LayoutNode>) -> Vec<Share> {
-    let claim = |node: &LayoutNode| Claim { weight: u128::from(node.capacity), least: 0, most: partitions };
+    let claim = |node: &LayoutNode| Claim { weight: u128::from(node.capacity), min: 0, max: partitions };
     share(total, &nodes.map(claim).collect::<Vec<_>>())
 }
 
@@ -131,8 +127,8 @@ fn share(total: Share, claims: &[Claim]) -> Vec<Share> {
         let weight: u128 = open().map(|claim| claim.weight).sum();
         let rest = total.numerator.saturating_sub(taken as u128 * total.denominator);
         let unit = total.denominator * weight.max(1);
-        let over: u128 = open().map(|c| (rest * c.weight).saturating_sub(c.most as u128 * unit)).sum();
-        let under: u128 = open().map(|c| (c.least as u128 * unit).saturating_sub(rest * c.weight)).sum();
+        let over: u128 = open().map(|c| (rest * c.weight).saturating_sub(c.max as u128 * unit)).sum();
+        let under: u128 = open().map(|c| (c.min as u128 * unit).saturating_sub(rest * c.weight)).sum();
         if over == 0 && under == 0 {
             let exact = |claim: &Claim| Share { numerator: rest * claim.weight, denominator: unit };
             let shares = claims.iter().zip(&settled);
@@ -140,11 +136,11 @@ fn share(total: Share, claims: &[Claim]) -> Vec<Share> {
         }
         for (claim, settled) in claims.iter().zip(&mut settled).filter(|(_, settled)| settled.is_none()) {
             let exact = rest * claim.weight;
-            if over >= under && exact > claim.most as u128 * unit {
-                *settled = Some(claim.most);
+            if over >= under && exact > claim.max as u128 * unit {
+                *settled = Some(claim.max);
             }
-            if under >= over && exact < claim.least as u128 * unit {
-                *settled = Some(claim.least);
+            if under >= over && exact < claim.min as u128 * unit {
+                *settled = Some(claim.min);
             }
         }
     }
@@ -230,9 +226,9 @@ mod tests {
             let zone_shares = zone_shares(partitions, &nodes, &spread);
             for (zone, &share) in zone_shares.iter().enumerate() {
                 let members: Vec<usize> = (0..nodes.len()).filter(|&n| spread.zone_of(n) == zone).collect();
-                let held: usize = members.iter().map(|&n| quotas[n]).sum();
-                prop_assert!((spread.floor(zone) * partitions..=spread.ceiling(zone) * partitions).contains(&held));
-                prop_assert!(held == share.floor() || held == share.floor() + 1);
+                let load: usize = members.iter().map(|&n| quotas[n]).sum();
+                prop_assert!((spread.floor(zone) * partitions..=spread.ceiling(zone) * partitions).contains(&load));
+                prop_assert!(load == share.floor() || load == share.floor() + 1);
                 let shares = node_shares(partitions, share, members.iter().map(|&n| &nodes[n]));
                 for (&node, share) in members.iter().zip(shares) {
                     let up = usize::from(share.remainder() > 0);

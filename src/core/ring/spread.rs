@@ -24,13 +24,13 @@ impl Spread {
         }
         let names: Vec<&str> = zones.keys().copied().collect();
         let zone_of = nodes.iter().filter_map(|node| names.binary_search(&node.zone.as_str()).ok()).collect();
-        let held_at = |most: usize| zones.values().map(|&size| size.min(most)).sum::<usize>();
+        let capacity_at = |per_zone: usize| zones.values().map(|&size| size.min(per_zone)).sum::<usize>();
         // The smallest per-zone limit that leaves room for all copies.
-        let most = (1..=copies).find(|&most| held_at(most) >= copies).unwrap_or(copies);
-        let limit = |most: usize| zones.values().map(|&size| size.min(most)).collect::<Vec<_>>();
-        let floor = limit(most.saturating_sub(1));
+        let per_zone = (1..=copies).find(|&per_zone| capacity_at(per_zone) >= copies).unwrap_or(copies);
+        let limit = |per_zone: usize| zones.values().map(|&size| size.min(per_zone)).collect::<Vec<_>>();
+        let floor = limit(per_zone.saturating_sub(1));
         let spare = copies - floor.iter().sum::<usize>();
-        Self { zone_of, floor, ceiling: limit(most), copies, spare }
+        Self { zone_of, floor, ceiling: limit(per_zone), copies, spare }
     }
 
     /// Returns the number of copies of each partition.
@@ -68,8 +68,8 @@ impl Spread {
 
     /// Returns whether a complete row of distinct primaries satisfies the constraints.
     pub(super) fn allows(&self, row: &[usize]) -> bool {
-        let held = |zone: usize| row.iter().filter(|&&node| self.zone_of(node) == zone).count();
-        (0..self.zones()).all(|zone| (self.floor(zone)..=self.ceiling(zone)).contains(&held(zone)))
+        let count_in = |zone: usize| row.iter().filter(|&&node| self.zone_of(node) == zone).count();
+        (0..self.zones()).all(|zone| (self.floor(zone)..=self.ceiling(zone)).contains(&count_in(zone)))
     }
 }
 

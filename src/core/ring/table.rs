@@ -9,7 +9,7 @@ pub(super) struct Table<'a> {
     spread: &'a Spread,
     rows: Vec<Vec<usize>>,
     holds: Vec<bool>,
-    held_before: Vec<bool>,
+    owned_before: Vec<bool>,
     in_zone: Vec<usize>,
     spare: Vec<usize>,
     load: Vec<usize>,
@@ -19,17 +19,17 @@ impl<'a> Table<'a> {
     /// Creates an empty table. `before` contains the previous rows, without removed nodes.
     pub(super) fn new(spread: &'a Spread, before: &[Vec<usize>]) -> Self {
         let (partitions, nodes) = (before.len(), spread.nodes());
-        let mut held_before = vec![false; partitions * nodes];
+        let mut owned_before = vec![false; partitions * nodes];
         for (partition, row) in before.iter().enumerate() {
             for &node in row {
-                held_before[partition * nodes + node] = true;
+                owned_before[partition * nodes + node] = true;
             }
         }
         Self {
             spread,
             rows: vec![Vec::with_capacity(spread.copies()); partitions],
             holds: vec![false; partitions * nodes],
-            held_before,
+            owned_before,
             in_zone: vec![0; partitions * spread.zones()],
             spare: vec![0; partitions],
             load: vec![0; nodes],
@@ -63,10 +63,10 @@ impl<'a> Table<'a> {
     /// unsatisfiable.
     pub(super) fn fits(&self, partition: usize, node: usize) -> bool {
         let zone = self.spread.zone_of(node);
-        let held = self.in_zone(partition, zone);
+        let count = self.in_zone(partition, zone);
         let spare_left = self.spare[partition] < self.spread.spare();
         !self.holds(partition, node)
-            && (held < self.spread.floor(zone) || (held < self.spread.ceiling(zone) && spare_left))
+            && (count < self.spread.floor(zone) || (count < self.spread.ceiling(zone) && spare_left))
     }
 
     /// Returns whether the partition's copy may move between these nodes. The row must be complete.
@@ -81,16 +81,16 @@ impl<'a> Table<'a> {
     /// Returns the change in the number of transfers if the copy moves: 1 if it leaves a previous holder for a new one,
     /// -1 for the reverse, and otherwise 0.
     pub(super) fn cost(&self, partition: usize, from: usize, to: usize) -> i32 {
-        let new = |node: usize| i32::from(!self.held_before[partition * self.nodes() + node]);
+        let new = |node: usize| i32::from(!self.owned_before[partition * self.nodes() + node]);
         new(to) - new(from)
     }
 
     /// Adds a copy of the partition to a node that does not hold it.
     pub(super) fn put(&mut self, partition: usize, node: usize) {
         let (slot, zone) = (partition * self.nodes() + node, self.spread.zone_of(node));
-        let held = &mut self.in_zone[partition * self.spread.zones() + zone];
-        self.spare[partition] += usize::from(*held >= self.spread.floor(zone));
-        *held += 1;
+        let count = &mut self.in_zone[partition * self.spread.zones() + zone];
+        self.spare[partition] += usize::from(*count >= self.spread.floor(zone));
+        *count += 1;
         self.holds[slot] = true;
         self.rows[partition].push(node);
         self.load[node] += 1;
@@ -104,9 +104,9 @@ impl<'a> Table<'a> {
 
     fn take(&mut self, partition: usize, node: usize) {
         let (slot, zone) = (partition * self.nodes() + node, self.spread.zone_of(node));
-        let held = &mut self.in_zone[partition * self.spread.zones() + zone];
-        *held -= 1;
-        self.spare[partition] -= usize::from(*held >= self.spread.floor(zone));
+        let count = &mut self.in_zone[partition * self.spread.zones() + zone];
+        *count -= 1;
+        self.spare[partition] -= usize::from(*count >= self.spread.floor(zone));
         self.holds[slot] = false;
         self.rows[partition].retain(|&holder| holder != node);
         self.load[node] -= 1;

@@ -459,7 +459,7 @@ mod tests {
         for seed in [1, 2] {
             let mut compaction = store.log.begin_compaction(CompactionOptions { seed, lowest_live_share: 0.99 });
             loop {
-                match compaction.step(1 << 20, &mut |questions| vec![true; questions.len()]).unwrap() {
+                match compaction.step(1 << 20, &mut |records| vec![true; records.len()]).unwrap() {
                     Progress::More => {}
                     Progress::Nothing => return,
                     Progress::Copied => break,

@@ -114,7 +114,7 @@ impl LayoutService {
         LayoutReport {
             layout: Layout::clone(layouts.newest()),
             live: layouts.versions.iter().map(|layout| layout.version).collect(),
-            read_version: layouts.reading().version,
+            read_version: layouts.read_layout().version,
             settled: layouts.settled,
             transfers: layouts.transfers,
             nodes: trackers.map(|(node, tracker)| progress(&members, *node, tracker)).collect(),
@@ -157,7 +157,7 @@ impl LayoutService {
         let (view, trackers) = (&members.view, members.trackers.iter());
         let synced: Vec<NodeId> =
             trackers.filter(|(_, tracker)| tracker.synced >= layout.version).map(|(node, _)| *node).collect();
-        let reading = view.layouts.reading();
+        let reading = view.layouts.read_layout();
         let nodes = [reading, &layout, &next].into_iter().flat_map(|layout| &layout.nodes).map(|node| node.id);
         let down: Vec<NodeId> = nodes.filter(|node| !view.is_up(*node)).collect();
         let [reads, writes] = self.quorums.map(quorum_size);

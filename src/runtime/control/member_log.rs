@@ -63,8 +63,8 @@ fn write(event: &MemberEvent, members: &MemberTable) {
         MemberEvent::IdentityChanged(node) => {
             tracing::info!(%node, name = name(node), "member changed its advertised identity")
         }
-        MemberEvent::Conflict { node, held, heard, .. } => {
-            tracing::error!(%node, name = name(node), known = ?held, received = ?heard, "two processes are using the same node identity");
+        MemberEvent::Conflict { node, stored, received, .. } => {
+            tracing::error!(%node, name = name(node), known = ?stored, received = ?received, "two processes are using the same node identity");
         }
         MemberEvent::IdentityLost => tracing::error!("another process has taken over this node's identity"),
     }

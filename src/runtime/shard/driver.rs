@@ -240,8 +240,8 @@ impl ShardDriver {
             Effect::Append { shard, id, record } => self.storage.append(shard, id, record),
             Effect::RotateActor { actor } => self.rotate_actor(actor),
             Effect::Resume { shard } => self.storage.resume(shard),
-            Effect::Read { shard, id, place, reuse } => {
-                let response = self.storage.read(shard, id, place, reuse);
+            Effect::Read { shard, id, location, reuse } => {
+                let response = self.storage.read(shard, id, location, reuse);
                 inputs.extend(response.map(|response| Input::Store { shard, id, response }));
             }
             Effect::List { id, query, partitions } => self.storage.list(id, query, partitions),

@@ -267,7 +267,8 @@ impl Flusher {
             Ok(places) => {
                 self.metrics.flushed(batch.records.len(), begun.elapsed());
                 let owned = batch.owners.into_iter().zip(places);
-                let appended = |((s, id), (place, sequence))| (s, id, StoreResponse::Appended { place, sequence });
+                let appended =
+                    |((s, id), (location, sequence))| (s, id, StoreResponse::Appended { location, sequence });
                 Ok(owned.map(appended).collect())
             }
             Err(AppendError::Full) => {

@@ -21,7 +21,7 @@ pub(super) enum Deferred {
     OwnAccept {
         version: u64,
         ballot: Ballot,
-        reading: u64,
+        read_version: u64,
     },
 }
 
@@ -127,7 +127,7 @@ impl DurableState {
         LayoutUpdate {
             digest: self.digest(),
             versions: versions.cloned().collect(),
-            reading: self.saved.reading,
+            read_version: self.saved.read_version,
             trackers: self.trackers(),
         }
     }

@@ -192,7 +192,7 @@ impl Gossip {
         state.end_before(digest.oldest.min(state.newest().version));
         update::merge_versions(state, update);
         let acknowledged = update.trackers.get(&me).map_or(0, |tracker| tracker.sync_acknowledged);
-        state.adopt_reading(me, update.reading.max(acknowledged));
+        state.adopt_read_version(me, update.read_version.max(acknowledged));
         self.freshness.on_update(cx, from, update);
         self.confirmation.check_update(cx, live, from, update);
         let newest = cx.state().newest().version;

@@ -13,8 +13,8 @@ pub const MAX_LIVE_LAYOUTS: usize = 3;
 
 /// An immutable snapshot of the live layouts. Its contents are durable before it is published.
 ///
-/// A write needs a quorum in each of `versions`, and a read needs a quorum in `reading`. There is always at least one
-/// version, and `reading` is one of them.
+/// A write needs a quorum in each of `versions`, and a read needs a quorum in `read_version`. There is always at least one
+/// version, and `read_version` is one of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveLayouts {
     /// Increases with each published snapshot. Starts at 1 in every process.
@@ -24,7 +24,7 @@ pub struct LiveLayouts {
     /// Ended versions whose partitions this node may not have dropped yet.
     pub ending: Vec<Arc<Layout>>,
     /// The version that reads use.
-    pub reading: u64,
+    pub read_version: u64,
     /// The newest version that all active members have acknowledged. Not necessarily live.
     pub settled: u64,
     /// The newest version that this node has acknowledged. Not necessarily live. Local data of partitions that it owns
@@ -47,7 +47,7 @@ impl LiveLayouts {
             revision: 1,
             versions,
             ending,
-            reading: version,
+            read_version: version,
             settled: version,
             acknowledged: version,
             closed: version,
@@ -67,8 +67,8 @@ impl LiveLayouts {
     }
 
     /// Returns the layout that reads use.
-    pub fn reading(&self) -> &Arc<Layout> {
-        self.version(self.reading).unwrap_or_else(|| self.oldest())
+    pub fn read_layout(&self) -> &Arc<Layout> {
+        self.version(self.read_version).unwrap_or_else(|| self.oldest())
     }
 
     /// Returns the layout with this version number, if it is live.
@@ -108,7 +108,7 @@ impl LiveLayouts {
 
     /// Returns the distinct owners of the partition in all live versions, starting with those of the read version.
     pub fn replicas(&self, partition: PartitionId) -> Nodes {
-        let mut replicas = Nodes::from_slice(self.reading().primaries(partition));
+        let mut replicas = Nodes::from_slice(self.read_layout().primaries(partition));
         for node in self.versions.iter().flat_map(|layout| layout.primaries(partition)) {
             if !replicas.contains(node) {
                 replicas.push(*node);
@@ -138,7 +138,7 @@ impl LiveLayouts {
     /// Returns whether `peer` is in no live version and reads from a version older than this node's read version.
     /// Layout changes do not wait for such a peer, so its version may have ended and its owners may be missing writes.
     pub fn is_stale_non_member(&self, peer: NodeId, layout: u64) -> bool {
-        layout < self.reading && self.versions.iter().all(|version| version.node(peer).is_none())
+        layout < self.read_version && self.versions.iter().all(|version| version.node(peer).is_none())
     }
 
     /// Returns the nodes of all live versions, including those declared dead.

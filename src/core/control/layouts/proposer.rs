@@ -186,24 +186,31 @@ impl Proposer {
             apply.accept_sent = true;
         }
         proposal.responders.clear();
-        proposal.phase = Phase::Accepting { ballot, layout: Arc::clone(&layout), readings: BTreeMap::new() };
+        proposal.phase = Phase::Accepting { ballot, layout: Arc::clone(&layout), read_versions: BTreeMap::new() };
         proposal.phase_ends = cx.now + cx.timings.attempt_timeout;
         let version = proposal.version;
         if cx.is_voter(cx.me) && cx.state_mut().acceptor.accept(ballot, Arc::clone(&layout)) == Vote::Granted {
-            let reading = cx.state().reading;
-            cx.durable.defer(Deferred::OwnAccept { version, ballot, reading });
+            let read_version = cx.state().read_version;
+            cx.durable.defer(Deferred::OwnAccept { version, ballot, read_version });
         }
         cx.send(cx.other_voters(), LayoutMessage::Accept { version, ballot, layout });
     }
 
-    pub(super) fn on_accepted(&mut self, cx: &Context<'_>, from: NodeId, version: u64, ballot: Ballot, reading: u64) {
+    pub(super) fn on_accepted(
+        &mut self,
+        cx: &Context<'_>,
+        from: NodeId,
+        version: u64,
+        ballot: Ballot,
+        read_version: u64,
+    ) {
         let Some(proposal) = self.attempt(version, ballot).filter(|_| cx.is_voter(from)) else { return };
-        let Phase::Accepting { layout, readings, .. } = &mut proposal.phase else { return };
-        readings.insert(from, reading);
+        let Phase::Accepting { layout, read_versions, .. } = &mut proposal.phase else { return };
+        read_versions.insert(from, read_version);
         proposal.responders.insert(from);
-        if readings.len() >= majority(cx) {
-            let reading = readings.values().copied().max().unwrap_or(0);
-            proposal.phase = Phase::Chosen { layout: Arc::clone(layout), reading };
+        if read_versions.len() >= majority(cx) {
+            let read_version = read_versions.values().copied().max().unwrap_or(0);
+            proposal.phase = Phase::Chosen { layout: Arc::clone(layout), read_version };
         }
     }
 
@@ -231,13 +238,13 @@ impl Proposer {
     /// A node can finish a proposal that declares the node itself dead. It does not adopt that layout, and keeps
     /// running because the other voters may still need its vote.
     pub(super) fn adopt_chosen(&mut self, cx: &mut Context<'_>) {
-        let Some(Proposal { phase: Phase::Chosen { layout, reading }, .. }) = &self.proposal else { return };
+        let Some(Proposal { phase: Phase::Chosen { layout, read_version }, .. }) = &self.proposal else { return };
         let me = cx.me;
         if layout.dead.contains(&me) {
             self.give_up(cx);
         } else if cx.state().follows(layout) && cx.state().can_adopt() {
             cx.state_mut().adopt(Arc::clone(layout));
-            cx.state_mut().adopt_reading(me, *reading);
+            cx.state_mut().adopt_read_version(me, *read_version);
         }
     }
 
@@ -331,11 +338,11 @@ enum Phase {
     /// Phase 1: collecting promises.
     Preparing { ballot: Ballot, promises: BTreeMap<NodeId, Option<AcceptedLayout>>, lost_votes: BTreeSet<NodeId> },
     /// Phase 2: collecting acceptances, each with the voter's read version.
-    Accepting { ballot: Ballot, layout: Arc<Layout>, readings: BTreeMap<NodeId, u64> },
+    Accepting { ballot: Ballot, layout: Arc<Layout>, read_versions: BTreeMap<NodeId, u64> },
     /// Waiting for the next attempt.
     Backoff,
     /// A majority has accepted the layout, but this node has not adopted it yet.
-    Chosen { layout: Arc<Layout>, reading: u64 },
+    Chosen { layout: Arc<Layout>, read_version: u64 },
 }
 
 impl Proposal {

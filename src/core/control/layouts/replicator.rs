@@ -133,8 +133,8 @@ impl Components {
                 proposer.on_promise(cx, from, version, ballot, accepted);
             }
             LayoutMessage::Accept { version, ballot, layout } => voter::on_accept(cx, from, version, ballot, layout),
-            LayoutMessage::Accepted { version, ballot, reading } => {
-                proposer.on_accepted(cx, from, version, ballot, reading);
+            LayoutMessage::Accepted { version, ballot, read_version } => {
+                proposer.on_accepted(cx, from, version, ballot, read_version);
             }
             LayoutMessage::Rejected { version, ballot, promised } => {
                 proposer.on_rejected(cx, from, version, ballot, promised);
@@ -153,8 +153,8 @@ impl Components {
             match action {
                 Deferred::Effect(effect) => cx.effects.push(effect),
                 Deferred::Prepare(ballot) => self.proposer.send_prepare(cx, ballot),
-                Deferred::OwnAccept { version, ballot, reading } => {
-                    self.proposer.on_accepted(cx, cx.me, version, ballot, reading);
+                Deferred::OwnAccept { version, ballot, read_version } => {
+                    self.proposer.on_accepted(cx, cx.me, version, ballot, read_version);
                 }
             }
         }

@@ -23,7 +23,8 @@ pub struct LayoutState {
     /// Ended versions, retained until this node has dropped the partitions that it no longer owns.
     pub(super) ending: Vec<Arc<Layout>>,
     /// The version that reads use. Never decreases.
-    pub(super) reading: u64,
+    #[serde(rename = "reading")]
+    pub(super) read_version: u64,
     pub(super) trackers: Trackers,
     pub(super) acceptor: Acceptor<Arc<Layout>>,
     /// Orders the cluster-wide changes of the transfer mode; the highest stamp wins. Odd while transfers are paused.
@@ -66,7 +67,8 @@ pub enum LayoutFreshness {
 struct Unchecked {
     versions: Vec<Arc<Layout>>,
     ending: Vec<Arc<Layout>>,
-    reading: u64,
+    #[serde(rename = "reading")]
+    read_version: u64,
     trackers: Trackers,
     acceptor: Acceptor<Arc<Layout>>,
     transfer_stamp: u64,
@@ -85,7 +87,7 @@ pub enum LayoutStateError {
     Order(u64),
     /// The read version is not live.
     #[error("the read version {0} is not a live layout")]
-    Reading(u64),
+    ReadVersion(u64),
     /// There are more trackers than the live layouts can have nodes.
     #[error("found {0} progress trackers, which exceeds the maximum number of nodes")]
     Trackers(usize),
@@ -95,7 +97,7 @@ impl LayoutState {
     /// Creates the initial state from the first layout of a new cluster, or from the layout given to a joining node.
     pub fn new(layout: Arc<Layout>) -> Self {
         Self {
-            reading: layout.version,
+            read_version: layout.version,
             versions: vec![layout],
             ending: Vec::new(),
             trackers: Trackers::default(),
@@ -158,8 +160,8 @@ impl LayoutState {
     }
 
     /// Returns the version that reads use.
-    pub fn reading(&self) -> u64 {
-        self.reading
+    pub fn read_version(&self) -> u64 {
+        self.read_version
     }
 
     /// Returns the live layouts in ascending order.
@@ -203,10 +205,10 @@ impl LayoutState {
 
     /// Raises the read version to one reported by peers. This applies only to a newcomer and to a node that has lost
     /// its disk; other members advance by the trackers alone.
-    pub(super) fn adopt_reading(&mut self, me: NodeId, reading: u64) {
+    pub(super) fn adopt_read_version(&mut self, me: NodeId, read_version: u64) {
         let is_newcomer = self.is_newcomer(me) && self.acceptor.accepted().is_none();
-        if (is_newcomer || self.lost.is_some()) && self.version(reading).is_some() {
-            self.reading = self.reading.max(reading);
+        if (is_newcomer || self.lost.is_some()) && self.version(read_version).is_some() {
+            self.read_version = self.read_version.max(read_version);
         }
     }
 
@@ -222,7 +224,7 @@ impl LayoutState {
         // The trackers may refer to a newer version, in which case they say nothing about this one.
         let is_behind = active.iter().any(|node| self.trackers.of(*node).acknowledged > newest);
         if !has_accepted && !is_behind && self.trackers.minimum(&active, |tracker| tracker.synced) >= newest {
-            self.reading = newest;
+            self.read_version = newest;
         }
         // End one batch at a time: ending a version changes the set of active members.
         if self.ending.is_empty() {
@@ -236,7 +238,7 @@ impl LayoutState {
         let (ended, live) = std::mem::take(&mut self.versions).into_iter().partition(|l| l.version < version);
         self.versions = live;
         self.ending.extend::<Vec<_>>(ended);
-        self.reading = self.reading.max(self.oldest());
+        self.read_version = self.read_version.max(self.oldest());
     }
 
     /// Returns whether another version can be adopted. Ended versions must be cleaned up first, or a partition that
@@ -256,7 +258,7 @@ impl LayoutState {
         self.ending.append(&mut self.versions);
         self.versions = versions;
         self.acceptor = Acceptor::default();
-        self.reading = self.reading.max(self.oldest());
+        self.read_version = self.read_version.max(self.oldest());
     }
 
     /// Removes ended versions whose partitions have been dropped.
@@ -285,8 +287,8 @@ impl LayoutState {
         if let Some(version) = broken.or(overlap) {
             return Err(LayoutStateError::Order(version));
         }
-        if self.version(self.reading).is_none() {
-            return Err(LayoutStateError::Reading(self.reading));
+        if self.version(self.read_version).is_none() {
+            return Err(LayoutStateError::ReadVersion(self.read_version));
         }
         if self.trackers.len() > MAX_LIVE_LAYOUTS * MAX_NODES + 1 {
             return Err(LayoutStateError::Trackers(self.trackers.len()));
@@ -306,7 +308,7 @@ pub(super) fn follows(before: &Layout, after: &Layout) -> bool {
 impl TryFrom<Unchecked> for LayoutState {
     type Error = LayoutStateError;
     fn try_from(read: Unchecked) -> Result<Self, LayoutStateError> {
-        let Unchecked { versions, ending, reading, trackers, acceptor, transfer_stamp, lost } = read;
-        LayoutState { versions, ending, reading, trackers, acceptor, transfer_stamp, lost }.check()
+        let Unchecked { versions, ending, read_version, trackers, acceptor, transfer_stamp, lost } = read;
+        LayoutState { versions, ending, read_version, trackers, acceptor, transfer_stamp, lost }.check()
     }
 }

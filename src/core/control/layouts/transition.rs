@@ -34,7 +34,7 @@ impl Transition {
     pub(super) fn on_drained(&self, cx: &mut Context<'_>, revision: u64) {
         let Some(live) = self.find(revision) else { return };
         cx.state_mut().remove_ended(&live.ending);
-        let (acknowledged, sync_acknowledged) = (live.newest().version, live.reading);
+        let (acknowledged, sync_acknowledged) = (live.newest().version, live.read_version);
         raise_own(cx, |own| LayoutTracker { acknowledged, sync_acknowledged, ..own });
         let own = cx.state().trackers.of(cx.me);
         cx.state_mut().note_caught_up(own);
@@ -75,8 +75,8 @@ impl Transition {
         for layout in live.versions.iter().filter(|layout| layout.version > before.newest().version) {
             cx.event(LayoutEvent::Adopted { version: layout.version });
         }
-        if live.reading > before.reading {
-            cx.event(LayoutEvent::ReadsSwitched { version: live.reading });
+        if live.read_version > before.read_version {
+            cx.event(LayoutEvent::ReadsSwitched { version: live.read_version });
         }
         for layout in before.versions.iter().filter(|layout| layout.version < live.oldest().version) {
             cx.event(LayoutEvent::Ended { version: layout.version });
@@ -96,7 +96,7 @@ fn live_layouts(me: NodeId, state: &LayoutState, revision: u64) -> LiveLayouts {
         revision,
         versions: state.versions.clone(),
         ending: state.ending.clone(),
-        reading: state.reading,
+        read_version: state.read_version,
         settled: state.settled(),
         acknowledged: state.trackers.of(me).acknowledged,
         closed: state.closed(),

@@ -34,8 +34,8 @@ pub(super) fn on_accept(cx: &mut Context<'_>, from: NodeId, version: u64, ballot
     }
     match cx.state_mut().acceptor.accept(ballot, layout) {
         Vote::Granted => {
-            let reading = cx.state().reading;
-            cx.send_when_durable(from, LayoutMessage::Accepted { version, ballot, reading });
+            let read_version = cx.state().read_version;
+            cx.send_when_durable(from, LayoutMessage::Accepted { version, ballot, read_version });
         }
         Vote::Duplicate => {}
         Vote::Rejected(promised) => cx.send(vec![from], LayoutMessage::Rejected { version, ballot, promised }),

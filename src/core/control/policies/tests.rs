@@ -204,8 +204,9 @@ fn write_is_not_visible_before_it_is_durable() {
         (std::mem::take(&mut effects), replicator.policies().get("a").is_some())
     };
     handle(PolicyInput::Peers([NodeId(1), NodeId(2)].into()));
-    let (asked, published) = handle(PolicyInput::Write { request: 5, name: "a".into(), value: Some("1".into()) });
-    assert!(matches!(asked[..], [PolicyEffect::Persist(_)]) && !published, "{asked:?}");
+    let (write_effects, published) =
+        handle(PolicyInput::Write { request: 5, name: "a".into(), value: Some("1".into()) });
+    assert!(matches!(write_effects[..], [PolicyEffect::Persist(_)]) && !published, "{write_effects:?}");
     let (meanwhile, _) = handle(PolicyInput::Message { from: NodeId(2), message: PolicyMessage::Digest(7) });
     let [PolicyEffect::Send { message: PolicyMessage::Document(sent), .. }] = &meanwhile[..] else {
         panic!("{meanwhile:?}");

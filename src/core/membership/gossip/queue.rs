@@ -12,7 +12,7 @@ use std::time::Duration;
 const MIN_RECORD_BYTES: usize = 32;
 
 /// A datagram counts as full after this many updates did not fit, which bounds the search in a long queue.
-const MAX_MISFITS: usize = 8;
+const MAX_SKIPPED: usize = 8;
 
 /// Age after which an update is left to full sync. By then every neighbor has received two messages.
 const LIFETIME: Duration = Duration::from_secs(4);
@@ -129,15 +129,15 @@ impl GossipQueue {
         attached: &[NodeId],
         limits: SendLimits,
     ) {
-        let (mut over, mut misfits) = (Vec::new(), 0);
+        let (mut over, mut skipped) = (Vec::new(), 0);
         for (position, update) in &mut self.queue {
-            if writer.remaining() < MIN_RECORD_BYTES || misfits == MAX_MISFITS {
+            if writer.remaining() < MIN_RECORD_BYTES || skipped == MAX_SKIPPED {
                 break;
             }
             if !update.is_expired(limits) && !attached.contains(&update.node) && update.is_new_to(recipient, limits) {
                 match writer.push_encoded(&update.bytes) {
                     true => update.record_send(recipient),
-                    false => misfits += 1,
+                    false => skipped += 1,
                 }
             }
             if update.is_expired(limits) {
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn search_for_an_update_that_fits_is_bounded() {
-        for (large, expected) in [(MAX_MISFITS, 50), (MAX_MISFITS + 1, 0)] {
+        for (large, expected) in [(MAX_SKIPPED, 50), (MAX_SKIPPED + 1, 0)] {
             let mut gossip = GossipQueue::default();
             add(&mut gossip, 99, 50);
             (0..large as u64).for_each(|node| add(&mut gossip, node, 600));

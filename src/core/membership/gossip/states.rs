@@ -76,15 +76,15 @@ impl MemberStates {
     /// Merges a received record. A brief record with an unknown identity causes the full record to be requested.
     pub(crate) fn receive(&mut self, cx: &mut Context<'_>, record: &Record) {
         let node = record.node();
-        let held = self.roster.get(node);
+        let stored = self.roster.get(node);
         // The common case, because gossip delivers each record many times.
-        if held.is_some_and(|held| record.repeats(held)) {
+        if stored.is_some_and(|stored| record.repeats(stored)) {
             if let Some(source) = cx.source {
                 self.queue.received_from(source, record);
             }
             return self.confirm_suspicion(cx, node, record.incarnation, record.accuser);
         }
-        match record.resolve(held) {
+        match record.resolve(stored) {
             Some(member) => self.merge(cx, &member, record.accuser),
             None => {
                 if let Some(contact) = self.roster.contact(node) {
@@ -96,8 +96,8 @@ impl MemberStates {
 
     /// Suspects a member after a failed probe, or confirms the existing suspicion.
     pub(crate) fn suspect(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(held) = self.roster.get(node).filter(|member| member.state.is_reachable()) else { return };
-        let (was, suspect) = (held.state, held.with_state(MemberState::Suspect));
+        let Some(stored) = self.roster.get(node).filter(|member| member.state.is_reachable()) else { return };
+        let (was, suspect) = (stored.state, stored.with_state(MemberState::Suspect));
         self.merge(cx, &suspect, Some(self.me()));
         if was == MemberState::Alive {
             cx.change = Change::Originated;
@@ -106,8 +106,8 @@ impl MemberStates {
 
     /// Declares a member down whose suspicion has timed out.
     pub(crate) fn declare_down(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let held = self.roster.get(node).filter(|member| member.state == MemberState::Suspect);
-        if let Some(down) = held.map(|member| member.with_state(MemberState::Down)) {
+        let stored = self.roster.get(node).filter(|member| member.state == MemberState::Suspect);
+        if let Some(down) = stored.map(|member| member.with_state(MemberState::Down)) {
             self.merge(cx, &down, None);
             cx.change = Change::Originated;
         }
@@ -148,12 +148,12 @@ impl MemberStates {
     /// Counts an independent accuser of a suspect, which shortens the suspicion timeout.
     fn confirm_suspicion(&mut self, cx: &mut Context<'_>, node: NodeId, incarnation: u64, accuser: Option<NodeId>) {
         let (Some(accuser), Some(suspicion)) = (accuser, self.suspicions.get_mut(&node)) else { return };
-        let Some(held) = self.roster.get(node).filter(|held| held.incarnation == incarnation) else { return };
+        let Some(stored) = self.roster.get(node).filter(|stored| stored.incarnation == incarnation) else { return };
         if accuser != node && suspicion.confirm(accuser) {
-            let held = held.clone();
+            let stored = stored.clone();
             // A deadline in the past would be mistaken for a process pause.
             cx.set_timer(Timer::Suspicion(node), suspicion.deadline().max(cx.now));
-            self.enqueue(cx, Some(&held), &held, Some(accuser));
+            self.enqueue(cx, Some(&stored), &stored, Some(accuser));
         }
     }
 

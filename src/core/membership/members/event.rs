@@ -24,9 +24,9 @@ pub enum MemberEvent {
         /// The incarnation at which both processes were seen.
         incarnation: u64,
         /// The membership address in the stored record.
-        held: String,
+        stored: String,
         /// The membership address in the received record.
-        heard: String,
+        received: String,
     },
     /// Another process keeps claiming this node's id. The detector has stopped, and the driver must stop the node.
     IdentityLost,

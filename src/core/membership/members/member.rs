@@ -54,17 +54,17 @@ impl Member {
         self.identity.node
     }
 
-    /// Returns whether this record replaces `held`, a record of the same node.
+    /// Returns whether this record replaces `stored`, a record of the same node.
     ///
     /// The order is total, so all nodes keep the same record regardless of arrival order. Records that differ only in
     /// identity come from two processes with the same id, and the tie is broken arbitrarily but consistently.
-    pub fn supersedes(&self, held: &Member) -> bool {
-        match (self.incarnation.cmp(&held.incarnation), self.state.cmp(&held.state)) {
+    pub fn supersedes(&self, stored: &Member) -> bool {
+        match (self.incarnation.cmp(&stored.incarnation), self.state.cmp(&stored.state)) {
             (Ordering::Greater, _) => true,
             (Ordering::Less, _) => false,
             (Ordering::Equal, Ordering::Greater) => true,
             (Ordering::Equal, Ordering::Less) => false,
-            (Ordering::Equal, Ordering::Equal) => self.identity > held.identity,
+            (Ordering::Equal, Ordering::Equal) => self.identity > stored.identity,
         }
     }
 

@@ -53,25 +53,25 @@ impl Record {
         }
     }
 
-    /// Returns whether this is a brief record that is no newer than `held`.
-    pub(crate) fn repeats(&self, held: &Member) -> bool {
-        let is_newer = (self.incarnation, self.state) > (held.incarnation, held.state);
+    /// Returns whether this is a brief record that is no newer than `stored`.
+    pub(crate) fn repeats(&self, stored: &Member) -> bool {
+        let is_newer = (self.incarnation, self.state) > (stored.incarnation, stored.state);
         !is_newer && matches!(self.subject, Subject::Brief(..))
     }
 
-    /// Expands the record, using the identity in `held` if it is brief. Returns `None` if that identity is missing or
+    /// Expands the record, using the identity in `stored` if it is brief. Returns `None` if that identity is missing or
     /// different. The hash is compared only if the record is newer.
-    pub(crate) fn resolve(&self, held: Option<&Member>) -> Option<Member> {
+    pub(crate) fn resolve(&self, stored: Option<&Member>) -> Option<Member> {
         let (incarnation, state) = (self.incarnation, self.state);
         let identity = match &self.subject {
             Subject::Full(identity) => Arc::clone(identity),
             Subject::Brief(_, hash) => {
-                let held = held?;
-                let newer = (incarnation, state) > (held.incarnation, held.state);
-                if newer && *hash != hash_of(&held.identity) {
+                let stored = stored?;
+                let newer = (incarnation, state) > (stored.incarnation, stored.state);
+                if newer && *hash != hash_of(&stored.identity) {
                     return None;
                 }
-                Arc::clone(&held.identity)
+                Arc::clone(&stored.identity)
             }
         };
         Some(Member { identity, incarnation, state })
@@ -108,35 +108,36 @@ mod tests {
     use super::*;
     use crate::membership::tests::identity;
 
-    fn held() -> Member {
+    fn stored() -> Member {
         Member { identity: identity(1).into(), incarnation: 5, state: MemberState::Alive }
     }
 
     /// Otherwise a new incarnation could be combined with an old address.
     #[test]
     fn brief_record_resolves_only_with_the_matching_identity() {
-        let moved = Member { identity: Identity { zone: "b".into(), ..identity(1) }.into(), incarnation: 6, ..held() };
-        let raised = Member { incarnation: 6, ..held() };
-        assert_eq!(Record::brief(&raised, None).resolve(Some(&held())), Some(raised.clone()));
-        assert_eq!(Record::brief(&moved, None).resolve(Some(&held())), None);
+        let moved =
+            Member { identity: Identity { zone: "b".into(), ..identity(1) }.into(), incarnation: 6, ..stored() };
+        let raised = Member { incarnation: 6, ..stored() };
+        assert_eq!(Record::brief(&raised, None).resolve(Some(&stored())), Some(raised.clone()));
+        assert_eq!(Record::brief(&moved, None).resolve(Some(&stored())), None);
         assert_eq!(Record::brief(&raised, None).resolve(None), None);
-        assert_eq!(Record::full(&moved, None).resolve(Some(&held())), Some(moved));
+        assert_eq!(Record::full(&moved, None).resolve(Some(&stored())), Some(moved));
     }
 
     /// A full record is never a repetition, because it may carry another identity.
     #[test]
     fn only_a_brief_record_that_is_not_newer_is_a_repetition() {
-        let suspect = held().with_state(MemberState::Suspect);
-        assert!(Record::brief(&held(), None).repeats(&held()));
-        assert!(Record::brief(&held(), None).repeats(&suspect));
-        assert!(!Record::brief(&suspect, None).repeats(&held()));
-        assert!(!Record::full(&held(), None).repeats(&held()));
+        let suspect = stored().with_state(MemberState::Suspect);
+        assert!(Record::brief(&stored(), None).repeats(&stored()));
+        assert!(Record::brief(&stored(), None).repeats(&suspect));
+        assert!(!Record::brief(&suspect, None).repeats(&stored()));
+        assert!(!Record::full(&stored(), None).repeats(&stored()));
     }
 
     #[test]
     fn only_a_suspect_record_has_an_accuser() {
-        let suspect = held().with_state(MemberState::Suspect);
+        let suspect = stored().with_state(MemberState::Suspect);
         assert_eq!(Record::brief(&suspect, Some(NodeId(2))).accuser, Some(NodeId(2)));
-        assert_eq!(Record::brief(&held(), Some(NodeId(2))).accuser, None);
+        assert_eq!(Record::brief(&stored(), Some(NodeId(2))).accuser, None);
     }
 }

@@ -125,12 +125,12 @@ impl Roster {
 
     /// Stores another node's record if it supersedes the current one.
     pub(crate) fn merge(&mut self, record: &Member) -> Merged {
-        let held = self.get(record.node());
-        match held {
-            Some(held) if !record.supersedes(held) => Merged::Known,
+        let stored = self.get(record.node());
+        match stored {
+            Some(stored) if !record.supersedes(stored) => Merged::Known,
             None if self.members.len() >= MAX_MEMBERS => Merged::Full,
-            Some(held) if held.identity == record.identity => {
-                let identity = Arc::clone(&held.identity);
+            Some(stored) if stored.identity == record.identity => {
+                let identity = Arc::clone(&stored.identity);
                 Merged::Changed(self.replace(Member { identity, ..*record }).map(Box::new))
             }
             _ => Merged::Changed(self.replace(record.clone()).map(Box::new)),
@@ -155,23 +155,23 @@ impl Roster {
     /// Returns a conflict event if `record` has the stored incarnation but other addresses. Reported once per
     /// incarnation.
     pub(crate) fn conflict(&mut self, record: &Member) -> Option<MemberEvent> {
-        let held = self.get(record.node())?;
-        if held.incarnation != record.incarnation || held.identity.same_addresses(&record.identity) {
+        let stored = self.get(record.node())?;
+        if stored.incarnation != record.incarnation || stored.identity.same_addresses(&record.identity) {
             return None;
         }
-        let event = conflict_event(held, record);
+        let event = conflict_event(stored, record);
         let contact = self.contact(record.node())?;
         let was_reported = contact.conflict.replace(record.incarnation) == Some(record.incarnation);
         (!was_reported).then_some(event)
     }
 }
 
-pub(crate) fn conflict_event(held: &Member, heard: &Member) -> MemberEvent {
+pub(crate) fn conflict_event(stored: &Member, received: &Member) -> MemberEvent {
     MemberEvent::Conflict {
-        node: held.node(),
-        incarnation: heard.incarnation,
-        held: held.identity.membership_address.clone(),
-        heard: heard.identity.membership_address.clone(),
+        node: stored.node(),
+        incarnation: received.incarnation,
+        stored: stored.identity.membership_address.clone(),
+        received: received.identity.membership_address.clone(),
     }
 }
 
@@ -220,9 +220,9 @@ mod tests {
 
     #[test]
     fn id_conflict_is_reported_once_and_resolved_independently_of_order() {
-        let twin = Member { identity: Identity { peer_address: "twin".into(), ..identity(5) }.into(), ..alive(5) };
+        let duplicate = Member { identity: Identity { peer_address: "twin".into(), ..identity(5) }.into(), ..alive(5) };
         let mut kept = Vec::new();
-        for (first, second) in [(alive(5), twin.clone()), (twin, alive(5))] {
+        for (first, second) in [(alive(5), duplicate.clone()), (duplicate, alive(5))] {
             let mut roster = Roster::new(alive(0));
             roster.merge(&first);
             assert!(matches!(roster.conflict(&second), Some(MemberEvent::Conflict { .. })));

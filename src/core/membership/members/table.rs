@@ -79,7 +79,7 @@ impl MemberTable {
 
     fn replace(&mut self, slot: usize, member: Member) -> Option<Member> {
         let page = Arc::make_mut(self.pages.get_mut(slot / PAGE)?);
-        page.get_mut(slot % PAGE).map(|held| std::mem::replace(held, member))
+        page.get_mut(slot % PAGE).map(|stored| std::mem::replace(stored, member))
     }
 
     fn append(&mut self, member: Member) {

@@ -130,7 +130,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Queries sources for as many bootstrapping partitions as there is room for new sessions.
+    /// Queries sources for as many bootstrapping partitions as there are free session slots.
     pub(crate) fn continue_bootstrap(
         &mut self,
         cx: &mut Context,
@@ -138,8 +138,8 @@ impl AntiEntropy {
         sessions: &mut SyncSessions,
         rebalance: &Rebalance,
     ) {
-        let room = sessions.resume_bootstrap(cx, store);
-        if room == 0 {
+        let free_slots = sessions.resume_bootstrap(cx, store);
+        if free_slots == 0 {
             return;
         }
         let bootstrap = sessions.bootstrap();
@@ -149,15 +149,15 @@ impl AntiEntropy {
             !replica.is_complete() && !replica.is_completing() && !sessions.is_syncing(*partition)
         });
         cx.random.shuffle(&mut waiting);
-        // Partly bootstrapped partitions get only half of the room. Otherwise an unresponsive source could take all of
-        // it.
+        // Partly bootstrapped partitions get only half of the slots. Otherwise an unresponsive source could take all of
+        // them.
         let source_of = |partition| bootstrap.next_source(cx, rebalance, partition);
         let goes_first =
             |partition: &mut PartitionId| bootstrap.is_partial(store, *partition) && source_of(*partition).is_some();
-        let first: Vec<_> = waiting.extract_if(.., goes_first).take(room.div_ceil(2)).collect();
+        let first: Vec<_> = waiting.extract_if(.., goes_first).take(free_slots.div_ceil(2)).collect();
         let mut by_source: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         let sources = first.into_iter().chain(waiting).filter_map(|partition| Some((source_of(partition)?, partition)));
-        sources.take(room).for_each(|(peer, partition)| by_source.entry(peer).or_default().push(partition));
+        sources.take(free_slots).for_each(|(peer, partition)| by_source.entry(peer).or_default().push(partition));
         for (peer, partitions) in by_source {
             self.query(cx, store, bootstrap, rebalance, peer, &partitions);
         }

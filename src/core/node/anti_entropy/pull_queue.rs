@@ -46,7 +46,7 @@ impl PullQueue {
         if self.unsynced.iter().map(|(_, cost)| cost).sum::<u64>() >= self.windows.limit() {
             return None;
         }
-        let at = self.waiting.iter().position(|(_, source)| self.windows.room(*source, cx.now.time) > 0)?;
+        let at = self.waiting.iter().position(|(_, source)| self.windows.available(*source, cx.now.time) > 0)?;
         if !cx.may_transfer() {
             return None;
         }

@@ -53,13 +53,13 @@ impl SessionSlots {
     }
 
     /// Returns how many more sessions may start.
-    pub(super) fn room(&self, cx: &Context) -> usize {
+    pub(super) fn free(&self, cx: &Context) -> usize {
         self.limit(cx).saturating_sub(self.len())
     }
 
     /// Returns whether enough slots are free to justify a clock query.
-    pub(super) fn has_room_for_batch(&self, cx: &Context) -> bool {
-        self.room(cx) >= self.limit(cx) / 4
+    pub(super) fn can_start_batch(&self, cx: &Context) -> bool {
+        self.free(cx) >= self.limit(cx) / 4
     }
 
     fn limit(&self, cx: &Context) -> usize {

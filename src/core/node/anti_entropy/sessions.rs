@@ -124,7 +124,7 @@ impl SyncSessions {
             (has_work && self.admit_repair(cx, partition, peer)).then_some(kind)
         } else if rebalance.may_bootstrap(cx, partition) && cx.primaries(partition).contains(&peer) {
             self.bootstrap.on_report(&report);
-            if self.bootstrap_room(cx) == 0 {
+            if self.free_bootstrap_slots(cx) == 0 {
                 return;
             }
             self.bootstrap.next_step(replica, peer, &report, &missing).map(|step| match step {
@@ -154,11 +154,11 @@ impl SyncSessions {
         if cx.now.time < self.yields_to_hints_until {
             return self.repair_slots.len() < MIN_SESSIONS;
         }
-        let has_room = self.repair_slots.room(cx) > 0;
-        if !has_room {
+        let has_free_slot = self.repair_slots.free(cx) > 0;
+        if !has_free_slot {
             self.backlog.insert(partition, peer);
         }
-        has_room
+        has_free_slot
     }
 
     pub(crate) fn on_hint_received(&mut self, now: Time) {
@@ -167,7 +167,7 @@ impl SyncSessions {
 
     /// Sets the timer that continues with the backlog, if enough slots are free.
     pub(crate) fn schedule_repair(&self, cx: &mut Context) {
-        if !self.backlog.is_empty() && self.repair_slots.has_room_for_batch(cx) {
+        if !self.backlog.is_empty() && self.repair_slots.can_start_batch(cx) {
             cx.timers.set_if_unset(cx.now.time + BATCH_DELAY, AntiEntropyTimer::Repair);
         }
     }
@@ -176,17 +176,17 @@ impl SyncSessions {
     /// lost, a later round finds them again.
     pub(super) fn take_backlog(&mut self, cx: &Context) -> BTreeMap<NodeId, Vec<PartitionId>> {
         self.backlog.retain(|partition, peer| cx.is_replica(*partition) && cx.view.is_up(*peer));
-        let room = self.repair_slots.room(cx);
+        let free = self.repair_slots.free(cx);
         let mut by_peer: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
-        for (partition, peer) in std::iter::from_fn(|| self.backlog.pop_first()).take(room) {
+        for (partition, peer) in std::iter::from_fn(|| self.backlog.pop_first()).take(free) {
             by_peer.entry(peer).or_default().push(partition);
         }
         by_peer
     }
 
     /// Returns how many more bootstrap sessions may start.
-    fn bootstrap_room(&self, cx: &Context) -> usize {
-        if is_bootstrap_paused(cx) { 0 } else { self.bootstrap_slots.room(cx) }
+    fn free_bootstrap_slots(&self, cx: &Context) -> usize {
+        if is_bootstrap_paused(cx) { 0 } else { self.bootstrap_slots.free(cx) }
     }
 
     /// Returns how many new bootstrap sessions may start. Aborts the queued ones if bootstrap is paused.
@@ -196,7 +196,7 @@ impl SyncSessions {
                 .into_iter()
                 .for_each(|id| self.abort(cx, store, id));
         }
-        self.bootstrap_room(cx)
+        self.free_bootstrap_slots(cx)
     }
 
     /// Queues the request for a session's next page.
@@ -320,7 +320,7 @@ impl SyncSessions {
             self.bootstrap.on_source_synced(cx.now.time, partition, session.peer(), state);
             self.bootstrap.complete_if_synced(cx, store, rebalance, partition);
         }
-        if store.is_bootstrapping(partition) && self.bootstrap_slots.has_room_for_batch(cx) {
+        if store.is_bootstrapping(partition) && self.bootstrap_slots.can_start_batch(cx) {
             cx.timers.set_if_unset(cx.now.time + BATCH_DELAY, AntiEntropyTimer::Bootstrap);
         }
         self.schedule_repair(cx);

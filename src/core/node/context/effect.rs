@@ -36,7 +36,7 @@ pub enum Effect {
         /// The operation's id, unique within the shard.
         id: u64,
         /// The record's location.
-        place: RecordLocation,
+        location: RecordLocation,
         /// Whether the record is worth caching.
         reuse: Reuse,
     },

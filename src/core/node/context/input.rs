@@ -108,7 +108,7 @@ pub enum StoreResponse {
     /// The record is durable.
     Appended {
         /// The record's location.
-        place: RecordLocation,
+        location: RecordLocation,
         /// The record's sequence number.
         sequence: Sequence,
     },

@@ -113,7 +113,7 @@ impl RequestTraces {
     fn add_calls(&mut self, request: RequestId, nodes: &[NodeId], kind: &CallKind, now: Time) {
         let Some(trace) = self.0.get_mut(&request.number()) else { return };
         let sent_us = trace.elapsed_us(now);
-        let room = MAX_CALLS.saturating_sub(trace.explanation.calls.len());
+        let remaining = MAX_CALLS.saturating_sub(trace.explanation.calls.len());
         let call = |node: &NodeId| ReplicaCall {
             node: *node,
             kind: kind.clone(),
@@ -121,7 +121,7 @@ impl RequestTraces {
             responded_us: None,
             result: CallResult::Nothing,
         };
-        trace.explanation.calls.extend(nodes.iter().take(room).map(call));
+        trace.explanation.calls.extend(nodes.iter().take(remaining).map(call));
     }
 
     fn finish(&mut self, origin: Origin, outcome: &mut Outcome, now: Time) {

@@ -54,7 +54,7 @@ impl TransferWindows {
     }
 
     /// Returns the free part of a peer's window. A request may be sent if it is not zero, even a larger request.
-    pub(crate) fn room(&self, peer: NodeId, now: Time) -> u64 {
+    pub(crate) fn available(&self, peer: NodeId, now: Time) -> u64 {
         let Some(window) = self.windows.get(&peer).filter(|window| !window.is_idle(now)) else { return MIN_WINDOW };
         let busy_peers = self.windows.values().filter(|window| window.in_flight > 0).count();
         window.size.min(self.limit / busy_peers.max(1) as u64).saturating_sub(window.in_flight)
@@ -98,11 +98,11 @@ mod tests {
 
     /// Fills the window, lets the response take `ms`, and returns the new room.
     fn round_trip(windows: &mut TransferWindows, now: &mut Time, ms: u64) -> u64 {
-        let reservation = windows.reserve(PEER, windows.room(PEER, *now), *now);
-        assert_eq!(windows.room(PEER, *now), 0);
+        let reservation = windows.reserve(PEER, windows.available(PEER, *now), *now);
+        assert_eq!(windows.available(PEER, *now), 0);
         *now = *now + Duration::from_millis(ms);
         windows.complete(reservation, *now);
-        windows.room(PEER, *now)
+        windows.available(PEER, *now)
     }
 
     #[test]
@@ -110,10 +110,10 @@ mod tests {
         let (mut windows, mut now) = (TransferWindows::new(1), Time(0));
         let sizes = [1, 1, 1, 1, 1, 1, 600, 600].map(|ms| round_trip(&mut windows, &mut now, ms) / MIN_WINDOW);
         assert_eq!(sizes, [2, 4, 8, 16, 32, 32, 16, 8]);
-        assert_eq!(windows.room(PEER, now + 2 * IDLE_AFTER), MIN_WINDOW);
+        assert_eq!(windows.available(PEER, now + 2 * IDLE_AFTER), MIN_WINDOW);
         let lost = windows.reserve(PEER, 1, now);
         windows.abandon(lost);
-        assert_eq!(windows.room(PEER, now), MIN_WINDOW);
+        assert_eq!(windows.available(PEER, now), MIN_WINDOW);
     }
 
     #[test]

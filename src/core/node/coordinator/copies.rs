@@ -187,7 +187,7 @@ impl Copies {
         }
         // No fallback is left, so the coordinator stores the hint. This node already counts as one copy.
         *hint = HintState::Stored;
-        if store.hints().has_room() {
+        if store.hints().has_capacity() {
             let (key, state) = (version.key.clone(), version.state.clone());
             let body =
                 Body::Hint(HintBody { targets: vec![primary], key, state, dots: version.dot.into(), allocated: None });

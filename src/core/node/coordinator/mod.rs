@@ -94,9 +94,9 @@ impl Coordinator {
             Eligibility::Any => cx.is_replica(partition),
         };
         // Deletes may use the disk reserve; puts may not.
-        let has_room = store.space() == DiskSpace::Available
+        let has_space = store.space() == DiskSpace::Available
             || !matches!(command.operation, Operation::Write { content: Some(_), .. });
-        let is_able = eligible && has_room && store.may_allocate(cx, partition);
+        let is_able = eligible && has_space && store.may_allocate(cx, partition);
         let needs_first_primary = command.operation.is_conditional()
             && matches!(origin, Origin::Client { .. })
             && !broken(Mutation::ConditionOnAnyPrimary);
@@ -104,7 +104,7 @@ impl Coordinator {
             return self.coordinate(cx, store, origin, command, quorums);
         }
         match origin {
-            Origin::Peer { .. } if !has_room => cx.fail(origin, Failure::DiskFull),
+            Origin::Peer { .. } if !has_space => cx.fail(origin, Failure::DiskFull),
             Origin::Peer { .. } | Origin::Internal => cx.fail(origin, Failure::NotReady),
             Origin::Client { .. } => {
                 let local = if is_able { LocalAttempt::InOrder } else { LocalAttempt::LastResort };

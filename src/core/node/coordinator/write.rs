@@ -266,7 +266,7 @@ impl Write {
         if self.content.is_some() && store.space() != DiskSpace::Available {
             return Err(Failure::DiskFull);
         }
-        if self.copies.role() == CopyKind::Hint && !store.hints().has_room() {
+        if self.copies.role() == CopyKind::Hint && !store.hints().has_capacity() {
             cx.emit(NodeEvent::HintRefused);
             return Err(Failure::Overloaded);
         }

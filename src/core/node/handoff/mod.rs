@@ -113,12 +113,12 @@ impl Handoff {
 
     /// Starts a page's worth of deliveries to `target`. Returns false if no hint is queued or a limit allows none.
     fn start_batch(&mut self, cx: &mut Context, store: &mut LocalStore, target: NodeId) -> bool {
-        let room = self.windows.room(target, cx.now.time).min(cx.limiter.page_cost());
-        if room == 0 || self.queues.get(&target).is_none_or(BTreeSet::is_empty) || !cx.may_transfer() {
+        let available = self.windows.available(target, cx.now.time).min(cx.limiter.page_cost());
+        if available == 0 || self.queues.get(&target).is_none_or(BTreeSet::is_empty) || !cx.may_transfer() {
             return false;
         }
         let mut cost = 0;
-        while cost < room
+        while cost < available
             && let Some(sequence) = self.queues.get_mut(&target).and_then(BTreeSet::pop_first)
         {
             cost += self.start_delivery(cx, store, sequence, target);

@@ -38,7 +38,7 @@ impl HintTable {
     }
 
     /// Returns whether another hint may be stored. At the limit new hints are refused; existing ones are never evicted.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.total_bytes() < self.limit_bytes
     }
 

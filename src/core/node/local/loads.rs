@@ -179,7 +179,7 @@ impl Loads {
 
     /// Requests the current candidate from the driver. Returns the load if no candidate is left.
     fn issue(&mut self, cx: &mut Context, id: u64, load: Load) -> Option<Load> {
-        let Some(place) = load.candidates.get(load.current).copied() else { return Some(load) };
+        let Some(location) = load.candidates.get(load.current).copied() else { return Some(load) };
         let reuse = match load.purpose {
             Purpose::Read(
                 _,
@@ -189,7 +189,7 @@ impl Loads {
             _ => Reuse::Unlikely,
         };
         self.in_flight.insert(id, load);
-        cx.push(Effect::Read { shard: cx.me.shard, id, place, reuse });
+        cx.push(Effect::Read { shard: cx.me.shard, id, location, reuse });
         None
     }
 

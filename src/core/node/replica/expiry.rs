@@ -76,11 +76,11 @@ impl Expiry {
     pub(crate) fn on_timer(&mut self, cx: &mut Context, store: &mut LocalStore, deletes_in_flight: usize) {
         let (next, passes) = self.next_wake_up(cx);
         cx.timers.set(next, Timer::Expiry);
-        let room = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads());
-        if room == 0 || !cx.view.time.is_confirmed(cx.now.time) {
+        let free_slots = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads());
+        if free_slots == 0 || !cx.view.time.is_confirmed(cx.now.time) {
             return;
         }
-        for hash in self.take_due(cx.now.wall, room) {
+        for hash in self.take_due(cx.now.wall, free_slots) {
             let partition = cx.view.layout().partitioning.partition_of_hash(hash);
             if self.is_responsible(cx, store, partition) {
                 let locations: Vec<_> = store.replica(partition).table().index.candidates(hash).collect();

@@ -44,7 +44,7 @@ impl ReplicaService {
             {
                 self.on_merge_result(cx, ack, result);
             }
-        } else if store.hints().has_room() {
+        } else if store.hints().has_capacity() {
             let body = Body::Hint(HintBody { targets: hint_for, key, state, dots, allocated: None });
             store.append(cx, partition, body, Completion::Acknowledge(ack));
         } else {

@@ -248,7 +248,7 @@ impl Interactive {
         if self.summary.bytes + added > MAX_TRANSACTION_BYTES {
             return Err(TransactionError::TooManyBytes);
         }
-        if self.table.has_room(added) { Ok(()) } else { Err(TransactionError::TooManyOpen) }
+        if self.table.has_capacity(added) { Ok(()) } else { Err(TransactionError::TooManyOpen) }
     }
 
     fn own_write(&self, key: &Key) -> Option<Option<Version>> {

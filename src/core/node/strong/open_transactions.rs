@@ -115,15 +115,15 @@ impl OpenTransactions {
     }
 
     /// Returns whether the node's memory budget allows its transactions to buffer `bytes` more.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
+    pub(super) fn has_capacity(&self, bytes: usize) -> bool {
         lock(&self.0).bytes + bytes <= MAX_OPEN_TRANSACTION_BYTES
     }
 
     pub(super) fn update(&self, summary: &OpenTransaction) {
         let table = &mut *lock(&self.0);
-        if let Some((held, _)) = table.open.get_mut(&summary.id.number) {
-            table.bytes = table.bytes - held.bytes + summary.bytes;
-            held.clone_from(summary);
+        if let Some((stored, _)) = table.open.get_mut(&summary.id.number) {
+            table.bytes = table.bytes - stored.bytes + summary.bytes;
+            stored.clone_from(summary);
         }
     }
 

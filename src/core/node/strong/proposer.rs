@@ -311,8 +311,9 @@ impl Proposer {
                 if !may_start {
                     self.io.emit(NodeEvent::RegisterRebuilt);
                 }
-                let place = (layouts.newest().partitioning, self.partition);
-                let mut register = first_register(highest.as_deref(), stored, &voters, generation.max(floor), place);
+                let key_range = (layouts.newest().partitioning, self.partition);
+                let mut register =
+                    first_register(highest.as_deref(), stored, &voters, generation.max(floor), key_range);
                 register.head.voters.retain(|node, _| layouts.newest().is_primary(self.partition, *node));
                 register.head.stamp = Stamp { ballot, round: 0 };
                 return Ok(register);

@@ -423,8 +423,8 @@ fn colliding_keys() -> (Key, Key) {
     for key in (0..).map(|number| numbered("twin", number)).filter(|key| key.hash64() >> 62 == 0) {
         let part = |key: &Key| key.hash64() >> 34;
         match seen.get(&(key.hash64() >> 36)) {
-            Some(twin) if part(twin) < part(&key) => return (twin.clone(), key),
-            Some(twin) if part(twin) > part(&key) => return (key, twin.clone()),
+            Some(colliding) if part(colliding) < part(&key) => return (colliding.clone(), key),
+            Some(colliding) if part(colliding) > part(&key) => return (key, colliding.clone()),
             _ => seen.insert(key.hash64() >> 36, key),
         };
     }
@@ -786,13 +786,13 @@ fn bootstrap_finishes_partitions_before_it_starts_more() {
     scene.config.max_transfer_rate = Some(4 << 20);
     scene.config.anti_entropy_interval = Duration::from_millis(200);
     scene.wipe(c);
-    let mut most_half_done = 0;
+    let mut max_partial = 0;
     round_trips_until(&mut scene, |scene| {
         let complete = PARTITIONS - scene.status(c).bootstrapping.len();
-        most_half_done = most_half_done.max(scene.event_count(c, NodeEvent::AntiEntropyCompleted) - 2 * complete);
+        max_partial = max_partial.max(scene.event_count(c, NodeEvent::AntiEntropyCompleted) - 2 * complete);
         complete == PARTITIONS
     });
-    assert!((1..=24).contains(&most_half_done), "{most_half_done}");
+    assert!((1..=24).contains(&max_partial), "{max_partial}");
 }
 
 /// A new actor has no dots, so it changes no clock, and the restarted node still maps its old dots to keys.

@@ -211,13 +211,17 @@ fn hints_are_accepted_until_the_budget_is_used_up() {
         outline: Filled::default(),
         location,
     };
-    let has_room = |held: u64, limit_bytes: u64| {
+    let has_capacity = |hint_count: u64, limit_bytes: u64| {
         let mut hints = HintTable::new(limit_bytes);
-        (0..held).for_each(|number| hints.recover(Sequence(number), hint()));
-        hints.has_room()
+        (0..hint_count).for_each(|number| hints.recover(Sequence(number), hint()));
+        hints.has_capacity()
     };
-    assert_eq!([0, 1].map(|limit| has_room(0, limit)), [false, true]);
-    assert_eq!([999, 1_000, 1_001].map(|limit| has_room(2, limit)), [false, false, true], "disk and memory both count");
+    assert_eq!([0, 1].map(|limit| has_capacity(0, limit)), [false, true]);
+    assert_eq!(
+        [999, 1_000, 1_001].map(|limit| has_capacity(2, limit)),
+        [false, false, true],
+        "disk and memory both count"
+    );
 }
 
 /// Such a node may leave at any time, and no layout change would wait for its hints.
@@ -280,7 +284,7 @@ fn hint_is_removed_if_its_target_becomes_a_substitute_before_the_delivery_is_log
 
 #[test]
 fn shards_share_the_hint_budget() {
-    let held = |shards: usize| {
+    let hint_count = |shards: usize| {
         let mut scene = Scene::with_shards(&[shards; 4]);
         let ([a, _, c], [f]) = (scene.primaries(), scene.fallbacks());
         scene.config.hint_bytes = 8_000;
@@ -293,8 +297,8 @@ fn shards_share_the_hint_budget() {
         }
         scene.hints(f, c)
     };
-    assert!(held(2) > 1);
-    assert_eq!(held(2), held(1).div_ceil(2));
+    assert!(hint_count(2) > 1);
+    assert_eq!(hint_count(2), hint_count(1).div_ceil(2));
 }
 
 #[test]

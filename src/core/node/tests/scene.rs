@@ -75,7 +75,7 @@ struct TestNode {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadMode {
     Immediate,
-    Held,
+    Deferred,
 }
 
 /// A message in flight.
@@ -344,7 +344,7 @@ impl Scene {
             }
             Effect::Loopback(message) => self.in_flight.extend([Packet { from: at, to: at, message }]),
             Effect::Append { shard, id, record } => test_node.appends.push_back((shard, id, record)),
-            Effect::Read { shard, id, place, .. } => test_node.reads.push_back((shard, id, place)),
+            Effect::Read { shard, id, location, .. } => test_node.reads.push_back((shard, id, location)),
             Effect::RotateActor { actor } => test_node.rotations.push(actor),
             Effect::Closed { version, .. } => test_node.closed.push(version),
             Effect::ResyncStarted { rollback, .. } => test_node.resyncs.push(rollback),
@@ -375,8 +375,8 @@ impl Scene {
         let Some((shard, id, record)) = test_node.appends.pop_front() else { return };
         test_node.log.push(record);
         let number = test_node.log.len() as u32;
-        let (place, sequence) = (place(number), Sequence(number.into()));
-        self.feed(at, Input::Store { shard, id, response: StoreResponse::Appended { place, sequence } });
+        let (location, sequence) = (location_of(number), Sequence(number.into()));
+        self.feed(at, Input::Store { shard, id, response: StoreResponse::Appended { location, sequence } });
     }
 
     /// Fails all of a node's appends in order, as a driver does until the shard resumes.
@@ -399,17 +399,17 @@ impl Scene {
 
     /// Makes the node's disk reads wait for [`Scene::read`] from now on.
     pub(super) fn hold_reads(&mut self, at: NodeId) {
-        self.test_node(at).read_mode = ReadMode::Held;
+        self.test_node(at).read_mode = ReadMode::Deferred;
     }
 
     /// Completes all of a node's disk reads.
     pub(super) fn read(&mut self, at: NodeId) {
-        while let Some((shard, id, place)) = self.test_node(at).reads.pop_front() {
+        while let Some((shard, id, location)) = self.test_node(at).reads.pop_front() {
             let test_node = self.test_node(at);
-            let number = place.offset as usize / 8 - 1;
+            let number = location.offset as usize / 8 - 1;
             let there = number >= test_node.gone && !test_node.lost.contains(&number);
             let record = match &test_node.stored {
-                Some(reader) if place.segment != SEGMENT => reader.read(place).ok(),
+                Some(reader) if location.segment != SEGMENT => reader.read(location).ok(),
                 _ => test_node.log.get(number).filter(|_| there).cloned(),
             };
             let outcome = match record {
@@ -431,8 +431,8 @@ impl Scene {
         test_node.lost.insert(number);
         let Record { partition, body } = &test_node.log[number];
         let Body::Object { key, object, .. } = body else { panic!("the record must be an object") };
-        let (holder, entry_hash) = (RecordOwner::Key(key.clone()), entry_hash(key, &object.versions));
-        LostRecord { partition: *partition, owner: holder, location: place(number as u32 + 1), entry_hash }
+        let (owner, entry_hash) = (RecordOwner::Key(key.clone()), entry_hash(key, &object.versions));
+        LostRecord { partition: *partition, owner, location: location_of(number as u32 + 1), entry_hash }
     }
 
     /// Makes the node's newest hint unreadable, without notifying the node.
@@ -444,8 +444,8 @@ impl Scene {
             .rposition(|record| matches!(record.body, Body::Hint(_)))
             .expect("the node must hold a hint");
         test_node.lost.insert(number);
-        let (holder, place) = (RecordOwner::Hint(Sequence(number as u64 + 1)), place(number as u32 + 1));
-        LostRecord { partition: test_node.log[number].partition, owner: holder, location: place, entry_hash: 0 }
+        let (owner, location) = (RecordOwner::Hint(Sequence(number as u64 + 1)), location_of(number as u32 + 1));
+        LostRecord { partition: test_node.log[number].partition, owner, location, entry_hash: 0 }
     }
 
     /// Completes the node's pending actor rotation with `actor`.
@@ -535,15 +535,15 @@ impl Scene {
         let mut moved = Vec::new();
         for number in test_node.gone..test_node.log.len() {
             let record = test_node.log[number].clone();
-            let (partition, from) = (record.partition, place(number as u32 + 1));
-            let holder = match &record.body {
+            let (partition, from) = (record.partition, location_of(number as u32 + 1));
+            let owner = match &record.body {
                 Body::Object { key, .. } => RecordOwner::Key(key.clone()),
                 Body::Hint(_) => RecordOwner::Hint(Sequence(number as u64 + 1)),
                 _ => continue,
             };
-            if test_node.node.is_current(partition, &holder, from) {
+            if test_node.node.is_current(partition, &owner, from) {
                 test_node.log.push(record);
-                moved.push(Relocation { partition, owner: holder, from, to: place(test_node.log.len() as u32) });
+                moved.push(Relocation { partition, owner, from, to: location_of(test_node.log.len() as u32) });
             }
         }
         test_node.gone = test_node.log.len() - moved.len();
@@ -723,7 +723,7 @@ fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTabl
     for (record, number) in log.iter().zip(1u32..) {
         let table = tables.entry(record.partition).or_default();
         let before = record.body.slot_key().and_then(|key| slots.get(&(record.partition, key.clone())));
-        let now = table.apply(record, place(number), &before.cloned().unwrap_or_default());
+        let now = table.apply(record, location_of(number), &before.cloned().unwrap_or_default());
         if let Some(key) = record.body.slot_key() {
             slots.insert((record.partition, key.clone()), now);
         }
@@ -737,7 +737,7 @@ fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTabl
     tables
 }
 
-fn place(number: u32) -> RecordLocation {
+fn location_of(number: u32) -> RecordLocation {
     RecordLocation { segment: SEGMENT, offset: number * 8, length: 104 }
 }
 

@@ -220,7 +220,7 @@ impl Follower {
             sources.push((node.id, source));
         }
         let (copies, required) = (layout.copies(), layout.copies() / 2 + 1);
-        let reachable = copies.saturating_sub(most_owners_among(layout, watched, &unreliable));
+        let reachable = copies.saturating_sub(max_owners_among(layout, watched, &unreliable));
         if reachable < required {
             return Err(Failure::TooFewReplicas { required, reachable });
         }
@@ -243,7 +243,7 @@ impl Follower {
                 unreliable.extend(position.has_gap.then_some(*node));
             }
             // Every majority that an earlier read used must have a member whose log is read without a gap (gap rule).
-            if most_owners_among(layout, watched, &unreliable) < required {
+            if max_owners_among(layout, watched, &unreliable) < required {
                 return changes(keys, nodes, extent);
             }
         }
@@ -254,7 +254,7 @@ impl Follower {
 
 /// Returns the largest number of `nodes` that own the same watched partition. A single node that cannot be half of a
 /// partition's owners counts as one without a scan of the partitions.
-fn most_owners_among(layout: &Layout, watched: &WatchedKeys, nodes: &BTreeSet<NodeId>) -> usize {
+fn max_owners_among(layout: &Layout, watched: &WatchedKeys, nodes: &BTreeSet<NodeId>) -> usize {
     let owners = |partition| layout.primaries(partition).iter().filter(|node| nodes.contains(*node)).count();
     match watched {
         WatchedKeys::Key(key) => owners(layout.partitioning.of(key)),

@@ -169,8 +169,8 @@ fn hint_is_dropped_once_the_checkpoint_has_it_delivered() {
     let (disk, mut store) = store(&records);
     let mut compaction = copied(&mut store, &mut |to_check| vec![false; to_check.len()]);
     store.log.install(&compaction).unwrap();
-    let held: Vec<RecordOwner> = moves(&mut compaction).into_iter().map(|moved| moved.owner).collect();
-    assert_eq!(held, [RecordOwner::Hint(Sequence(2))]);
+    let owners: Vec<RecordOwner> = moves(&mut compaction).into_iter().map(|moved| moved.owner).collect();
+    assert_eq!(owners, [RecordOwner::Hint(Sequence(2))]);
     store.log.retire(&compaction).unwrap();
     store.log.close().unwrap();
     let recovered = open(disk, options(8)).unwrap().recovered;
@@ -244,9 +244,9 @@ fn large_output_is_synced_incrementally() {
     let compaction = refused(&disk, &mut store);
     let written = disk.contents()[&unfinished_name(compaction.output_segment())].len() as u32;
     assert_eq!(written / MAX_SYNC_BYTES, 1, "{written} bytes before the first sync");
-    let held = compaction.open_output_files();
+    let handles = compaction.open_output_files();
     store.log.abandon(compaction, CompactionError::Full).unwrap();
-    assert_eq!(held.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "the caller must hold the last handle");
+    assert_eq!(handles.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "the caller must hold the last handle");
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
     let moved = moves(&mut compaction);
@@ -273,8 +273,8 @@ fn no_output_is_written_if_nothing_is_current() {
 #[test]
 fn step_uses_its_whole_budget_when_dropping_records() {
     const RECORDS: u64 = 3000;
-    let roomy = OpenOptions { segment_bytes: 1 << 18, ..options(7) };
-    let mut store = open(Arc::new(MemoryDisk::default()), roomy).unwrap();
+    let large_segments = OpenOptions { segment_bytes: 1 << 18, ..options(7) };
+    let mut store = open(Arc::new(MemoryDisk::default()), large_segments).unwrap();
     for counter in 1..=RECORDS {
         store.log.append(&[put("often", counter)]).unwrap();
         store.log.run_jobs().unwrap();

@@ -347,8 +347,8 @@ mod tests {
         keys.iter().for_each(|(hash, location)| index.insert(*hash, *location));
         for (left, (hash, location)) in (0..keys.len()).rev().zip(&keys) {
             index.remove(*hash, *location);
-            let most = (left * 24).max((MIN_HOMES + 2 * TAIL_SLOTS + 2) * size_of::<Slot>()) + 512;
-            assert!(index.memory_bytes() <= most, "{} bytes for {left} keys", index.memory_bytes());
+            let max_bytes = (left * 24).max((MIN_HOMES + 2 * TAIL_SLOTS + 2) * size_of::<Slot>()) + 512;
+            assert!(index.memory_bytes() <= max_bytes, "{} bytes for {left} keys", index.memory_bytes());
         }
         assert_eq!(index.memory_bytes(), size_of::<Index>());
     }

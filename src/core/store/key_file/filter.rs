@@ -108,11 +108,11 @@ mod tests {
 
     fn false_positives_in_ten_thousand(keys: u64, hash: impl Fn(&mut Random) -> u64) -> usize {
         let mut random = Random::from_seed(keys);
-        let held: Vec<u64> = (0..keys).map(|_| hash(&mut random)).collect();
+        let inserted: Vec<u64> = (0..keys).map(|_| hash(&mut random)).collect();
         let mut filter = Filter::for_keys(keys);
-        held.iter().for_each(|hash| filter.insert(*hash));
+        inserted.iter().for_each(|hash| filter.insert(*hash));
         let lines: Vec<_> = filter.into_lines(POSITION).collect();
-        assert!(held.iter().all(|hash| allows(&lines, *hash)));
+        assert!(inserted.iter().all(|hash| allows(&lines, *hash)));
         (0..10_000).filter(|_| allows(&lines, hash(&mut random))).count()
     }
 

@@ -92,13 +92,15 @@ fn any_key() -> impl Strategy<Value = Key> {
     ]
 }
 
-fn any_entries(most: usize) -> impl Strategy<Value = Vec<KeyEntry>> {
+fn any_entries(max_entries: usize) -> impl Strategy<Value = Vec<KeyEntry>> {
     // Sequence numbers are distinct, as in a real store, but shuffled.
-    (proptest::collection::vec(any_key(), 0..most), any::<u32>(), any::<u64>()).prop_map(|(keys, first, seed)| {
-        let mut sequences: Vec<u64> = (0..keys.len() as u64).map(|n| u64::from(first) * n.min(2) + n + 1).collect();
-        Random::from_seed(seed).shuffle(&mut sequences);
-        keys.into_iter().zip(sequences).map(|(key, sequence)| entry(key, sequence)).collect()
-    })
+    (proptest::collection::vec(any_key(), 0..max_entries), any::<u32>(), any::<u64>()).prop_map(
+        |(keys, first, seed)| {
+            let mut sequences: Vec<u64> = (0..keys.len() as u64).map(|n| u64::from(first) * n.min(2) + n + 1).collect();
+            Random::from_seed(seed).shuffle(&mut sequences);
+            keys.into_iter().zip(sequences).map(|(key, sequence)| entry(key, sequence)).collect()
+        },
+    )
 }
 
 proptest! {

@@ -159,10 +159,10 @@ impl<'a, D: Disk> Window<'a, D> {
     /// Returns `length` bytes at `offset`, or fewer at the limit.
     fn get(&mut self, offset: u64, length: usize) -> Result<&[u8], DiskError> {
         let length = length.min(usize::try_from(self.limit.saturating_sub(offset)).unwrap_or(usize::MAX));
-        let held = self.start..self.start + self.bytes.len() as u64;
-        if !(held.start <= offset && offset + length as u64 <= held.end) {
-            let most = usize::try_from(self.limit.saturating_sub(offset)).unwrap_or(usize::MAX);
-            self.bytes = self.load(offset, length.max(WINDOW_BYTES).min(most))?;
+        let buffered = self.start..self.start + self.bytes.len() as u64;
+        if !(buffered.start <= offset && offset + length as u64 <= buffered.end) {
+            let remaining = usize::try_from(self.limit.saturating_sub(offset)).unwrap_or(usize::MAX);
+            self.bytes = self.load(offset, length.max(WINDOW_BYTES).min(remaining))?;
             self.start = offset;
         }
         let from = (offset - self.start) as usize;

@@ -96,8 +96,8 @@ impl Cluster {
                     let response = node.append(record);
                     self.pending.push_back((at, Input::Store { shard, id, response }));
                 }
-                Effect::Read { shard, id, place, .. } => {
-                    let response = node.read(place);
+                Effect::Read { shard, id, location, .. } => {
+                    let response = node.read(location);
                     self.pending.push_back((at, Input::Store { shard, id, response }));
                 }
                 Effect::Respond { outcome, .. } => *result = Some(outcome),
@@ -129,12 +129,12 @@ impl BenchNode {
         if let Some(room) = self.records.get_mut(at as usize) {
             *room = Some(Arc::new(record));
         }
-        let place = RecordLocation { segment: 1, offset: at as u32 * 256, length: 256 };
-        StoreResponse::Appended { place, sequence: Sequence(self.appended) }
+        let location = RecordLocation { segment: 1, offset: at as u32 * 256, length: 256 };
+        StoreResponse::Appended { location, sequence: Sequence(self.appended) }
     }
 
-    fn read(&self, place: RecordLocation) -> StoreResponse {
-        let record = self.records.get(place.offset as usize / 256).cloned().flatten();
+    fn read(&self, location: RecordLocation) -> StoreResponse {
+        let record = self.records.get(location.offset as usize / 256).cloned().flatten();
         record.map_or(StoreResponse::ReadFailed, StoreResponse::Read)
     }
 }

@@ -98,12 +98,16 @@ impl Node {
         let versions: Vec<u64> = live.versions.iter().map(|layout| layout.version).collect();
         assert!((1..=MAX_LIVE_LAYOUTS).contains(&versions.len()), "{versions:?}");
         assert!(versions.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{versions:?}");
-        assert!(versions.contains(&live.reading), "the read layout {} is not among {versions:?}", live.reading);
+        assert!(
+            versions.contains(&live.read_version),
+            "the read layout {} is not among {versions:?}",
+            live.read_version
+        );
     }
 
     /// Returns the layout version that serves reads, and the progress trackers of all nodes.
     fn known(&self) -> (u64, BTreeMap<NodeId, LayoutTracker>) {
-        (self.controller.live().reading, self.controller.trackers())
+        (self.controller.live().read_version, self.controller.trackers())
     }
 }
 

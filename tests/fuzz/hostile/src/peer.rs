@@ -166,13 +166,13 @@ impl TestNode {
     fn execute(&mut self, effect: Effect) -> Option<Input> {
         match effect {
             Effect::Append { shard, id, record } => {
-                let place = RecordLocation { segment: 1, offset: self.log.len() as u32 * 8, length: 256 };
+                let location = RecordLocation { segment: 1, offset: self.log.len() as u32 * 8, length: 256 };
                 self.log.push(Arc::new(record));
                 let sequence = Sequence(self.log.len() as u64);
-                Some(Input::Store { shard, id, response: StoreResponse::Appended { place, sequence } })
+                Some(Input::Store { shard, id, response: StoreResponse::Appended { location, sequence } })
             }
-            Effect::Read { shard, id, place, .. } => {
-                let record = self.log.get(place.offset as usize / 8).cloned();
+            Effect::Read { shard, id, location, .. } => {
+                let record = self.log.get(location.offset as usize / 8).cloned();
                 Some(Input::Store {
                     shard,
                     id,

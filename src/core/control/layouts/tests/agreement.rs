@@ -25,7 +25,7 @@ fn accept(ballot: Ballot, layout: &Arc<Layout>) -> LayoutMessage {
 }
 
 fn accepted(ballot: Ballot) -> LayoutMessage {
-    LayoutMessage::Accepted { version: 2, ballot, reading: 1 }
+    LayoutMessage::Accepted { version: 2, ballot, read_version: 1 }
 }
 
 fn apply(layout: &Arc<Layout>) -> LayoutInput {
@@ -182,8 +182,8 @@ fn acceptor_proposes_an_undecided_layout_itself() {
     let mut fixture = Fixture::of(2, &one);
     fixture.receive(1, accept(ballot(1, 1), &two));
     let at = ballot(2, 2);
-    let asked = (0..40).any(|_| fixture.wait().contains(&send(&[1, 3], prepare(at))));
-    assert!(asked);
+    let sent_prepare = (0..40).any(|_| fixture.wait().contains(&send(&[1, 3], prepare(at))));
+    assert!(sent_prepare);
     assert_eq!(fixture.receive(3, promise(at, None)), [send(&[1, 3], accept(at, &two))]);
 }
 

@@ -22,7 +22,7 @@ fn update(live: &[&Arc<Layout>], sent: &[&Arc<Layout>], trackers: &[(u64, Layout
             transfer_stamp: 0,
         },
         versions: sent.iter().map(|layout| Arc::clone(layout)).collect(),
-        reading: oldest.version,
+        read_version: oldest.version,
         trackers: trackers.iter().map(|(node, tracker)| (NodeId(*node), *tracker)).collect::<BTreeMap<_, _>>(),
     })
 }
@@ -151,7 +151,7 @@ fn node_far_behind_replaces_all_its_versions() {
     fixture.receive(1, update(&[&two, &three], &[&two, &three], &[]));
     assert_eq!(fixture.versions(), [2, 3]);
     assert_eq!(fixture.live().ending, [one]);
-    assert_eq!(fixture.live().reading, 2);
+    assert_eq!(fixture.live().read_version, 2);
 }
 
 /// Takes the node through a change that removes it, until it has acknowledged reading from the new version.
@@ -231,7 +231,7 @@ fn version_ended_on_a_peer_ends_locally() {
     let mut fixture = Fixture::of(1, &one);
     fixture.receive(2, update(&[&one, &two], &[&two], &[]));
     fixture.receive(2, update(&[&two], &[], &[]));
-    assert_eq!((fixture.versions(), fixture.live().reading), (vec![2], 2));
+    assert_eq!((fixture.versions(), fixture.live().read_version), (vec![2], 2));
 }
 
 #[test]
@@ -267,11 +267,11 @@ fn only_a_newcomer_adopts_the_read_version_of_a_peer() {
     let two = next(&one, &[1, 2, 3]);
     let three = next(&two, &[1, 2, 3, 4]);
     let LayoutMessage::Update(mut sent) = update(&[&one, &two, &three], &[&two, &three], &[]) else { return };
-    sent.reading = 2;
-    for (node, reading) in [(3, 1), (4, 2), (9, 2)] {
+    sent.read_version = 2;
+    for (node, read_version) in [(3, 1), (4, 2), (9, 2)] {
         let mut fixture = Fixture::of(node, &one);
         fixture.receive(1, LayoutMessage::Update(sent.clone()));
-        assert_eq!((fixture.versions(), fixture.live().reading), (vec![1, 2, 3], reading));
+        assert_eq!((fixture.versions(), fixture.live().read_version), (vec![1, 2, 3], read_version));
     }
 }
 

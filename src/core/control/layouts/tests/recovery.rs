@@ -26,7 +26,7 @@ fn updated(layout: &Arc<Layout>) -> Fixture {
 
 fn update_of(layout: &Arc<Layout>) -> LayoutUpdate {
     let other = Fixture::of(1, layout).replicator;
-    LayoutUpdate { digest: other.digest(), versions: Vec::new(), reading: 1, trackers: other.trackers() }
+    LayoutUpdate { digest: other.digest(), versions: Vec::new(), read_version: 1, trackers: other.trackers() }
 }
 
 /// Advances time until the node starts a recovery attempt, and returns its ballot.
@@ -162,6 +162,6 @@ fn proposer_with_complete_coverage_gets_an_emergency_vote() {
     assert_eq!(fixture.receive(1, accept(3)), [], "a ballot that was not promised must be ignored");
     assert_eq!(
         fixture.receive(1, accept(2)),
-        [send(&[1], LayoutMessage::Accepted { version: 2, ballot: at(2), reading: 1 })]
+        [send(&[1], LayoutMessage::Accepted { version: 2, ballot: at(2), read_version: 1 })]
     );
 }

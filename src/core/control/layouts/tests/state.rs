@@ -19,7 +19,7 @@ fn state_round_trips_through_encoding() {
     state.end_before(2);
     state.acceptor.accept(Ballot { round: 3, proposer: NodeId(2) }, next(&two, &[1, 2]));
     assert_eq!(decoded(&state), Ok(state.clone()));
-    assert_eq!((state.ending.len(), state.reading), (1, 2));
+    assert_eq!((state.ending.len(), state.read_version), (1, 2));
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn decoding_rejects_each_invalid_state() {
     assert!(rejection(&|state| state.versions = vec![Arc::clone(&one); 4]).contains("4 live layouts"));
     assert!(rejection(&|state| state.versions.push(Arc::clone(&three))).contains("layout 3 does not follow"));
     assert!(rejection(&|state| state.ending.push(Arc::clone(&two))).contains("layout 2 does not follow"));
-    assert!(rejection(&|state| state.reading = 2).contains("read version 2 is not"));
+    assert!(rejection(&|state| state.read_version = 2).contains("read version 2 is not"));
     let ballot = Ballot { round: 1, proposer: NodeId(1) };
     assert!(rejection(&|state| _ = state.acceptor.accept(ballot, Arc::clone(&three))).contains("layout 3"));
 }

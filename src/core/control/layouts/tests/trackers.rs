@@ -59,13 +59,13 @@ fn reads_switch_only_after_all_active_members_are_synced() {
         let some: Vec<_> = all.iter().enumerate().filter(|(at, _)| *at != missing).map(|(_, it)| *it).collect();
         let mut fixture = changing(&two, &one, &some);
         fixture.settle(LayoutInput::Tick);
-        assert_eq!(fixture.live().reading, 1);
+        assert_eq!(fixture.live().read_version, 1);
     }
     let mut fixture = changing(&two, &one, &all);
     assert!(fixture.live().is_settled());
     let effects = fixture.settle(LayoutInput::Persisted);
     assert!(effects.contains(&LayoutEffect::Event(LayoutEvent::ReadsSwitched { version: 2 })));
-    assert_eq!((fixture.live().reading, fixture.versions()), (2, vec![1, 2]));
+    assert_eq!((fixture.live().read_version, fixture.versions()), (2, vec![1, 2]));
 }
 
 #[test]
@@ -121,5 +121,5 @@ fn reads_do_not_switch_while_a_next_layout_is_accepted() {
         fixture.replicator.durable().current_mut().trackers.raise(NodeId(node), complete);
     }
     fixture.settle(LayoutInput::Tick);
-    assert_eq!(fixture.live().reading, 1);
+    assert_eq!(fixture.live().read_version, 1);
 }

@@ -189,8 +189,8 @@ impl World {
         self.events.insert((Time(self.now.0 + micros), self.sequence), event);
     }
 
-    fn soon(&mut self, most: u64, event: Event) {
-        let micros = self.random.between(1, most);
+    fn soon(&mut self, max_micros: u64, event: Event) {
+        let micros = self.random.between(1, max_micros);
         self.after(micros, event);
     }
 
@@ -405,11 +405,11 @@ impl World {
             view.freshness == LayoutFreshness::Current && view.versions.iter().any(owner)
         };
         let as_member: Vec<_> = peer.open.iter().filter(member).collect();
-        let reads_by = as_member.iter().map(|view| view.reading).min().unwrap_or(u64::MAX);
+        let min_read_version = as_member.iter().map(|view| view.read_version).min().unwrap_or(u64::MAX);
         let routes_by = as_member.iter().map(|view| view.newest().version).min().unwrap_or(u64::MAX);
         let mut wrong = None;
-        if counts && peer.replicator.is_some() && reads_by < live.oldest().version {
-            wrong = Some(format!("{other} reads from version {reads_by}, which {one} has ended"));
+        if counts && peer.replicator.is_some() && min_read_version < live.oldest().version {
+            wrong = Some(format!("{other} reads from version {min_read_version}, which {one} has ended"));
         }
         let counted = live.active_members();
         // A node that lost its disk coordinates no writes until it has bootstrapped.
@@ -422,7 +422,7 @@ impl World {
                 ));
             }
         }
-        let version = live.reading;
+        let version = live.read_version;
         let owner = live.versions.iter().any(|l| l.version <= version && l.node(other).is_some());
         if live.versions.len() > 1 && version > 1 && owner && counts && counted.contains(&other) {
             let taken_over = version == live.oldest().version;
@@ -476,7 +476,7 @@ impl World {
                 && live.newest() == newest
                 && live.ending.is_empty()
                 && live.is_settled()
-                && live.reading == newest.version
+                && live.read_version == newest.version
                 && replicator.trackers().values().all(|t| t.sync_acknowledged == newest.version)
         })
     }
@@ -503,7 +503,7 @@ impl World {
                 let ending: Vec<u64> = live.ending.iter().map(|layout| layout.version).collect();
                 format!(
                     "{id} {versions:?} ending {ending:?} reading {} settled {} trackers {:?}\n",
-                    live.reading,
+                    live.read_version,
                     live.settled,
                     replicator.trackers()
                 )

@@ -9,8 +9,8 @@ fn explained(mut command: Command) -> Command {
     command
 }
 
-fn has_call(trace: &Explanation, node: NodeId, asked: &CallKind, sent: &CallResult) -> bool {
-    trace.calls.iter().any(|part| (part.node, &part.kind, &part.result) == (node, asked, sent))
+fn has_call(trace: &Explanation, node: NodeId, kind: &CallKind, result: &CallResult) -> bool {
+    trace.calls.iter().any(|part| (part.node, &part.kind, &part.result) == (node, kind, result))
 }
 
 #[test]

@@ -89,10 +89,10 @@ fn late_or_failing_node_is_replaced_by_another() {
     let [a, b, c] = scene.primaries();
     scene.run(a, put("k", "1"));
     let request = scene.list_command(a, list(9));
-    let asked = if scene.packets(a, b).is_empty() { c } else { b };
-    scene.isolate(asked);
+    let queried = if scene.packets(a, b).is_empty() { c } else { b };
+    scene.isolate(queried);
     scene.wait(250);
-    scene.settle_without(&[asked]);
+    scene.settle_without(&[queried]);
     assert_eq!(listed(scene.outcome(request)).0, ["k"]);
 
     scene.hold_reads(a);

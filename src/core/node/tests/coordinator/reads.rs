@@ -110,11 +110,11 @@ fn disk_error_does_not_count_and_another_replica_is_queried() {
     scene.hold_reads(a);
     let request = scene.command(a, get("k"));
     scene.fail_reads(a);
-    let mut asked = scene.recipients(a);
-    asked.sort_unstable();
+    let mut queried = scene.recipients(a);
+    queried.sort_unstable();
     let mut others = [b, c];
     others.sort_unstable();
-    assert_eq!(asked, others);
+    assert_eq!(queried, others);
     scene.settle();
     assert_eq!(values(&scene.outcome(request).unwrap()), ["1"]);
     scene.assert_idle();

@@ -88,7 +88,7 @@ pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutUpdate {
         transfer_stamp: 2,
     };
     let trackers = (1..=4).map(|id| (NodeId(id), tracker)).collect();
-    LayoutUpdate { digest, versions: versions.to_vec(), reading: oldest.version, trackers }
+    LayoutUpdate { digest, versions: versions.to_vec(), read_version: oldest.version, trackers }
 }
 
 /// Returns one layout message of each kind.
@@ -99,7 +99,7 @@ pub(crate) fn layout_messages() -> Vec<LayoutMessage> {
         LayoutMessage::Prepare { version, ballot, coverage: VoterCoverage::Complete },
         LayoutMessage::Promise { version, ballot, accepted: Some((ballot, layouts[1].clone())) },
         LayoutMessage::Accept { version, ballot, layout: layouts[1].clone() },
-        LayoutMessage::Accepted { version, ballot, reading: 1 },
+        LayoutMessage::Accepted { version, ballot, read_version: 1 },
         LayoutMessage::Rejected { version, ballot, promised: Ballot { round: 4, proposer: NodeId(3) } },
         LayoutMessage::VotesLost { version, ballot },
         LayoutMessage::Digest(news(&layouts[..2], 2).digest),
