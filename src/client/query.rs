@@ -2,8 +2,8 @@
 
 use super::request::{InvalidResponse, Request, Response};
 use super::request_error::RequestError;
-use crate::api::{self, Item, Page, QueryCondition};
-use crate::filter::{Operator, Pointer, PointerError};
+use crate::api::{Item, Page, QueryCondition, self};
+use crate::filter::{OperandError, Operator, Pointer, PointerError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -70,9 +70,9 @@ pub enum ConditionError {
     /// The text before the operator is not a JSON Pointer.
     #[error(transparent)]
     Pointer(#[from] PointerError),
-    /// The operator needs an operand of the described type.
-    #[error("the operand must be {0}")]
-    Operand(&'static str),
+    /// The operator needs an operand of another type.
+    #[error(transparent)]
+    Operand(#[from] OperandError),
 }
 
 /// A key that matches a query.
@@ -206,7 +206,7 @@ impl FromStr for Condition {
             _ if operator == Operator::Exists && operand.is_empty() => true.into(),
             _ => operand.into(),
         };
-        operator.check(&operand).map_err(ConditionError::Operand)?;
+        operator.check(&operand)?;
         Ok(Condition { field: field.map(String::from), operator, operand })
     }
 }

@@ -53,6 +53,13 @@ pub enum Operator {
     Exists,
 }
 
+/// An operand has a type that its operator does not accept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the operand must be {expected}")]
+pub struct OperandError {
+    expected: &'static str,
+}
+
 impl Filter {
     /// Returns whether a condition has a regular expression, whose cost is far less predictable than that of the others.
     pub fn has_pattern(&self) -> bool {
@@ -83,8 +90,8 @@ impl Operator {
         }
     }
 
-    /// Checks the type of an operand. The error describes the types that the operator accepts.
-    pub fn check(self, operand: &Value) -> Result<(), &'static str> {
+    /// Checks the type of an operand.
+    pub fn check(self, operand: &Value) -> Result<(), OperandError> {
         let (is_valid, expected) = match self {
             Operator::Eq | Operator::Ne | Operator::Contains => return Ok(()),
             Operator::Lt | Operator::Le | Operator::Gt | Operator::Ge => {
@@ -93,6 +100,6 @@ impl Operator {
             Operator::StartsWith | Operator::Matches => (operand.is_string(), "a string"),
             Operator::Exists => (operand.is_boolean(), "true or false"),
         };
-        if is_valid { Ok(()) } else { Err(expected) }
+        if is_valid { Ok(()) } else { Err(OperandError { expected }) }
     }
 }

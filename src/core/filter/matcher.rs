@@ -3,6 +3,7 @@
 use super::json::{compare_numbers, equal};
 use super::{Filter, Operator, ValueCondition};
 use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ast::Span;
 use regex_syntax::hir::{Hir, HirKind};
 use serde_json::Value;
 use std::cmp::Ordering;
@@ -31,7 +32,26 @@ pub struct PatternError {
     /// The position of the condition in [`Filter::conditions`].
     pub condition: usize,
     /// The problem and its position in the expression.
-    pub reason: String,
+    pub reason: PatternErrorKind,
+}
+
+/// Why a regular expression was rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PatternErrorKind {
+    /// The expression is malformed.
+    #[error("{message} at offset {offset}")]
+    Syntax {
+        /// The parser's description of the problem.
+        message: String,
+        /// The position in the expression, in bytes.
+        offset: usize,
+    },
+    /// The filter's expressions together exceed the limit on their expanded length.
+    #[error("with repetitions written out, a query's expressions may have at most {MAX_EXPANDED_LENGTH} elements")]
+    TooLong,
+    /// The expression cannot be compiled, for example because the result is too large. Contains the compiler's message.
+    #[error("{0}")]
+    Compile(String),
 }
 
 impl Matcher {
@@ -56,17 +76,19 @@ impl Matcher {
 }
 
 /// Compiles `pattern`, and subtracts its expanded length from `remaining`.
-fn compile(pattern: &str, remaining: &mut usize) -> Result<Regex, String> {
+fn compile(pattern: &str, remaining: &mut usize) -> Result<Regex, PatternErrorKind> {
+    let syntax = |message, span: &Span| PatternErrorKind::Syntax { message, offset: span.start.offset };
     let parsed = regex_syntax::ParserBuilder::new().utf8(false).build().parse(pattern);
     let parsed = parsed.map_err(|error| match error {
-        regex_syntax::Error::Parse(error) => format!("{} at offset {}", error.kind(), error.span().start.offset),
-        regex_syntax::Error::Translate(error) => format!("{} at offset {}", error.kind(), error.span().start.offset),
-        error => error.to_string(),
+        regex_syntax::Error::Parse(error) => syntax(error.kind().to_string(), error.span()),
+        regex_syntax::Error::Translate(error) => syntax(error.kind().to_string(), error.span()),
+        error => PatternErrorKind::Compile(error.to_string()),
     })?;
-    *remaining = remaining.checked_sub(expanded_length(&parsed)).ok_or_else(|| {
-        format!("with repetitions written out, a query's expressions may have at most {MAX_EXPANDED_LENGTH} elements")
-    })?;
-    RegexBuilder::new(pattern).size_limit(MAX_COMPILED_PATTERN_BYTES).build().map_err(|error| error.to_string())
+    *remaining = remaining.checked_sub(expanded_length(&parsed)).ok_or(PatternErrorKind::TooLong)?;
+    RegexBuilder::new(pattern)
+        .size_limit(MAX_COMPILED_PATTERN_BYTES)
+        .build()
+        .map_err(|error| PatternErrorKind::Compile(error.to_string()))
 }
 
 /// The parser limits the nesting depth, and therefore this recursion.

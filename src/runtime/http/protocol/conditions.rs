@@ -78,9 +78,7 @@ impl Conditions {
             let field_path = format!("{field_path}.{name}");
             let operator = Operator::ALL.into_iter().find(|operator| operator.name() == name);
             let operator = operator.ok_or_else(|| needs_operator(&field_path, "unknown operator"))?;
-            operator
-                .check(&operand)
-                .map_err(|expected| invalid_at(&field_path, format!("the operand must be {expected}")))?;
+            operator.check(&operand).map_err(|error| invalid_at(&field_path, error))?;
             let is_structured = operator == Operator::Matches || operand.is_array() || operand.is_object();
             if is_structured && operand.to_string().len() > MAX_STRUCTURED_OPERAND_BYTES {
                 let reason = format!("the operand exceeds {MAX_STRUCTURED_OPERAND_BYTES} bytes");
