@@ -52,7 +52,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let settings = fit_settings(settings);
     OpenFiles::raise().report(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
-    let epoch: u64 = rand::random();
+    let boot_id: u64 = rand::random();
     let certificates = CertificateWatcher::new(&settings.tls);
     let tls = load_tls(&settings, identity.node, identity.layout.cluster)?;
     let disk = open_disk(&settings)?;
@@ -64,12 +64,12 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     };
     let store = open_store(&settings, Arc::clone(&disk), Arc::new(compression), &identity)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards.per_node(1));
-    let (transport, received) = bind_transport(&settings, &identity, &tls, epoch, sharding)?;
+    let (transport, received) = bind_transport(&settings, &identity, &tls, boot_id, sharding)?;
     let (http, http_address) = listen(settings.node.http_address)?;
 
     let me = own_identity(&settings, &identity, store.recovered.actor, http_address)?;
     let lifecycle = watch::Sender::new(Lifecycle::Running);
-    let (layouts, runs) = start_run(&settings, &identity, &store, epoch)?;
+    let (layouts, runs) = start_run(&settings, &identity, &store, boot_id)?;
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
     let view = Arc::new(View::initial(identity.node, &layouts).with_namespaces(&identity.policies));
     let (snapshots, cluster) = watch::channel(Arc::new(ClusterSnapshot::initial(Arc::clone(&view))));
@@ -98,7 +98,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let drivers = Drivers::new(DriverParts {
         settings: &settings,
         clock: clock.clone(),
-        epoch,
+        boot_id,
         sharding,
         view,
         cluster: cluster.clone(),
@@ -343,7 +343,7 @@ fn bind_transport(
     settings: &Settings,
     identity: &NodeIdentity,
     tls: &TlsFiles,
-    epoch: u64,
+    boot_id: u64,
     sharding: Sharding,
 ) -> Result<(Transport, Vec<mpsc::Receiver<Received>>), ServeError> {
     let config = TransportConfig {
@@ -353,7 +353,7 @@ fn bind_transport(
         tls: for_data(settings, tls.clone()),
         reset_key: identity.reset_key,
         connection_key: identity.connection_key,
-        epoch,
+        boot_id,
         max_frame_bytes: max_frame_bytes(MAX_INLINE_VALUE_BYTES),
     };
     let bound = Transport::bind_sharded(config, sharding);

@@ -95,9 +95,9 @@ impl Running {
         within(links.wait_for(|links| links.contains_key(&node))).await.unwrap();
     }
 
-    async fn connected_to_epoch(&self, node: NodeId, epoch: u64) {
+    async fn connected_to_boot_id(&self, node: NodeId, boot_id: u64) {
         let mut links = self.transport.connected();
-        within(links.wait_for(|links| links.get(&node) == Some(&epoch))).await.unwrap();
+        within(links.wait_for(|links| links.get(&node) == Some(&boot_id))).await.unwrap();
     }
 
     /// Receives at least `count` messages, all from `from`, and returns their numbers.
@@ -134,7 +134,7 @@ fn config(tls: TlsFiles, node: NodeId, cluster: ClusterId, address: SocketAddr) 
         tls,
         reset_key: [key; 64],
         connection_key: node.0,
-        epoch: node.0,
+        boot_id: node.0,
         max_frame_bytes: max_frame_bytes(1 << 20),
     }
 }
@@ -280,7 +280,7 @@ async fn malformed_frame_disconnects_only_its_sender() {
     let dialled = raw.connect(b.transport.local_address().unwrap(), &node_name(B, CLUSTER)).unwrap();
     let connection = within(dialled).await.unwrap();
     let mut stream = connection.open_uni().await.unwrap();
-    stream.write_all(&Preamble { kind: StreamKind::Foreground, epoch: 1 }.encode()).await.unwrap();
+    stream.write_all(&Preamble { kind: StreamKind::Foreground, boot_id: 1 }.encode()).await.unwrap();
     stream.write_all(&[9, 0, 0, 0, 0xc1, 1, 2, 3, 4, 5, 6, 7, 8]).await.unwrap();
     let closed = within(connection.closed()).await;
     assert!(matches!(closed, quinn::ConnectionError::ApplicationClosed(close) if close.error_code == 2u32.into()));
@@ -326,7 +326,7 @@ async fn unauthenticated_clients_are_refused_and_nothing_is_delivered() {
 /// Sends a valid message if the connection is still open.
 async fn send_message(connection: &quinn::Connection) {
     let Ok(mut stream) = connection.open_uni().await else { return };
-    let preamble = Preamble { kind: StreamKind::Foreground, epoch: 1 }.encode();
+    let preamble = Preamble { kind: StreamKind::Foreground, boot_id: 1 }.encode();
     let _ = stream.write_all(&preamble).await;
     let body = rmp_serde::to_vec(&small(1)).unwrap();
     let _ = stream.write_all(&u32::try_from(body.len()).unwrap().to_le_bytes()).await;
@@ -381,8 +381,8 @@ async fn restarted_peer_is_reconnected() {
     a.transport.send(&[B], &small(1));
     assert_eq!(b.numbers(A, 1).await, [1]);
     b.transport.close().await;
-    let mut b = restarted(|| TransportConfig { epoch: 99, ..cluster.config(B, address) }).await;
-    a.connected_to_epoch(B, 99).await;
+    let mut b = restarted(|| TransportConfig { boot_id: 99, ..cluster.config(B, address) }).await;
+    a.connected_to_boot_id(B, 99).await;
     a.transport.send(&[B], &small(2));
     assert_eq!(b.numbers(A, 1).await, [2]);
 }
@@ -430,9 +430,9 @@ async fn killed_peer_resets_its_old_connections_after_restart() {
     kill.send(()).unwrap();
     let death = Instant::now();
     life.join().unwrap();
-    let mut b = restarted(|| TransportConfig { epoch: 99, ..cluster.config(B, address) }).await;
+    let mut b = restarted(|| TransportConfig { boot_id: 99, ..cluster.config(B, address) }).await;
     a.transport.send(&[B], &small(1));
-    a.connected_to_epoch(B, 99).await;
+    a.connected_to_boot_id(B, 99).await;
     let resets = a.transport.counters().resets;
     assert!(
         resets == 1 || death.elapsed() >= IDLE_TIMEOUT,
@@ -471,9 +471,9 @@ async fn moved_peer_is_dialed_at_its_new_address() {
     let (a, b) = (cluster.start(A).await, cluster.start(B).await);
     a.add_peer(B, &b);
     a.connected(B).await;
-    let moved = started(TransportConfig { epoch: 99, ..cluster.config(B, loopback()) }).unwrap();
+    let moved = started(TransportConfig { boot_id: 99, ..cluster.config(B, loopback()) }).unwrap();
     a.add_peer(B, &moved);
-    a.connected_to_epoch(B, 99).await;
+    a.connected_to_boot_id(B, 99).await;
 }
 
 #[tokio::test]

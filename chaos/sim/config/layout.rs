@@ -60,7 +60,7 @@ pub(crate) fn replica_groups(nodes: &[LayoutNode], size: usize) -> Option<Vec<Re
 /// Returns the view of node `me`. `up` holds the boot number of each node that it considers up.
 pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Arc<View> {
     let state = |number: usize| match up.get(number) {
-        Some(Some(epoch)) => PeerState::Up { boot_id: *epoch },
+        Some(Some(boot_id)) => PeerState::Up { boot_id: *boot_id },
         _ => PeerState::Down,
     };
     let others = layout.nodes.iter().enumerate().filter(|(number, _)| *number != me);

@@ -189,7 +189,7 @@ impl Machine for DunlinMachine {
         let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?.renew_actor(actor).ok()?;
         let options = NodeOptions {
             node: boot.node,
-            boot_id: boot.epoch,
+            boot_id: boot.boot_id,
             shards: boot.shards,
             seed: boot.seed,
             config: boot.config,
@@ -210,7 +210,7 @@ impl Machine for DunlinMachine {
             finder: KeyFinder::new(self.disk.clone(), opened.reader.clone()),
             reader: opened.reader,
             read_errors: self.read_errors.clone(),
-            random: Random::from_seed(boot.epoch),
+            random: Random::from_seed(boot.boot_id),
         }))
     }
 

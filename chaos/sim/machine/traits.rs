@@ -81,7 +81,7 @@ pub struct BootOptions {
     /// The id of the node.
     pub node: NodeId,
     /// A random number that identifies the process.
-    pub epoch: u64,
+    pub boot_id: u64,
     /// The random part of the new actor.
     pub actor: u64,
     /// The number of shards.

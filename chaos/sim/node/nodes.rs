@@ -113,7 +113,7 @@ impl Nodes {
         let is_founder = self.first.node(self[node].id()).is_some() && !self[node].storage.was_replaced();
         let options = BootOptions {
             node: self[node].id(),
-            epoch: cx.random().u64(),
+            boot_id: cx.random().u64(),
             actor: cx.random().u64(),
             shards: cx.config().shards,
             seed: cx.random().u64(),

@@ -150,7 +150,7 @@ impl SimNode {
 
     /// Opens the store. Returns `None` if recovery fails.
     pub(super) fn open(&mut self, options: &BootOptions) -> Option<Box<dyn Process>> {
-        self.clock.set_offset(options.epoch % 1_000_000_000);
+        self.clock.set_offset(options.boot_id % 1_000_000_000);
         self.storage.machine_mut().boot(options)
     }
 

@@ -110,7 +110,7 @@ impl Machine for ToyMachine {
             jobs: BTreeMap::new(),
             appends: BTreeMap::new(),
             // Request ids must be unique across processes, because responses to an earlier process may still arrive.
-            next: boot.epoch >> 16,
+            next: boot.boot_id >> 16,
             push_at: if self.flaw == Flaw::NeverPushes { Time::NEVER } else { Time(0) },
             flaw: self.flaw,
         };

@@ -52,7 +52,7 @@ type Saving<T = ()> = Option<JoinHandle<Result<T, ServeError>>>;
 pub(crate) struct ControlContext {
     /// Receives every new estimate of the cluster time.
     pub(crate) clock: ClusterClock,
-    /// The connected peers and their process epochs.
+    /// The connected peers and their boot ids.
     pub(crate) links: watch::Receiver<BTreeMap<NodeId, u64>>,
     pub(crate) snapshots: watch::Sender<Arc<ClusterSnapshot>>,
     pub(crate) lifecycle: watch::Receiver<Lifecycle>,

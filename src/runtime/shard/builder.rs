@@ -37,8 +37,8 @@ use tokio::sync::{mpsc, watch};
 pub(crate) struct DriverParts<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) clock: ClusterClock,
-    /// The process epoch.
-    pub(crate) epoch: u64,
+    /// The boot id.
+    pub(crate) boot_id: u64,
     pub(crate) sharding: Sharding,
     /// The view at startup.
     pub(crate) view: Arc<View>,
@@ -67,7 +67,7 @@ pub(crate) struct Drivers {
 impl Drivers {
     /// Starts the storage and maintenance threads and creates the drivers.
     pub(crate) fn new(parts: DriverParts<'_>) -> Result<Drivers, ServeError> {
-        let DriverParts { settings, epoch, sharding, view, transport, disk, store, metrics, .. } = parts;
+        let DriverParts { settings, boot_id, sharding, view, transport, disk, store, metrics, .. } = parts;
         let Opened { log, reader, recovered } = store;
         let shards = sharding.shards();
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
@@ -81,7 +81,7 @@ impl Drivers {
         let durability = settings.storage.durability;
         let config = NodeConfig { durability, cached_versions: cache.versions, ..settings.repair.timings() };
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
-        let options = NodeOptions { node: view.me, boot_id: epoch, shards, seed: rand::random(), config };
+        let options = NodeOptions { node: view.me, boot_id, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
         let started = parts.clock.started();
 

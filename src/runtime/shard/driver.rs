@@ -544,7 +544,7 @@ mod tests {
             tls: TlsFiles::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap(),
             reset_key: [1; 64],
             connection_key: 1,
-            epoch: 1,
+            boot_id: 1,
             max_frame_bytes: 1 << 20,
         };
         Transport::bind_sharded(config, sharding).unwrap()
@@ -566,7 +566,7 @@ mod tests {
         let parts = DriverParts {
             settings: &Sources::default().read().unwrap(),
             clock: ClusterClock::new(system_wall_clock),
-            epoch: 1,
+            boot_id: 1,
             sharding,
             view,
             cluster,

@@ -21,8 +21,8 @@ const MAGIC: [u8; 4] = *b"DNLN";
 pub struct Preamble {
     /// The kind of stream.
     pub kind: StreamKind,
-    /// The sender's process epoch, a random number that changes at every start.
-    pub epoch: u64,
+    /// The sender's boot id, a random number that changes at every start.
+    pub boot_id: u64,
 }
 
 /// The purpose of a stream.
@@ -75,13 +75,13 @@ impl Preamble {
     /// Encodes the preamble.
     pub fn encode(self) -> [u8; PREAMBLE_BYTES] {
         let mut bytes = [0; PREAMBLE_BYTES];
-        let (head, epoch) = bytes.split_at_mut(8);
+        let (head, boot_id) = bytes.split_at_mut(8);
         let (magic, rest) = head.split_at_mut(4);
         magic.copy_from_slice(&MAGIC);
         let (version, kind) = rest.split_at_mut(2);
         version.copy_from_slice(&PROTOCOL_VERSION.to_le_bytes());
         kind.copy_from_slice(&[self.kind.code(), 0]);
-        epoch.copy_from_slice(&self.epoch.to_le_bytes());
+        boot_id.copy_from_slice(&self.boot_id.to_le_bytes());
         bytes
     }
 
@@ -98,7 +98,7 @@ impl Preamble {
         }
         let kind = StreamKind::from_code(rest.get_u8()).ok_or(FrameError::BadPreamble)?;
         rest.advance(1);
-        Ok(Self { kind, epoch: rest.get_u64_le() })
+        Ok(Self { kind, boot_id: rest.get_u64_le() })
     }
 }
 

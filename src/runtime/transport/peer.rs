@@ -37,7 +37,7 @@ pub(crate) struct Peer {
     wake: Notify,
 }
 
-/// The peers with an established outgoing connection, and their process epochs.
+/// The peers with an established outgoing connection, and their boot ids.
 pub(crate) type Links = BTreeMap<NodeId, u64>;
 
 /// The state that a peer's task needs in order to dial.
@@ -47,7 +47,7 @@ pub(crate) struct Dialler {
     /// The TLS server name of the peer.
     pub(crate) name: String,
     pub(crate) names: PeerNames,
-    pub(crate) epoch: u64,
+    pub(crate) boot_id: u64,
     pub(crate) counters: Arc<Counters>,
     /// The strongest evidence that another process has this node's identity.
     pub(crate) duplicate: watch::Sender<Option<Duplicate>>,
@@ -102,7 +102,7 @@ impl Peer {
         }
     }
 
-    /// Returns the peer's process epoch if it is connected.
+    /// Returns the peer's boot id if it is connected.
     pub(crate) fn connected(&self) -> Option<u64> {
         self.links.borrow().get(&self.node).copied()
     }
@@ -122,11 +122,11 @@ impl Peer {
         self.address.send_modify(|_| {});
     }
 
-    /// Handles an incoming stream from the peer. A new epoch means that the peer restarted and the outgoing connection
+    /// Handles an incoming stream from the peer. A new boot id means that the peer restarted and the outgoing connection
     /// is dead.
-    pub(crate) fn on_incoming(&self, epoch: u64) {
+    pub(crate) fn on_incoming(&self, boot_id: u64) {
         match self.connected() {
-            Some(connected) if connected == epoch => {}
+            Some(connected) if connected == boot_id => {}
             Some(_) => self.redial(),
             None => self.wake.notify_one(),
         }
@@ -142,9 +142,9 @@ impl Peer {
             self.clear_wake().await;
             tokio::select! {
                 dialled = dialler.connect(&address) => match dialled {
-                    Ok((connection, epoch)) => {
+                    Ok((connection, boot_id)) => {
                         let since = Instant::now();
-                        self.stay_connected(&dialler, &connection, epoch, &mut changes).await;
+                        self.stay_connected(&dialler, &connection, boot_id, &mut changes).await;
                         if since.elapsed() >= STABLE_CONNECTION_AGE {
                             back_off = BackOff(INITIAL_BACKOFF);
                         }
@@ -200,12 +200,12 @@ impl Peer {
         &self,
         dialler: &Dialler,
         connection: &Connection,
-        epoch: u64,
+        boot_id: u64,
         changes: &mut watch::Receiver<String>,
     ) {
         dialler.counters.connected.add(1);
         self.links.send_modify(|links| {
-            links.insert(self.node, epoch);
+            links.insert(self.node, boot_id);
         });
         tracing::info!(peer = %self.node, name = dialler.names.get(self.node), address = %connection.remote_address(), "connected");
         let in_use = async {
@@ -268,7 +268,7 @@ impl Dialler {
         let connection = dial(&self.endpoint, &client, address, &self.name).await?;
         let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection)).await;
         let hello = hello.map_err(|_| DialError::Timeout(connection.remote_address()))??;
-        Ok((connection, hello.epoch))
+        Ok((connection, hello.boot_id))
     }
 
     /// Writes queued frames in batches until the stream fails.
@@ -289,7 +289,7 @@ impl Dialler {
         };
         // Fails only if the stream is closed, which the write below reports.
         let _ = stream.set_priority(priority);
-        stream.write_all(&Preamble { kind, epoch: self.epoch }.encode()).await?;
+        stream.write_all(&Preamble { kind, boot_id: self.boot_id }.encode()).await?;
         Ok(stream)
     }
 }

@@ -40,8 +40,8 @@ pub struct TransportConfig {
     pub reset_key: [u8; 64],
     /// A random key for connection ids. It must stay the same across restarts.
     pub connection_key: u64,
-    /// The process epoch, a random number that must change at every start.
-    pub epoch: u64,
+    /// The boot id, a random number that must change at every start.
+    pub boot_id: u64,
     /// The maximum encoded size of a message (see [`super::limits::max_frame_bytes`]). It must be the same on all
     /// nodes, or the largest objects will not reach every replica.
     pub max_frame_bytes: usize,
@@ -52,7 +52,7 @@ pub struct Transport {
     endpoint: DualStackEndpoint,
     node: NodeId,
     cluster: ClusterId,
-    epoch: u64,
+    boot_id: u64,
     max_frame_bytes: usize,
     counters: Arc<Counters>,
     client: Arc<Mutex<ClientConfig>>,
@@ -95,25 +95,25 @@ impl Transport {
     }
 
     fn bind_with(config: TransportConfig, inboxes: Inboxes) -> Result<Self, TransportError> {
-        let TransportConfig { node, cluster, tls, epoch, max_frame_bytes, .. } = config;
+        let TransportConfig { node, cluster, tls, boot_id, max_frame_bytes, .. } = config;
         tls.check(node, cluster)?;
         let keys = EndpointKeys { reset_key: config.reset_key, connection_key: config.connection_key };
         let opened = open(config.address, &tls, &keys, Purpose::Data)?;
         let counters = Arc::new(Counters::default());
         let (peers, names) = (Peers::default(), PeerNames::default());
         let known = Arc::clone(&peers);
-        let on_epoch = move |peer: NodeId, epoch| {
+        let on_boot_id = move |peer: NodeId, boot_id| {
             if let Some(known) = lock(&known).get(&peer) {
-                known.peer.on_incoming(epoch);
+                known.peer.on_incoming(boot_id);
             }
         };
         let stream_reader = StreamReader::new(
-            epoch,
+            boot_id,
             max_frame_bytes,
             Arc::clone(&counters),
             inboxes,
             names.clone(),
-            Box::new(on_epoch),
+            Box::new(on_boot_id),
         );
         let stream_reader = Arc::new(stream_reader);
         let serve = move |peer, connection| Arc::clone(&stream_reader).serve(peer, connection);
@@ -125,7 +125,7 @@ impl Transport {
             endpoint: opened.endpoint,
             node,
             cluster,
-            epoch,
+            boot_id,
             max_frame_bytes,
             counters,
             client: Arc::new(Mutex::new(opened.client)),
@@ -202,7 +202,7 @@ impl Transport {
         }
     }
 
-    /// Returns a watch of the connected peers and their process epochs.
+    /// Returns a watch of the connected peers and their boot ids.
     pub fn connected(&self) -> watch::Receiver<BTreeMap<NodeId, u64>> {
         self.links.subscribe()
     }
@@ -260,7 +260,7 @@ impl Transport {
             client: Arc::clone(&self.client),
             name: node_name(node, self.cluster),
             names: self.names.clone(),
-            epoch: self.epoch,
+            boot_id: self.boot_id,
             counters: Arc::clone(&self.counters),
             duplicate: self.duplicate.clone(),
         }

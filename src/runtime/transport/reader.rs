@@ -17,12 +17,12 @@ use tokio::time::timeout;
 
 /// State shared by all incoming connections of an endpoint.
 pub(crate) struct StreamReader {
-    epoch: u64,
+    boot_id: u64,
     max_frame_bytes: usize,
     counters: Arc<Counters>,
     inboxes: Inboxes,
-    /// Called with the peer's process epoch whenever it opens a stream.
-    on_epoch: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+    /// Called with the peer's boot id whenever it opens a stream.
+    on_boot_id: Box<dyn Fn(NodeId, u64) + Send + Sync>,
     names: PeerNames,
     foreground: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
@@ -38,16 +38,16 @@ enum End {
 
 impl StreamReader {
     pub(crate) fn new(
-        epoch: u64,
+        boot_id: u64,
         max_frame_bytes: usize,
         counters: Arc<Counters>,
         inboxes: Inboxes,
         names: PeerNames,
-        on_epoch: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+        on_boot_id: Box<dyn Fn(NodeId, u64) + Send + Sync>,
     ) -> Self {
         let foreground = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let bulk = Arc::new(Semaphore::new(BULK_RECEIVED_BYTES));
-        Self { epoch, max_frame_bytes, counters, inboxes, on_epoch, names, foreground, bulk }
+        Self { boot_id, max_frame_bytes, counters, inboxes, on_boot_id, names, foreground, bulk }
     }
 
     /// Sends the hello that the peer is waiting for, then reads its streams until the connection closes.
@@ -76,7 +76,7 @@ impl StreamReader {
 
     async fn send_hello(&self, connection: &Connection) -> Result<(), quinn::WriteError> {
         let mut stream = connection.open_uni().await?;
-        stream.write_all(&Preamble { kind: StreamKind::Hello, epoch: self.epoch }.encode()).await?;
+        stream.write_all(&Preamble { kind: StreamKind::Hello, boot_id: self.boot_id }.encode()).await?;
         // Fails only if the stream, and with it the connection, was already reset.
         let _ = stream.finish();
         Ok(())
@@ -92,7 +92,7 @@ impl StreamReader {
             StreamKind::Bulk => (&self.bulk, BULK_RECEIVED_BYTES),
             StreamKind::Hello => return End::Malformed(FrameError::BadPreamble),
         };
-        (self.on_epoch)(from, preamble.epoch);
+        (self.on_boot_id)(from, preamble.boot_id);
         let mut decoder = Decoder::new(self.max_frame_bytes);
         loop {
             match stream.read_buf(&mut decoder.read_buffer()).await {

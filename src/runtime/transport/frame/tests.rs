@@ -91,7 +91,7 @@ fn garbage_and_deep_nesting_are_rejected() {
 
 #[test]
 fn preamble_round_trips_and_invalid_ones_are_rejected() {
-    let preamble = Preamble { kind: StreamKind::Bulk, epoch: 0x0102_0304_0506_0708 };
+    let preamble = Preamble { kind: StreamKind::Bulk, boot_id: 0x0102_0304_0506_0708 };
     let bytes = preamble.encode();
     assert_eq!(Preamble::decode(bytes), Ok(preamble));
     let with = |at: usize, value: u8| {
