@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `disk` | The file system interface |
 //! | `format` | Records, the manifest, the checkpoint, file names |
+//! | `memory` | A file system in memory: [`MemoryDisk`] |
 //! | `cipher`, `codec` | Encryption and compression |
 //! | `key_file`, `segment` | The two kinds of data file, and the [`Reader`] |
 //! | `index` | The in-memory [`PartitionTable`] |
@@ -31,6 +32,7 @@ mod inspect;
 mod key_file;
 mod listing;
 mod log;
+mod memory;
 mod recovery;
 mod scrub;
 mod segment;
@@ -41,8 +43,6 @@ pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, 
 pub use compaction::{
     Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, MAX_COMPACTION_KEY_FILES, Progress, RecordRef,
 };
-#[cfg(test)]
-pub(crate) use disk::memory::MemoryDisk;
 pub use disk::{Disk, DiskError, DiskErrorKind, FileName};
 pub use format::error::{OpenError, ReadError};
 pub use format::finding::{Finding, FindingKind};
@@ -66,6 +66,9 @@ pub use listing::{
 pub use log::Log;
 pub use log::directory::AppendError;
 pub use log::jobs::Job;
+#[cfg(test)]
+pub(crate) use memory::tests::FaultyDisk;
+pub use memory::{MemoryDisk, MemoryFile};
 pub use recovery::open::{DEFAULT_SEGMENT_BYTES, OpenOptions, Opened, open};
 pub use recovery::recovered::{OpenOutcome, Recovered, RecoveredHint, RotationReason};
 pub use scrub::segment_scrub::{CorruptRecords, ScrubProgress, SegmentScrub};

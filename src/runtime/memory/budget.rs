@@ -3,11 +3,11 @@
 //! The *data* is what a full compaction would leave, and `storage.max_memory_bytes` limits it by refusing puts. The
 //! *garbage* is the rest of the log. It starts compaction and then delays appends, so overwrites are not refused.
 
-use super::disk::RamDisk;
-use crate::api::MemoryStatus;
+use crate::api::{MemoryStatus};
 use crate::node::{DiskSpace, NodeConfig};
 use crate::runtime::process::log_throttle::LogThrottle;
 use crate::runtime::settings::{Durability, Settings};
+use crate::store::{MemoryDisk};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -53,7 +53,7 @@ pub(crate) fn fit_settings(mut settings: Settings) -> Settings {
 /// The memory use of a node's store, shared by the shards, the flusher and the compactor.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
-    disk: Arc<RamDisk>,
+    disk: Arc<MemoryDisk>,
     limit: u64,
     segment_bytes: u64,
     /// The last [`crate::node::Node::stored_bytes`] of each shard.
@@ -77,7 +77,7 @@ pub(crate) struct MemoryMeter {
 
 impl MemoryBudget {
     /// Creates the budget of a node with `shards` shards and the result of [`fit_settings`].
-    pub(crate) fn new(disk: Arc<RamDisk>, settings: &Settings, shards: usize) -> Self {
+    pub(crate) fn new(disk: Arc<MemoryDisk>, settings: &Settings, shards: usize) -> Self {
         Self {
             disk,
             limit: settings.storage.max_memory_bytes.0,
@@ -223,7 +223,7 @@ mod tests {
         let flags = [("storage-durability", "memory"), ("storage-max-memory-bytes", "20MiB")];
         let flags = flags.map(|(flag, value)| (flag.to_owned(), value.to_owned())).into();
         let (settings, disk) =
-            (fit_settings(Sources { flags, ..Sources::default() }.read().unwrap()), RamDisk::default());
+            (fit_settings(Sources { flags, ..Sources::default() }.read().unwrap()), MemoryDisk::default());
         let segment = disk.create(&FileName("segment-00000001.log".into())).unwrap();
         disk.write_at(&segment, log_mib * MIB - 1, &[1]).unwrap();
         MemoryBudget::new(Arc::new(disk), &settings, 2)

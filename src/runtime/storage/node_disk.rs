@@ -1,8 +1,7 @@
 //! The disk of a running node, which is its data directory or memory.
 
 use super::disk::{RealDisk, RealFile};
-use crate::runtime::memory::{RamDisk, RamFile};
-use crate::store::{Disk, DiskError, DiskErrorKind, FileName};
+use crate::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ pub struct NodeDisk {
     /// The data directory. It is locked in either mode.
     directory: RealDisk,
     /// If present, all files of the store are here.
-    memory: Option<Arc<RamDisk>>,
+    memory: Option<Arc<MemoryDisk>>,
 }
 
 /// An open file on a [`NodeDisk`].
@@ -21,7 +20,7 @@ pub enum NodeFile {
     /// A file in the data directory.
     Real(RealFile),
     /// A file in memory.
-    Ram(RamFile),
+    Memory(MemoryFile),
 }
 
 /// Calls a method of [`Disk`] that takes names on the disk that holds the store.
@@ -39,8 +38,8 @@ macro_rules! by_file {
     ($disk:ident.$method:ident($file:ident $(, $argument:expr)*)) => {
         match ($file, &$disk.memory) {
             (NodeFile::Real(file), _) => $disk.directory.$method(file $(, $argument)*),
-            (NodeFile::Ram(file), Some(memory)) => memory.$method(file $(, $argument)*),
-            (NodeFile::Ram(_), None) => Err(foreign_file(stringify!($method))),
+            (NodeFile::Memory(file), Some(memory)) => memory.$method(file $(, $argument)*),
+            (NodeFile::Memory(_), None) => Err(foreign_file(stringify!($method))),
         }
     };
 }
@@ -60,7 +59,7 @@ impl NodeDisk {
         &self.directory
     }
 
-    pub(crate) fn memory(&self) -> Option<&Arc<RamDisk>> {
+    pub(crate) fn memory(&self) -> Option<&Arc<MemoryDisk>> {
         self.memory.as_ref()
     }
 }
@@ -71,14 +70,14 @@ impl Disk for NodeDisk {
     fn create(&self, name: &FileName) -> Result<NodeFile, DiskError> {
         match &self.memory {
             None => self.directory.create(name).map(NodeFile::Real),
-            Some(memory) => memory.create(name).map(NodeFile::Ram),
+            Some(memory) => memory.create(name).map(NodeFile::Memory),
         }
     }
 
     fn open(&self, name: &FileName) -> Result<NodeFile, DiskError> {
         match &self.memory {
             None => Disk::open(&self.directory, name).map(NodeFile::Real),
-            Some(memory) => memory.open(name).map(NodeFile::Ram),
+            Some(memory) => memory.open(name).map(NodeFile::Memory),
         }
     }
 

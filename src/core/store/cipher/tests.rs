@@ -6,9 +6,9 @@ use crate::store::format::names::{keys_name, segment_name};
 use crate::store::segment::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::store::segment::scan::Scan;
 use crate::store::{
-    Body, CodecOptions, CompactionOptions, Disk, FileName, FindingKind, HintBody, InspectDepth, Linked, LockedFiles,
-    MemoryDisk, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record, RecordCounts, RotationReason, back_up,
-    inspect, inspect_encrypted, open,
+    Body, CodecOptions, CompactionOptions, Disk, FaultyDisk, FileName, FindingKind, HintBody, InspectDepth, Linked,
+    LockedFiles, MemoryDisk, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record, RecordCounts,
+    RotationReason, back_up, inspect, inspect_encrypted, open,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -221,7 +221,7 @@ fn wrong_or_missing_key_is_refused_without_changing_files() {
     assert_eq!(refused(&[]), Some(OpenError::KeyNeeded));
     disk.write_at(&disk.create(&keys).unwrap(), 0, &[0; 8192]).unwrap();
     assert_eq!(refused(&[1]), Some(OpenError::CorruptKeys));
-    disk.write_at(&disk.create(&keys).unwrap(), 0, &before[&keys]).unwrap();
+    disk.write_at(&disk.open(&keys).unwrap(), 0, &before[&keys]).unwrap();
     assert_eq!(files(&disk), before);
     write(&mut open(disk.clone(), options(8, &[1])).unwrap(), 100..200);
 }
@@ -425,14 +425,21 @@ fn backup_during_data_key_removal_contains_all_needed_keys() {
 
 #[test]
 fn inspection_retries_when_a_data_key_is_removed() {
-    let disk = Arc::new(MemoryDisk::default());
+    let inspected = Arc::new(FaultyDisk::default());
+    let disk = inspected.inner().clone();
     let mut store = open(disk.clone(), options(7, &[1])).unwrap();
     write(&mut store, 1..200);
     store.log.close().unwrap();
     let mut store = open(disk.clone(), options(8, &[2, 1])).unwrap();
     write(&mut store, 200..220);
-    disk.interrupt(FileName("keys".into()), move || compact(&mut store));
-    let inspection = inspect_encrypted(&disk, &under(&[2]).unwrap(), InspectDepth::Records).unwrap();
+    let mut store = Some(store);
+    inspected.intercept(move |operation, file| {
+        if let Some(mut store) = store.take_if(|_| (operation, file) == ("open", "keys")) {
+            compact(&mut store);
+        }
+        None
+    });
+    let inspection = inspect_encrypted(&inspected, &under(&[2]).unwrap(), InspectDepth::Records).unwrap();
     assert!(!inspection.is_corrupt() && inspection.locked == LockedFiles::default());
     assert!(inspection.sealed.iter().all(|sealed| sealed.data_key == 2) && data_keys(&disk) == 1);
 }

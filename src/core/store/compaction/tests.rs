@@ -5,8 +5,8 @@ use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteM
 use crate::ring::PartitionId;
 use crate::store::format::names::{key_file_name, segment_name, unfinished_name};
 use crate::store::{
-    Body, CodecOptions, Compression, Disk, HintBody, InspectDepth, MemoryDisk, OpenOptions, OpenOutcome, Opened,
-    Record, RecordOwner, Relocation, Sequence, inspect, open,
+    Body, CodecOptions, Compression, Disk, DiskErrorKind, FaultyDisk, HintBody, InspectDepth, MemoryFile, OpenOptions,
+    OpenOutcome, Opened, Record, RecordOwner, Relocation, Sequence, inspect, open,
 };
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ fn hint(counter: u64) -> Record {
 }
 
 /// Builds a store from `records`, sealing each finished segment.
-fn store(records: &[Record]) -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
-    let disk = Arc::new(MemoryDisk::default());
+fn store(records: &[Record]) -> (Arc<FaultyDisk>, Opened<FaultyDisk>) {
+    let disk = Arc::new(FaultyDisk::default());
     let mut store = open(disk.clone(), options(7)).unwrap();
     for record in records {
         store.log.append(std::slice::from_ref(record)).unwrap();
@@ -63,15 +63,15 @@ fn store(records: &[Record]) -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
 }
 
 fn copied(
-    store: &mut Opened<MemoryDisk>,
+    store: &mut Opened<FaultyDisk>,
     is_current: &mut dyn FnMut(&[RecordRef]) -> Vec<bool>,
-) -> Compaction<MemoryDisk> {
+) -> Compaction<FaultyDisk> {
     let mut compaction = store.log.begin_compaction(ALL);
     while compaction.step(1000, is_current).unwrap() == Progress::More {}
     compaction
 }
 
-fn moves(compaction: &mut Compaction<MemoryDisk>) -> Vec<Relocation> {
+fn moves(compaction: &mut Compaction<FaultyDisk>) -> Vec<Relocation> {
     let mut all = Vec::new();
     while let Some(moved) = compaction.relocations().unwrap() {
         all.extend(moved);
@@ -103,7 +103,7 @@ fn unchecked_records_are_kept_and_every_relocation_is_reported() {
 }
 
 /// Builds a store whose sealed segments have been compacted and retired.
-fn retired() -> (Arc<MemoryDisk>, Opened<MemoryDisk>) {
+fn retired() -> (Arc<FaultyDisk>, Opened<FaultyDisk>) {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, mut store) = store(&records);
     let compaction = copied(&mut store, &mut |_| Vec::new());
@@ -120,17 +120,17 @@ fn take_retired_returns_the_last_handle_of_each_file() {
     let taken = next.take_retired();
     assert!(taken.len() >= 2);
     assert_eq!(files - disk.list().unwrap().len(), taken.len());
-    assert!(taken.iter().all(|file| Arc::strong_count(file) == 1));
+    assert!(taken.iter().all(|file| file.handles() == 1));
 }
 
 #[test]
 fn first_step_closes_retired_files_that_were_not_taken() {
     let (disk, mut store) = retired();
-    let file = Arc::downgrade(&disk.open(&segment_name(1)).unwrap());
+    let file = disk.open(&segment_name(1)).unwrap();
     let mut next = store.log.begin_compaction(ALL);
-    assert_eq!(file.strong_count(), 1);
+    assert_eq!(file.handles(), 2);
     next.step(1000, &mut |_| Vec::new()).unwrap();
-    assert_eq!(file.strong_count(), 0);
+    assert_eq!(file.handles(), 1);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn copies_use_the_current_compression_setting() {
     let (disk, store) = store(&records);
     store.log.close().unwrap();
     let bytes =
-        |disk: &Arc<MemoryDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed.iter().map(|s| s.bytes).sum();
+        |disk: &Arc<FaultyDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed.iter().map(|s| s.bytes).sum();
     let mut lengths: Vec<u64> = vec![bytes(&disk)];
     for (session, compression) in [(8, Compression::Lz4), (9, Compression::Lz4), (10, Compression::None)] {
         let codec = CodecOptions { compression: compression.into(), encryption: None };
@@ -182,7 +182,7 @@ fn hint_is_dropped_once_the_checkpoint_has_it_delivered() {
 fn inputs_are_not_retired_before_the_output_is_installed() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, mut store) = store(&records);
-    let sealed = |disk: &Arc<MemoryDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed;
+    let sealed = |disk: &Arc<FaultyDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed;
     let before = sealed(&disk);
     let compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.retire(&compaction).unwrap();
@@ -194,9 +194,10 @@ fn inputs_are_not_retired_before_the_output_is_installed() {
 }
 
 /// Runs a compaction until the first sync of its output fails with `Full`.
-fn refused(disk: &MemoryDisk, store: &mut Opened<MemoryDisk>) -> Compaction<MemoryDisk> {
+fn refused(disk: &FaultyDisk, store: &mut Opened<FaultyDisk>) -> Compaction<FaultyDisk> {
     let mut compaction = store.log.begin_compaction(ALL);
-    disk.fail_next_sync();
+    let mut error = Some(DiskErrorKind::Full);
+    disk.intercept(move |operation, _| error.take_if(|_| operation == "sync"));
     let step = || compaction.step(1000, &mut |_| Vec::new());
     assert_eq!(std::iter::repeat_with(step).find(|step| *step != Ok(Progress::More)), Some(Err(CompactionError::Full)));
     compaction
@@ -234,7 +235,7 @@ fn inputs_are_not_retired_if_listing_relocations_fails() {
 
 #[test]
 fn large_output_is_synced_incrementally() {
-    let disk = Arc::new(MemoryDisk::default());
+    let disk = Arc::new(FaultyDisk::default());
     let mut store = open(disk.clone(), OpenOptions { segment_bytes: 8 * MAX_SYNC_BYTES, ..options(7) }).unwrap();
     let records: Vec<Record> = (1..=30_000).map(|counter| put(&format!("key {counter:05}"), counter)).collect();
     for batch in records.chunks(100) {
@@ -242,11 +243,15 @@ fn large_output_is_synced_incrementally() {
         store.log.run_jobs().unwrap();
     }
     let compaction = refused(&disk, &mut store);
-    let written = disk.contents()[&unfinished_name(compaction.output_segment())].len() as u32;
+    let written = disk.inner().contents()[&unfinished_name(compaction.output_segment())].len() as u32;
     assert_eq!(written / MAX_SYNC_BYTES, 1, "{written} bytes before the first sync");
     let handles = compaction.open_output_files();
     store.log.abandon(compaction, CompactionError::Full).unwrap();
-    assert_eq!(handles.iter().map(Arc::strong_count).collect::<Vec<_>>(), [1], "the caller must hold the last handle");
+    assert_eq!(
+        handles.iter().map(MemoryFile::handles).collect::<Vec<_>>(),
+        [1],
+        "the caller must hold the last handle"
+    );
     let mut compaction = copied(&mut store, &mut |_| Vec::new());
     store.log.install(&compaction).unwrap();
     let moved = moves(&mut compaction);
@@ -274,7 +279,7 @@ fn no_output_is_written_if_nothing_is_current() {
 fn step_uses_its_whole_budget_when_dropping_records() {
     const RECORDS: u64 = 3000;
     let large_segments = OpenOptions { segment_bytes: 1 << 18, ..options(7) };
-    let mut store = open(Arc::new(MemoryDisk::default()), large_segments).unwrap();
+    let mut store = open(Arc::new(FaultyDisk::default()), large_segments).unwrap();
     for counter in 1..=RECORDS {
         store.log.append(&[put("often", counter)]).unwrap();
         store.log.run_jobs().unwrap();

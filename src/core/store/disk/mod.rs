@@ -1,8 +1,6 @@
 //! The file system interface of the store.
 
 pub(crate) mod files;
-#[cfg(test)]
-pub(crate) mod memory;
 
 use std::fmt;
 
@@ -54,7 +52,7 @@ impl DiskError {
     }
 }
 
-/// Blocking access to the files of one directory. Implemented by the runtime and by the simulator.
+/// Blocking access to the files of one directory. Implemented in memory, by the runtime and by the simulator.
 ///
 /// # Durability
 ///

@@ -140,7 +140,7 @@ impl Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::MemoryDisk;
+    use crate::store::FaultyDisk;
     use crate::store::format::sealed::{CheckpointStamp, KeyFileStamp, SealedSegment};
 
     fn manifest() -> Manifest {
@@ -174,10 +174,10 @@ mod tests {
 
     #[test]
     fn full_disk_after_rename_is_reported_as_failure() {
-        let disk = MemoryDisk::default();
-        disk.fail_directory_syncs();
+        let disk = FaultyDisk::default();
+        disk.intercept(|operation, _| (operation == "sync_dir").then_some(DiskErrorKind::Full));
         assert_eq!(manifest().replace(&disk).map_err(|error| error.kind), Err(DiskErrorKind::Failed));
-        assert!(disk.contents().contains_key(&manifest_name()));
+        assert!(disk.inner().contents().contains_key(&manifest_name()));
     }
 
     #[test]

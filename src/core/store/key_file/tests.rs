@@ -8,12 +8,11 @@ use crate::base::{Key, Random};
 use crate::ring::PartitionId;
 use crate::store::cipher::SegmentKey;
 use crate::store::format::names::{key_file_name, segment_of_key_file};
-use crate::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, Sequence};
+use crate::store::{Disk, DiskError, DiskErrorKind, FaultyDisk, MemoryDisk, Sequence};
 use proptest::prelude::*;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 const SEGMENT: u32 = 7;
 const GENERATION: u64 = 1 << 60;
@@ -370,101 +369,19 @@ fn unknown_format_is_not_reported_as_corruption() {
     }
 }
 
-/// A disk that fails a chosen range of calls.
-#[derive(Default)]
-struct FailingDisk {
-    disk: MemoryDisk,
-    calls: AtomicU64,
-    first: AtomicU64,
-    how_many: AtomicU64,
-    failure: Option<DiskErrorKind>,
-}
-
-impl FailingDisk {
-    /// Makes `how_many` calls fail after `after` more successful ones.
-    fn arm(&self, after: u64, how_many: u64) {
-        self.first.store(self.calls.load(Ordering::Relaxed) + after, Ordering::Relaxed);
-        self.how_many.store(how_many, Ordering::Relaxed);
-    }
-
-    fn step(&self, operation: &'static str) -> Result<(), DiskError> {
-        let (call, first) = (self.calls.fetch_add(1, Ordering::Relaxed), self.first.load(Ordering::Relaxed));
-        let fails = call >= first && call - first < self.how_many.load(Ordering::Relaxed);
-        let error = |kind| DiskError { kind, operation, file: "any".into(), detail: "injected failure".into() };
-        self.failure.filter(|_| fails).map_or(Ok(()), |kind| Err(error(kind)))
-    }
-}
-
-impl Disk for FailingDisk {
-    type File = <MemoryDisk as Disk>::File;
-
-    fn create(&self, name: &FileName) -> Result<Self::File, DiskError> {
-        assert!(self.disk.open(name).is_err(), "the file already exists");
-        self.step("create")?;
-        self.disk.create(name)
-    }
-    fn open(&self, name: &FileName) -> Result<Self::File, DiskError> {
-        self.step("open")?;
-        self.disk.open(name)
-    }
-    fn allocate(&self, file: &Self::File, length: u64) -> Result<(), DiskError> {
-        self.step("allocate")?;
-        self.disk.allocate(file, length)
-    }
-    fn write_at(&self, file: &Self::File, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        self.step("write")?;
-        self.disk.write_at(file, offset, bytes)
-    }
-    fn read_at(&self, file: &Self::File, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
-        self.step("read")?;
-        self.disk.read_at(file, offset, length)
-    }
-    fn sync(&self, file: &Self::File) -> Result<(), DiskError> {
-        self.step("sync")?;
-        self.disk.sync(file)
-    }
-    fn len(&self, file: &Self::File) -> Result<u64, DiskError> {
-        self.step("len")?;
-        self.disk.len(file)
-    }
-    fn list(&self) -> Result<Vec<FileName>, DiskError> {
-        self.disk.list()
-    }
-    fn remove(&self, name: &FileName) -> Result<(), DiskError> {
-        self.step("remove")?;
-        self.disk.remove(name)
-    }
-    fn rename(&self, from: &FileName, to: &FileName) -> Result<(), DiskError> {
-        self.disk.rename(from, to)
-    }
-    fn sync_dir(&self) -> Result<(), DiskError> {
-        self.disk.sync_dir()
-    }
-    fn free_space(&self) -> Result<(u64, u64), DiskError> {
-        self.disk.free_space()
-    }
-    fn lock(&self) -> Result<(), DiskError> {
-        self.disk.lock()
-    }
-}
-
-fn failing(kind: DiskErrorKind) -> Arc<FailingDisk> {
-    Arc::new(FailingDisk { failure: Some(kind), ..FailingDisk::default() })
-}
-
 #[test]
 fn failed_write_deletes_the_file_and_can_be_retried() {
     let entries = many_entries();
     let run = run_of(SEGMENT, &entries);
     let mut refused = 0;
     for call in 0.. {
-        let disk = failing(DiskErrorKind::Full);
-        disk.arm(call, 1);
+        let disk = Arc::new(FaultyDisk::default());
+        disk.fail_calls(call..call + 1, DiskErrorKind::Full);
         let written = write_key_file(&*disk, &run);
         let Err(error) = written else { break };
         assert_eq!(error.kind, DiskErrorKind::Full);
         assert_eq!(disk.list().unwrap(), [], "after a failed {}", error.operation);
-        disk.arm(0, 0);
+        disk.intercept(|_, _| None);
         write_key_file(&*disk, &run).unwrap();
         assert!(read_all(disk).unwrap() == sorted(entries.clone()));
         refused += 1;
@@ -474,12 +391,12 @@ fn failed_write_deletes_the_file_and_can_be_retried() {
 
 #[test]
 fn write_replaces_an_incomplete_file() {
-    let disk = failing(DiskErrorKind::Failed);
-    disk.arm(2, 9);
+    let disk = Arc::new(FaultyDisk::default());
+    disk.fail_calls(2..11, DiskErrorKind::Failed);
     assert!(write_key_file(&*disk, &run_of(SEGMENT, &many_entries())).is_err());
     let left: Vec<_> = disk.list().unwrap().iter().map(segment_of_key_file).collect();
     assert_eq!(left, [Some(SEGMENT)], "the incomplete file must remain when deletion fails");
-    disk.arm(0, 0);
+    disk.intercept(|_, _| None);
     write_key_file(&*disk, &run_of(SEGMENT, &small_entries())).unwrap();
     assert_eq!(read_all(disk), Ok(sorted(small_entries())));
 }
@@ -488,18 +405,18 @@ fn write_replaces_an_incomplete_file() {
 fn failed_read_is_reported_and_skips_no_entry() {
     let entries = many_entries();
     let model = sorted(entries.clone());
-    let disk = failing(DiskErrorKind::Failed);
+    let disk = Arc::new(FaultyDisk::default());
     write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
-    disk.arm(0, u64::MAX);
+    disk.fail_calls(0..u64::MAX, DiskErrorKind::Failed);
     assert!(matches!(
         KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()),
         Err(KeyFileError::Disk(_))
     ));
-    disk.arm(0, 0);
+    disk.intercept(|_, _| None);
     let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
     let mut cursor = file.iter_from(&[]);
     let mut read = Vec::new();
-    disk.arm(3, 2);
+    disk.fail_calls(3..5, DiskErrorKind::Failed);
     let mut failures = 0;
     loop {
         match cursor.next() {
@@ -510,7 +427,7 @@ fn failed_read_is_reported_and_skips_no_entry() {
     }
     assert_eq!(failures, 2);
     assert!(read == model);
-    disk.arm(0, u64::MAX);
+    disk.fail_calls(0..u64::MAX, DiskErrorKind::Failed);
     assert!(matches!(file.get(&model[0].key), Err(KeyFileError::Disk(_))));
     assert!(file.may_contain(&key("certainly absent")), "an unreadable filter must not rule out any key");
 }
@@ -518,12 +435,12 @@ fn failed_read_is_reported_and_skips_no_entry() {
 #[test]
 fn merge_repeats_its_first_error() {
     let entries = many_entries();
-    let disk = failing(DiskErrorKind::Failed);
+    let disk = Arc::new(FaultyDisk::default());
     write_key_file(&*disk, &run_of(SEGMENT, &entries)).unwrap();
     let file = KeyFile::open(disk.clone(), SEGMENT, GENERATION, SegmentKey::default()).unwrap();
     let own = run_of(SEGMENT + 1, &small_entries());
     let mut merge = Merge::new([file.iter_from(&[])].into_iter().chain(own.cursors_from(&[])).collect()).unwrap();
-    disk.arm(2, 1);
+    disk.fail_calls(2..3, DiskErrorKind::Failed);
     let mut before = 0;
     while merge.next().is_ok() {
         before += 1;
@@ -531,7 +448,7 @@ fn merge_repeats_its_first_error() {
     assert!(before > 100);
     let error = merge.next().unwrap_err();
     assert_eq!(merge.next(), Err(error));
-    disk.arm(0, 1);
+    disk.fail_calls(0..1, DiskErrorKind::Failed);
     let begun = Merge::new(vec![file.clone().iter_from(&[])]);
     assert!(matches!(begun, Err(KeyFileError::Disk(_))));
 }

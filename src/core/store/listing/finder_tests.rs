@@ -4,14 +4,14 @@ use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{KeyPrefix, Random};
 use crate::filter::{Filter, IndexDefinition, Operator, Pointer, ValueCondition};
 use crate::store::format::names::is_index_file;
-use crate::store::{Disk, Encryption, FileName, MemoryDisk, SecretKey};
+use crate::store::{Disk, Encryption, FaultyDisk, FileName, SecretKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A store of JSON values with a field `/n`, and the numbers that each key's siblings have there.
 struct Store {
     fixture: Fixture,
-    finder: KeyFinder<MemoryDisk>,
+    finder: KeyFinder<FaultyDisk>,
     indexes: Vec<IndexDefinition>,
     model: BTreeMap<String, Vec<u64>>,
 }
@@ -143,7 +143,7 @@ fn encrypted_index_files_are_reused_and_rebuilt_if_missing_or_corrupt() {
     store.fixture.store.log.run_jobs().unwrap();
     assert!(store.build_all() > 2);
     let (files, disk) = (store.index_files(), store.fixture.disk.clone());
-    assert!(files.iter().all(|name| !disk.contents()[name].windows(6).any(|bytes| bytes == b"secret")));
+    assert!(files.iter().all(|name| !disk.inner().contents()[name].windows(6).any(|bytes| bytes == b"secret")));
     store.finder = KeyFinder::new(disk.clone(), store.fixture.store.reader.clone());
     assert_eq!(store.build_all(), 0, "a new process opens the existing files");
     disk.remove(&files[0]).unwrap();

@@ -3,7 +3,7 @@ use crate::base::{HybridTime, Key, NodeId, Random};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, Versions, WriteMode};
 use crate::ring::PartitionId;
 use crate::store::{
-    Body, CodecOptions, CompactionOptions, Durability, HintBody, InitialState, MemoryDisk, OpenOptions, Opened,
+    Body, CodecOptions, CompactionOptions, Durability, FaultyDisk, HintBody, InitialState, OpenOptions, Opened,
     Progress, Record, RecordLocation, RecordOwner, RecordRef, open,
 };
 use bytes::Bytes;
@@ -80,9 +80,9 @@ pub(super) fn names(page: &KeyPage) -> Vec<String> {
 
 /// A store with its lister and the location of each live key.
 pub(super) struct Fixture {
-    pub(super) disk: Arc<MemoryDisk>,
-    pub(super) store: Opened<MemoryDisk>,
-    lister: KeyLister<MemoryDisk>,
+    pub(super) disk: Arc<FaultyDisk>,
+    pub(super) store: Opened<FaultyDisk>,
+    lister: KeyLister<FaultyDisk>,
     pub(super) live: BTreeMap<String, RecordLocation>,
     pub(super) counter: u64,
 }
@@ -93,7 +93,7 @@ impl Fixture {
     }
 
     pub(super) fn with_options(options: OpenOptions) -> Fixture {
-        let disk = Arc::new(MemoryDisk::default());
+        let disk = Arc::new(FaultyDisk::default());
         let store = open(disk.clone(), options).unwrap();
         Fixture { lister: KeyLister::new(disk.clone()), disk, store, live: BTreeMap::new(), counter: 0 }
     }
@@ -207,7 +207,7 @@ fn buffered_entries_are_merged_with_packed_chunks() {
     }
     let snapshot = fixture.store.log.key_snapshot();
     let [run] = snapshot.runs.as_slice() else { panic!("expected one unsealed segment") };
-    assert_eq!((run.closed_from::<MemoryDisk>(&[]).count(), run.open().len()), (2, 904));
+    assert_eq!((run.closed_from::<FaultyDisk>(&[]).count(), run.open().len()), (2, 904));
     for (prefix, from) in [("", ""), ("a/2", ""), ("b/", "b/25")] {
         assert_eq!(fixture.list(prefix, from, 70), fixture.expected(prefix, from));
     }

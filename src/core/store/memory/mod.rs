@@ -1,6 +1,10 @@
-//! The store's [`Disk`] trait implemented in the memory of the process.
+//! The store's [`Disk`] trait implemented in the memory of the process, for in-memory mode and for unit tests.
 
-use crate::store::{Disk, DiskError, DiskErrorKind, FileName, is_segment_file};
+#[cfg(test)]
+pub(super) mod tests;
+
+use crate::store::disk::{Disk, DiskError, DiskErrorKind, FileName};
+use crate::store::format::names::is_segment_file;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -11,15 +15,15 @@ const BLOCK_BYTES: usize = 16 << 10;
 
 /// A directory in memory. Space is taken when it is first written, and syncs do nothing.
 #[derive(Debug, Default)]
-pub struct RamDisk {
-    files: Mutex<BTreeMap<FileName, RamFile>>,
+pub struct MemoryDisk {
+    files: Mutex<BTreeMap<FileName, MemoryFile>>,
     segment_bytes: Arc<AtomicU64>,
     other_bytes: Arc<AtomicU64>,
 }
 
 /// An open file. A removed file keeps its contents until its last handle is dropped.
 #[derive(Debug, Clone)]
-pub struct RamFile(Arc<RwLock<Contents>>);
+pub struct MemoryFile(Arc<RwLock<Contents>>);
 
 #[derive(Debug)]
 struct Contents {
@@ -30,23 +34,51 @@ struct Contents {
     total: Option<Arc<AtomicU64>>,
 }
 
-impl RamDisk {
+impl MemoryDisk {
     /// Returns the memory used by the segments of the log.
-    pub(super) fn segment_bytes(&self) -> u64 {
+    pub fn segment_bytes(&self) -> u64 {
         self.segment_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the memory used by all other files, such as key files.
-    pub(super) fn other_bytes(&self) -> u64 {
+    pub fn other_bytes(&self) -> u64 {
         self.other_bytes.load(Ordering::Relaxed)
     }
 
-    fn files(&self) -> MutexGuard<'_, BTreeMap<FileName, RamFile>> {
+    /// Returns the contents of all files.
+    #[cfg(test)]
+    pub(crate) fn contents(&self) -> BTreeMap<FileName, Vec<u8>> {
+        self.files().iter().map(|(name, file)| (name.clone(), self.read_at(file, 0, usize::MAX).unwrap())).collect()
+    }
+
+    /// Returns an independent copy of all files.
+    #[cfg(test)]
+    pub(crate) fn copied(&self) -> MemoryDisk {
+        let copy = MemoryDisk::default();
+        for (name, bytes) in self.contents() {
+            copy.write_at(&copy.create(&name).unwrap(), 0, &bytes).unwrap();
+        }
+        copy
+    }
+
+    /// Hard-links a file into `other`, if it exists.
+    #[cfg(test)]
+    pub(crate) fn link_to(&self, other: &MemoryDisk, name: &FileName) {
+        other.files().extend(self.open(name).map(|file| (name.clone(), file)));
+    }
+
+    fn files(&self) -> MutexGuard<'_, BTreeMap<FileName, MemoryFile>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl RamFile {
+impl MemoryFile {
+    /// Returns the number of open handles, plus one for each name of the file.
+    #[cfg(test)]
+    pub(crate) fn handles(&self) -> usize {
+        Arc::strong_count(&self.0)
+    }
+
     fn read(&self) -> RwLockReadGuard<'_, Contents> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -63,31 +95,31 @@ impl RamFile {
     }
 }
 
-impl Disk for RamDisk {
-    type File = RamFile;
+impl Disk for MemoryDisk {
+    type File = MemoryFile;
 
-    fn create(&self, name: &FileName) -> Result<RamFile, DiskError> {
+    fn create(&self, name: &FileName) -> Result<MemoryFile, DiskError> {
         let mut files = self.files();
         if files.contains_key(name) {
             return Err(failure(DiskErrorKind::Failed, "create", name, "the file exists"));
         }
         let total = Some(Arc::clone(if is_segment_file(name) { &self.segment_bytes } else { &self.other_bytes }));
-        let file = RamFile(Arc::new(RwLock::new(Contents { blocks: Vec::new(), length: 0, total })));
+        let file = MemoryFile(Arc::new(RwLock::new(Contents { blocks: Vec::new(), length: 0, total })));
         files.insert(name.clone(), file.clone());
         Ok(file)
     }
 
-    fn open(&self, name: &FileName) -> Result<RamFile, DiskError> {
+    fn open(&self, name: &FileName) -> Result<MemoryFile, DiskError> {
         self.files().get(name).cloned().ok_or_else(|| not_found("open", name))
     }
 
-    fn allocate(&self, file: &RamFile, length: u64) -> Result<(), DiskError> {
+    fn allocate(&self, file: &MemoryFile, length: u64) -> Result<(), DiskError> {
         let mut contents = file.write();
         contents.length = contents.length.max(length as usize);
         Ok(())
     }
 
-    fn write_at(&self, file: &RamFile, offset: u64, mut bytes: &[u8]) -> Result<(), DiskError> {
+    fn write_at(&self, file: &MemoryFile, offset: u64, mut bytes: &[u8]) -> Result<(), DiskError> {
         let (mut contents, offset) = (file.write(), offset as usize);
         let Contents { blocks, length, total } = &mut *contents;
         let end = offset + bytes.len();
@@ -106,7 +138,7 @@ impl Disk for RamDisk {
         Ok(())
     }
 
-    fn read_at(&self, file: &RamFile, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
+    fn read_at(&self, file: &MemoryFile, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
         let (contents, offset) = (file.read(), offset as usize);
         let length = length.min(contents.length.saturating_sub(offset));
         let (mut bytes, mut start) = (Vec::with_capacity(length), offset % BLOCK_BYTES);
@@ -118,11 +150,11 @@ impl Disk for RamDisk {
         Ok(bytes)
     }
 
-    fn sync(&self, _: &RamFile) -> Result<(), DiskError> {
+    fn sync(&self, _: &MemoryFile) -> Result<(), DiskError> {
         Ok(())
     }
 
-    fn len(&self, file: &RamFile) -> Result<u64, DiskError> {
+    fn len(&self, file: &MemoryFile) -> Result<u64, DiskError> {
         Ok(file.read().length as u64)
     }
 
@@ -132,13 +164,13 @@ impl Disk for RamDisk {
 
     fn remove(&self, name: &FileName) -> Result<(), DiskError> {
         let file = self.files().remove(name);
-        file.map(RamFile::unlink).ok_or_else(|| not_found("remove", name))
+        file.map(MemoryFile::unlink).ok_or_else(|| not_found("remove", name))
     }
 
     fn rename(&self, from: &FileName, to: &FileName) -> Result<(), DiskError> {
         let mut files = self.files();
         let file = files.remove(from).ok_or_else(|| not_found("rename", from))?;
-        files.insert(to.clone(), file).into_iter().for_each(RamFile::unlink);
+        files.insert(to.clone(), file).into_iter().for_each(MemoryFile::unlink);
         Ok(())
     }
 
@@ -162,57 +194,4 @@ fn not_found(operation: &'static str, name: &FileName) -> DiskError {
 
 fn failure(kind: DiskErrorKind, operation: &'static str, name: &FileName, detail: &str) -> DiskError {
     DiskError { kind, operation, file: name.0.clone(), detail: detail.into() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn name(text: &str) -> FileName {
-        FileName(text.into())
-    }
-
-    #[test]
-    fn only_written_blocks_of_linked_files_are_counted() {
-        let (disk, block) = (RamDisk::default(), BLOCK_BYTES as u64);
-        let segment = disk.create(&name("segment-00000001.new")).unwrap();
-        disk.allocate(&segment, 100 * block).unwrap();
-        disk.write_at(&segment, block - 1, b"xy").unwrap();
-        disk.rename(&name("segment-00000001.new"), &name("segment-00000001.log")).unwrap();
-        for _ in 0..2 {
-            disk.write_at(&disk.create(&name("manifest.new")).unwrap(), 0, b"m").unwrap();
-            disk.rename(&name("manifest.new"), &name("manifest")).unwrap();
-        }
-        assert_eq!((disk.segment_bytes(), disk.other_bytes()), (2 * block, block));
-        assert_eq!(disk.create(&name("manifest")).unwrap_err().kind, DiskErrorKind::Failed);
-        disk.remove(&name("segment-00000001.log")).unwrap();
-        assert_eq!(disk.open(&name("segment-00000001.log")).unwrap_err().kind, DiskErrorKind::NotFound);
-        assert_eq!((disk.segment_bytes(), disk.read_at(&segment, block - 1, 3).unwrap()), (0, b"xy\0".to_vec()));
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
-        #[test]
-        fn file_behaves_like_a_vector(
-            allocated in 0..5 * BLOCK_BYTES,
-            steps in proptest::collection::vec((0..4 * BLOCK_BYTES, 1..3 * BLOCK_BYTES, any::<bool>()), 1..12),
-        ) {
-            let (disk, mut model) = (RamDisk::default(), vec![0; allocated]);
-            let file = disk.create(&name("a")).unwrap();
-            disk.allocate(&file, allocated as u64).unwrap();
-            for (offset, length, is_write) in steps {
-                if is_write {
-                    let bytes: Vec<u8> = (0..length).map(|at| ((at + offset * 7) % 251) as u8).collect();
-                    model.resize(model.len().max(offset + length), 0);
-                    model[offset..offset + length].copy_from_slice(&bytes);
-                    disk.write_at(&file, offset as u64, &bytes).unwrap();
-                } else {
-                    let expected = &model[offset.min(model.len())..(offset + length).min(model.len())];
-                    prop_assert_eq!(disk.read_at(&file, offset as u64, length).unwrap(), expected);
-                }
-            }
-            prop_assert_eq!(disk.read_at(&file, 0, 1 << 30).unwrap(), model);
-        }
-    }
 }
