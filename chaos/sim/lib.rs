@@ -34,8 +34,6 @@ pub mod disk;
 mod engine;
 mod faults;
 mod machine;
-#[cfg(feature = "mutants")]
-pub mod mutants;
 mod node;
 pub mod oracle;
 pub mod placement;

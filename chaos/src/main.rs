@@ -8,7 +8,6 @@ mod sim;
 #[cfg(feature = "live")]
 use chaos::live::{ClockedNode, Inject, Live, Scenario};
 use clap::{Parser, Subcommand};
-use dunlin_core::base::Mutation;
 use dunlin_core::ring::Partitioning;
 use dunlin_sim::checkers::Property;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
@@ -93,7 +92,7 @@ enum Command {
     #[cfg(feature = "live")]
     #[command(hide = true)]
     Node(ClockedNode),
-    /// List the live scenarios, simulator features and faults, scenario steps, checked properties and mutations
+    /// List the live scenarios, simulator features and faults, scenario steps and checked properties
     List,
 }
 
@@ -221,8 +220,6 @@ fn list() -> ExitCode {
     example_steps().for_each(|sentence| text += &format!("  {sentence}\n"));
     text += "Properties that the simulator checks:\n";
     Property::ALL.iter().for_each(|(_, name, check)| text += &format!("  {name:<30} {check}\n"));
-    text += "Mutation hooks (chaos mutants, which also applies chaos/mutants/*.patch):\n";
-    Mutation::ALL.iter().for_each(|(_, name, rule, _)| text += &format!("  {name:<30} {rule}\n"));
     match std::io::stdout().write_all(text.as_bytes()) {
         // A broken pipe is normal, for example with `chaos list | head`.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {

@@ -9,7 +9,7 @@ use super::traits::{
 use crate::checkers::ReplicaState;
 use crate::disk::SimDisk;
 use dunlin_core::base::limits::MAX_EPOCH;
-use dunlin_core::base::{Key, Mutation, NodeId, Now, Random, Time, broken};
+use dunlin_core::base::{Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, DotSet, Outline};
 use dunlin_core::filter::{IndexDefinition, Pointer};
 use dunlin_core::node::{DiskSpace, Effect, Input, Node, NodeOptions};
@@ -43,7 +43,7 @@ pub struct DunlinMachine {
     faults: DiskFaults,
     backup: Option<SimDisk>,
     snapshot: Option<SimDisk>,
-    /// The random actor value of the first boot.
+    /// The random actor value of the first boot. It selects which copy of the data keys may be corrupted.
     first_actor: Option<u64>,
     last_boot: Option<BootOptions>,
     /// Share of the reads that fail. It is shared with the running process.
@@ -136,13 +136,6 @@ impl DunlinMachine {
         noticed
     }
 
-    /// Returns the actor for a store that needs a new one.
-    fn actor_for(&mut self, boot: &BootOptions) -> Actor {
-        let first = *self.first_actor.get_or_insert(boot.actor);
-        let random = if broken(Mutation::ReuseActor) { first } else { boot.actor };
-        Actor::from_random(boot.view.layouts.newest().epoch, random)
-    }
-
     fn open_options(&self, boot: &BootOptions, fresh_actor: Actor) -> OpenOptions {
         OpenOptions {
             fresh_actor,
@@ -184,7 +177,8 @@ fn last_record(disk: &Arc<SimDisk>) -> Sequence {
 
 impl Machine for DunlinMachine {
     fn boot(&mut self, boot: &BootOptions) -> Option<Box<dyn Process>> {
-        let actor = self.actor_for(boot);
+        self.first_actor.get_or_insert(boot.actor);
+        let actor = Actor::from_random(boot.view.layouts.newest().epoch, boot.actor);
         self.last_boot = Some(boot.clone());
         let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?.renew_actor(actor).ok()?;
         let options = NodeOptions {

@@ -55,11 +55,6 @@ pub(super) struct Serve {
 impl Serve {
     /// Runs the node with `clock` as its wall clock.
     pub(super) fn run(mut self, clock: WallClock) -> Result<()> {
-        if cfg!(feature = "mutants") {
-            return Err(usage(
-                "this binary was built with the `mutants` feature, which injects bugs; it cannot run a node",
-            ));
-        }
         self.overrides.0.extend(self.memory.then(|| ("storage-durability".into(), "memory".into())));
         let sources = match &self.config {
             Some(file) => Sources::of_process(file, self.overrides.0).map_err(usage)?,

@@ -1,11 +1,10 @@
-//! Basic types used by all other modules: ids, keys, time, limits, seeded randomness and mutation hooks.
+//! Basic types used by all other modules: ids, keys, time, limits and seeded randomness.
 //!
 //! This module depends on nothing else in Dunlin. Time and random seeds are supplied by the driver.
 
 mod id;
 mod key;
 pub mod limits;
-pub mod mutation;
 mod node_map;
 mod prefix;
 mod random;
@@ -14,7 +13,6 @@ pub(crate) mod varint;
 
 pub use id::{ClusterId, IdError, NodeId};
 pub use key::{Key, KeyError, Keyspace};
-pub use mutation::{Mutation, broken};
 pub use node_map::{NodeMap, Nodes};
 pub use prefix::{KeyPrefix, PrefixError, PrefixMap};
 pub use random::Random;

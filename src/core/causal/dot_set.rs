@@ -2,7 +2,6 @@
 
 use super::entries::{Entries, Entry};
 use super::{Actor, Dot, Intervals};
-use crate::base::{Mutation, broken};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
@@ -109,12 +108,7 @@ impl DotSet {
     }
 
     fn contains_explicitly(&self, dot: Dot) -> bool {
-        self.of(dot.actor).is_some_and(|counters| {
-            if broken(Mutation::IgnoreClockGaps) {
-                return dot.counter <= counters.highest();
-            }
-            counters.contains(dot.counter)
-        })
+        self.of(dot.actor).is_some_and(|counters| counters.contains(dot.counter))
     }
 
     fn is_below_watermark(&self, actor: Actor) -> bool {

@@ -3,7 +3,7 @@
 use super::cluster_time::ClusterTime;
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
 use super::runs::StoreCheck;
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::policy::{Namespaces, Policies, parse_namespaces};
 use crate::replication::Sloppiness;
 use crate::ring::Layout;
@@ -70,9 +70,6 @@ impl View {
 
     /// Returns the layout that reads use.
     pub fn layout(&self) -> &Arc<Layout> {
-        if broken(Mutation::ReadNewestLayout) {
-            return self.layouts.newest();
-        }
         self.layouts.read_layout()
     }
 

@@ -20,7 +20,7 @@ use super::sharding::{Route, Sharding};
 use super::strong::{self, Strong};
 use super::watch::ChangeLog;
 use crate::base::limits::MAX_EPOCH;
-use crate::base::{Mutation, NodeId, Now, Time, broken};
+use crate::base::{NodeId, Now, Time};
 use crate::causal::Actor;
 use crate::control::View;
 use crate::replication::{
@@ -345,12 +345,8 @@ impl Shard {
     fn on_append_failed(&mut self, id: u64) {
         let Self { cx, store, .. } = self;
         let Some(failed) = store.on_append_failed(cx, id) else { return };
-        if !broken(Mutation::FailOnlyOneAppend) {
-            if !broken(Mutation::FailedAppendKeepsSessions) {
-                self.sessions.abort_all(cx, store);
-            }
-            cx.push(Effect::Resume { shard: cx.me.shard });
-        }
+        self.sessions.abort_all(cx, store);
+        cx.push(Effect::Resume { shard: cx.me.shard });
         for (record, completion) in failed {
             self.handoff.on_append_failed(store, &record);
             match completion {

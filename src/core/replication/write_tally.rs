@@ -1,6 +1,6 @@
 //! Decides whether a write is durable on enough distinct nodes.
 
-use crate::base::{Mutation, NodeId, NodeMap, Nodes, broken};
+use crate::base::{NodeId, NodeMap, Nodes};
 use crate::causal::Actor;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,6 @@ pub struct WriteTally {
     rebuilt: BTreeSet<(NodeId, Actor)>,
     /// Pairs of one node's actors where the first is known not to be newer than the second.
     in_order: BTreeSet<(Actor, Actor)>,
-    hint_acknowledgements: usize,
 }
 
 /// The write quorum in one live layout version. Versions are counted independently, so a moving replica and its
@@ -62,7 +61,7 @@ impl WriteTally {
     /// Creates a tally that needs a quorum in each of `rows`, which must not be empty.
     pub fn new(rows: Vec<TallyRow>, sloppiness: Sloppiness) -> Self {
         let (copies, hint_targets, rebuilt, in_order) = Default::default();
-        Self { rows, sloppiness, copies, hint_targets, rebuilt, in_order, hint_acknowledgements: 0 }
+        Self { rows, sloppiness, copies, hint_targets, rebuilt, in_order }
     }
 
     /// Records that `fallback` was asked to hold a hint for `targets`.
@@ -80,9 +79,6 @@ impl WriteTally {
     /// Counts a durable acknowledgement. `rebuilt` lists nodes that lost a disk, each with its new actor. Their
     /// acknowledgements under other actors stop counting (acknowledgement-counting rule).
     pub fn acknowledge(&mut self, node: NodeId, actor: Actor, copy: CopyKind, rebuilt: &[(NodeId, Actor)]) {
-        if copy == CopyKind::Hint {
-            self.hint_acknowledgements += 1;
-        }
         let known = self.copies.get(&node).map(|(_, copy)| *copy);
         if known != Some(CopyKind::Primary) {
             self.copies.insert(node, (actor, copy));
@@ -141,9 +137,7 @@ impl WriteTally {
 
     /// Returns whether every version has reached its quorum.
     pub fn is_enough(&self) -> bool {
-        let mut counted =
-            self.rows.iter().filter(|row| !broken(Mutation::WriteNewestLayoutOnly) || self.is_newest(row));
-        counted.all(|row| self.acks_of(row) >= row.required)
+        self.rows.iter().all(|row| self.acks_of(row) >= row.required)
     }
 
     /// Returns whether `node` has acknowledged.
@@ -156,15 +150,7 @@ impl WriteTally {
         self.rows.iter().max_by_key(|row| (row.required.saturating_sub(self.acks_of(row)), Reverse(row.version)))
     }
 
-    fn is_newest(&self, row: &TallyRow) -> bool {
-        self.rows.iter().all(|other| other.version <= row.version)
-    }
-
     fn acks_of(&self, row: &TallyRow) -> usize {
-        if broken(Mutation::CountFallbackTwice) {
-            let primaries = self.copies.values().filter(|(_, copy)| *copy == CopyKind::Primary).count();
-            return primaries + self.hint_acknowledgements;
-        }
         self.counting(row).count()
     }
 

@@ -9,9 +9,8 @@
 //! the files it lists stay until compaction deletes them. If a file disappears before it is linked or opened, the
 //! backup starts over. The node may also rebuild a corrupt key file, so a restore verifies all key files.
 
-use crate::base::{Mutation, broken};
 use crate::store::cipher::intact_keys;
-use crate::store::disk::files::{put_marker, sync_directory};
+use crate::store::disk::files::put_marker;
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState};
 use crate::store::format::names::{
     check_usable, checkpoint_name, key_file_name, keys_name, manifest_name, poison_marker_name, quarantine_name,
@@ -121,7 +120,7 @@ pub fn back_up<S: Disk, T: Disk>(
             Err(Interrupted::Failed(error)) => return Err(error),
             Ok(done) => {
                 target.remove(&unfinished_backup_name())?;
-                sync_directory(target)?;
+                target.sync_dir()?;
                 return Ok(done);
             }
         }
@@ -266,9 +265,7 @@ fn open_active<S: Disk>(
     let scan = Scan::run(source, &to_copy.file, &header, to_copy.bytes.min(u64::from(u32::MAX)))?;
     // Unsynced records must not leave the node (durable-state rule): if the node lost them in a crash, it would
     // allocate their dots again.
-    if !broken(Mutation::BackupUnsynced) {
-        source.sync(&to_copy.file)?;
-    }
+    source.sync(&to_copy.file)?;
     let follows = |through: Sequence, frame_ref: &FrameRef| {
         if frame_ref.sequence.0 == through.0 + 1 { frame_ref.sequence } else { through }
     };

@@ -102,7 +102,7 @@ fn interrupted_restore_can_be_repeated() {
 /// Takes a backup between any two disk calls of the source, then cuts the source's power. The source must still have
 /// everything in the backup, or it would allocate the same dots again (durable-state rule).
 #[test]
-pub(crate) fn backup_holds_only_durable_records() {
+fn backup_holds_only_durable_records() {
     let mut backups = 0;
     for durability in [Durability::Fsync, Durability::Os] {
         for calls in 0.. {

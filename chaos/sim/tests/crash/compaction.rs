@@ -79,27 +79,27 @@ fn every_crash(durability: Durability, compaction_steps: usize, schedule: JobSch
 }
 
 #[test]
-pub(crate) fn every_crash_during_compaction_keeps_acknowledged_writes() {
+fn every_crash_during_compaction_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 3, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn every_crash_during_compaction_and_sealing_keeps_acknowledged_writes() {
+fn every_crash_during_compaction_and_sealing_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 4, JobSchedule::StepByStep);
 }
 
 #[test]
-pub(crate) fn every_crash_during_slow_compaction_keeps_acknowledged_writes() {
+fn every_crash_during_slow_compaction_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 1, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn every_crash_during_compaction_without_fsync_leaves_a_prefix() {
+fn every_crash_during_compaction_without_fsync_leaves_a_prefix() {
     every_crash(Durability::Os, 3, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn crash_during_recovery_of_a_compacted_log_keeps_acknowledged_writes() {
+fn crash_during_recovery_of_a_compacted_log_keeps_acknowledged_writes() {
     let records: Vec<Record> = overwrites().into_iter().flatten().collect();
     for calls in (0..).step_by(3) {
         let (run, _) = run(calls, options(ACTOR), 3, JobSchedule::Immediate);
@@ -153,7 +153,7 @@ fn compare(disk: &SimDisk, records: &[Record]) -> Arc<SimDisk> {
 }
 
 #[test]
-pub(crate) fn tombstone_is_kept_while_an_older_record_exists() {
+fn tombstone_is_kept_while_an_older_record_exists() {
     // The put shares its segment with live records, and the tombstone shares its segment with garbage.
     let mut batches = vec![vec![put(0, "deleted", dot(ACTOR, 1), 100)]];
     batches.extend((2..6).map(|n| vec![put(0, &format!("stays {n}"), dot(ACTOR, n), 800)]));
@@ -168,7 +168,7 @@ pub(crate) fn tombstone_is_kept_while_an_older_record_exists() {
 }
 
 #[test]
-pub(crate) fn tombstones_and_deleted_values_are_eventually_removed() {
+fn tombstones_and_deleted_values_are_eventually_removed() {
     let mut batches: Vec<Vec<Record>> =
         (1..60).map(|n| vec![put(0, &format!("key {n}"), dot(ACTOR, n), 500)]).collect();
     batches.extend((1..60).map(|n| vec![delete(0, &format!("key {n}"), dot(ACTOR, 100 + n))]));
@@ -190,7 +190,7 @@ pub(crate) fn tombstones_and_deleted_values_are_eventually_removed() {
 }
 
 #[test]
-pub(crate) fn log_stays_readable_over_repeated_compactions() {
+fn log_stays_readable_over_repeated_compactions() {
     let (disk, mut harness, mut records) = written(&overwrites());
     for round in 0..6u64 {
         harness.compact().unwrap();
@@ -217,7 +217,7 @@ pub(crate) fn log_stays_readable_over_repeated_compactions() {
 }
 
 #[test]
-pub(crate) fn full_disk_postpones_compaction() {
+fn full_disk_postpones_compaction() {
     let mut refused = 0;
     for spare in (0..9000).step_by(150) {
         let (disk, mut harness, mut records) = written(&overwrites());
@@ -259,14 +259,14 @@ fn every_failure(fail: fn(&SimDisk, u64)) -> u64 {
 }
 
 #[test]
-pub(crate) fn io_error_during_compaction_poisons_the_log() {
+fn io_error_during_compaction_poisons_the_log() {
     let (syncs, writes) = (every_failure(SimDisk::fail_sync), every_failure(SimDisk::fail_write));
     // The output is written and synced in pieces, followed by its header, its key file and two manifests.
     assert!(syncs >= 5 && writes >= 9, "{syncs} syncs, {writes} writes");
 }
 
 #[test]
-pub(crate) fn compaction_skips_a_corrupt_segment() {
+fn compaction_skips_a_corrupt_segment() {
     let (disk, mut harness, records) = written(&overwrites());
     let (_, location) = harness.tables[&PartitionId(0)].index.from(0).min_by_key(|(_, location)| *location).unwrap();
     let name = format!("segment-{:08x}.log", location.segment);
@@ -285,7 +285,7 @@ pub(crate) fn compaction_skips_a_corrupt_segment() {
 }
 
 #[test]
-pub(crate) fn compacted_log_recovers_without_its_manifest_or_checkpoint() {
+fn compacted_log_recovers_without_its_manifest_or_checkpoint() {
     let (disk, mut harness, records) = written(&overwrites());
     harness.compact().unwrap();
     harness.append(&[put(0, "more", dot(ACTOR, 1000), 10)]).unwrap();
@@ -326,7 +326,7 @@ pub(crate) fn compacted_log_recovers_without_its_manifest_or_checkpoint() {
 }
 
 #[test]
-pub(crate) fn copies_keep_their_sequence_numbers() {
+fn copies_keep_their_sequence_numbers() {
     // Overwrite each key after it was copied but before the index points to the copy.
     let (disk, mut harness, mut records) = written(&overwrites());
     while !matches!(harness.stage, Stage::Installed(_)) {

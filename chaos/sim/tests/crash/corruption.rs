@@ -130,17 +130,17 @@ fn every_flip(clean: bool) {
 }
 
 #[test]
-pub(crate) fn every_flipped_byte_of_a_closed_store_is_detected_or_harmless() {
+fn every_flipped_byte_of_a_closed_store_is_detected_or_harmless() {
     every_flip(true);
 }
 
 #[test]
-pub(crate) fn every_flipped_byte_of_a_crashed_store_is_detected_or_harmless() {
+fn every_flipped_byte_of_a_crashed_store_is_detected_or_harmless() {
     every_flip(false);
 }
 
 #[test]
-pub(crate) fn every_flipped_byte_of_a_record_fails_the_read() {
+fn every_flipped_byte_of_a_record_fails_the_read() {
     let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let batch = &workload()[8];
@@ -156,7 +156,7 @@ pub(crate) fn every_flipped_byte_of_a_record_fails_the_read() {
 }
 
 #[test]
-pub(crate) fn every_lost_file_is_detected() {
+fn every_lost_file_is_detected() {
     let (disk, records, _) = written(false);
     // Older checkpoints are removed, but a crash may bring them back. Recovery ignores them.
     let checkpoint = disk.file_names().into_iter().filter(|name| name.starts_with("checkpoint-")).max();
@@ -185,7 +185,7 @@ pub(crate) fn every_lost_file_is_detected() {
 }
 
 #[test]
-pub(crate) fn every_unreadable_sector_is_detected_or_harmless() {
+fn every_unreadable_sector_is_detected_or_harmless() {
     let (disk, records, _) = written(true);
     for name in disk.file_names().into_iter().filter(|name| name != "manifest") {
         for at in (0..disk.contents(&name).unwrap().len()).step_by(512) {
@@ -197,7 +197,7 @@ pub(crate) fn every_unreadable_sector_is_detected_or_harmless() {
 }
 
 #[test]
-pub(crate) fn torn_tail_is_distinguished_from_earlier_corruption() {
+fn torn_tail_is_distinguished_from_earlier_corruption() {
     let (disk, records, locations) = written(false);
     let flip = |at: usize| {
         let disk = Arc::new(disk.snapshot());
@@ -213,7 +213,7 @@ pub(crate) fn torn_tail_is_distinguished_from_earlier_corruption() {
 }
 
 #[test]
-pub(crate) fn recovery_rejects_a_misdirected_write() {
+fn recovery_rejects_a_misdirected_write() {
     let (disk, records, locations) = written(true);
     for (from, to) in locations.iter().flat_map(|from| locations.iter().map(move |to| (*from, *to))) {
         if from == to || from.length > to.length {
@@ -230,7 +230,7 @@ pub(crate) fn recovery_rejects_a_misdirected_write() {
 }
 
 #[test]
-pub(crate) fn reader_rejects_a_misdirected_write() {
+fn reader_rejects_a_misdirected_write() {
     let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let batch = [put(0, "one", dot(ACTOR, 1), 60), put(0, "two", dot(ACTOR, 2), 60)];
@@ -246,7 +246,7 @@ pub(crate) fn reader_rejects_a_misdirected_write() {
 
 /// After a failed sync, the kernel drops the dirty pages and reports the next sync as successful.
 #[test]
-pub(crate) fn nothing_is_acknowledged_after_a_failed_sync() {
+fn nothing_is_acknowledged_after_a_failed_sync() {
     for nth in 0..40 {
         let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
@@ -269,7 +269,7 @@ pub(crate) fn nothing_is_acknowledged_after_a_failed_sync() {
 }
 
 #[test]
-pub(crate) fn failed_sync_or_write_makes_recovery_reset_the_clocks() {
+fn failed_sync_or_write_makes_recovery_reset_the_clocks() {
     for (nth, fail) in (0..40).flat_map(|nth| [(nth, true), (nth, false)]) {
         let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
@@ -299,7 +299,7 @@ pub(crate) fn failed_sync_or_write_makes_recovery_reset_the_clocks() {
 /// Some failed directory operations only postpone work. Those that poison the log must also make the next recovery
 /// reset the clocks.
 #[test]
-pub(crate) fn failed_directory_operation_keeps_acknowledged_writes() {
+fn failed_directory_operation_keeps_acknowledged_writes() {
     let mut poisoned = 0;
     for (nth, fate) in (0..40).flat_map(|nth| [(nth, CrashOutcome::Kept), (nth, CrashOutcome::Dropped)]) {
         let disk = Arc::new(SimDisk::default());
@@ -350,7 +350,7 @@ fn corrupt() -> (Arc<SimDisk>, Vec<Record>, [RecordLocation; 2]) {
 }
 
 #[test]
-pub(crate) fn interrupted_corruption_repair_is_repeated() {
+fn interrupted_corruption_repair_is_repeated() {
     let (disk, records, flipped) = corrupt();
     for inside in 0.. {
         for style in
@@ -385,7 +385,7 @@ pub(crate) fn interrupted_corruption_repair_is_repeated() {
 }
 
 #[test]
-pub(crate) fn lost_sealed_record_is_removed_from_its_key_file() {
+fn lost_sealed_record_is_removed_from_its_key_file() {
     let (disk, records, flipped) = corrupt();
     let store = check_corrupt(&disk, &records, "both");
     let lost = |found: &&dunlin_core::store::Finding| found.kind == FindingKind::LostRecords;
@@ -399,7 +399,7 @@ pub(crate) fn lost_sealed_record_is_removed_from_its_key_file() {
 }
 
 #[test]
-pub(crate) fn corrupt_key_file_and_segment_reset_the_clocks() {
+fn corrupt_key_file_and_segment_reset_the_clocks() {
     let (disk, records, locations) = written(true);
     let location = locations[3];
     flip(&disk, location);
@@ -409,7 +409,7 @@ pub(crate) fn corrupt_key_file_and_segment_reset_the_clocks() {
 }
 
 #[test]
-pub(crate) fn store_is_locked_and_writable_after_corruption() {
+fn store_is_locked_and_writable_after_corruption() {
     let (disk, records, _) = corrupt();
     let mut store = open(disk.clone(), options(70)).unwrap();
     assert_eq!(open(disk.clone(), options(71)).err(), Some(OpenError::Locked));

@@ -6,7 +6,6 @@ mod backup;
 mod compaction;
 mod corruption;
 mod flips;
-mod mutants;
 mod power;
 mod restarts;
 mod states;

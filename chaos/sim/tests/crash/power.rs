@@ -133,27 +133,27 @@ pub(crate) fn every_crash(durability: Durability, schedule: JobSchedule) {
 }
 
 #[test]
-pub(crate) fn every_crash_keeps_acknowledged_writes() {
+fn every_crash_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, JobSchedule::Immediate);
 }
 
 #[test]
-pub(crate) fn every_crash_with_interleaved_jobs_keeps_acknowledged_writes() {
+fn every_crash_with_interleaved_jobs_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, JobSchedule::StepByStep);
 }
 
 #[test]
-pub(crate) fn every_crash_without_background_jobs_keeps_acknowledged_writes() {
+fn every_crash_without_background_jobs_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, JobSchedule::Never);
 }
 
 #[test]
-pub(crate) fn every_crash_without_fsync_leaves_a_prefix() {
+fn every_crash_without_fsync_leaves_a_prefix() {
     every_crash(Durability::Os, JobSchedule::StepByStep);
 }
 
 #[test]
-pub(crate) fn crash_during_recovery_keeps_acknowledged_writes() {
+fn crash_during_recovery_keeps_acknowledged_writes() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     for calls in 0.. {
         let run = run(calls, options(ACTOR), JobSchedule::Immediate);
@@ -181,7 +181,7 @@ pub(crate) fn crash_during_recovery_keeps_acknowledged_writes() {
 }
 
 #[test]
-pub(crate) fn records_recovered_from_the_page_cache_are_made_durable() {
+fn records_recovered_from_the_page_cache_are_made_durable() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     for calls in 0.. {
         let run = run(calls, options(ACTOR), JobSchedule::Immediate);
@@ -199,7 +199,7 @@ pub(crate) fn records_recovered_from_the_page_cache_are_made_durable() {
 }
 
 #[test]
-pub(crate) fn reboot_without_fsync_replaces_the_actor() {
+fn reboot_without_fsync_replaces_the_actor() {
     let disk = Arc::new(SimDisk::default());
     let lazy = OpenOptions { durability: Durability::Os, ..options(ACTOR) };
     let mut store = open(disk.clone(), lazy.clone()).unwrap();
@@ -214,7 +214,7 @@ pub(crate) fn reboot_without_fsync_replaces_the_actor() {
 }
 
 #[test]
-pub(crate) fn full_disk_rejects_whole_batches_until_space_is_freed() {
+fn full_disk_rejects_whole_batches_until_space_is_freed() {
     let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let (mut taken, mut refused): (Vec<Record>, u32) = (Vec::new(), 0);
@@ -251,7 +251,7 @@ pub(crate) fn full_disk_rejects_whole_batches_until_space_is_freed() {
 }
 
 #[test]
-pub(crate) fn failed_rollover_does_not_truncate_the_active_segment() {
+fn failed_rollover_does_not_truncate_the_active_segment() {
     for spare in [0, 4112] {
         let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
@@ -272,7 +272,7 @@ pub(crate) fn failed_rollover_does_not_truncate_the_active_segment() {
 }
 
 #[test]
-pub(crate) fn clean_restart_does_not_need_sealed_objects() {
+fn clean_restart_does_not_need_sealed_objects() {
     let disk = Arc::new(SimDisk::default());
     let mut store = open(disk.clone(), options(ACTOR)).unwrap();
     let records: Vec<Record> = (1..40)
@@ -297,7 +297,7 @@ pub(crate) fn clean_restart_does_not_need_sealed_objects() {
 }
 
 #[test]
-pub(crate) fn full_disk_postpones_sealing() {
+fn full_disk_postpones_sealing() {
     let mut postponed = 0;
     for spare in (0..4000).step_by(40) {
         let disk = Arc::new(SimDisk::default());

@@ -6,7 +6,7 @@ use dunlin_sim::crash::enumerate;
 const STATES: u64 = 6000;
 
 #[test]
-pub(crate) fn no_crash_state_loses_or_resurrects_data() {
+fn no_crash_state_loses_or_resurrects_data() {
     let (states, broken) = enumerate(1, STATES);
     if let Some(broken) = broken {
         panic!("{broken:?}\n{states}");

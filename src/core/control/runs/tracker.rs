@@ -1,7 +1,7 @@
 //! Exchanges runs with the peers, and decides whether this node's disk may be trusted.
 
 use super::history::RunHistory;
-use crate::base::{Mutation, NodeId, Time, broken};
+use crate::base::{NodeId, Time};
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
 use crate::store::Durability;
@@ -355,7 +355,7 @@ impl RunTracker {
             self.record_peer(now, from, report.sender);
         }
         let lost = report.recorded.filter(|recorded| !self.history.contains(recorded));
-        if (lost.is_some() || self.history.is_suspect()) && !broken(Mutation::IgnoreRollback) {
+        if lost.is_some() || self.history.is_suspect() {
             if self.rollback.is_none() {
                 self.rollbacks += 1;
                 effects.push(RunEffect::RolledBack(from));

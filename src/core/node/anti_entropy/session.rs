@@ -5,7 +5,7 @@
 
 use super::bootstrap::SourceState;
 use super::transfer::TransferError;
-use crate::base::{Key, Mutation, NodeId, Time, broken};
+use crate::base::{Key, NodeId, Time};
 use crate::causal::{Actor, DotSet, Filled, Versions};
 use crate::node::context::{AntiEntropyTimer, Context, MAX_PAGE_COST, NodeEvent, PullId, SessionId, transfer_cost};
 use crate::node::local::{Base, Completion, HashRange, LocalStore, Merge, MergeOrigin, ReadTag, UpdateError};
@@ -94,7 +94,6 @@ impl Session {
     /// Starts a session that pulls `missing`, or the whole partition if `kind` requires a full sync.
     pub(super) fn start(
         cx: &mut Context,
-        store: &mut LocalStore,
         (peer, source): (NodeId, (Actor, u64)),
         report: ClockReport,
         kind: SyncKind,
@@ -106,9 +105,6 @@ impl Session {
             matches!(kind, SyncKind::Bootstrap | SyncKind::Diverged) || missing.len() > cx.config.recent_dots as u64;
         cx.emit(NodeEvent::AntiEntropyStarted);
         cx.emit(if is_full_sync { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
-        if broken(Mutation::JoinBeforeTransfer) {
-            store.append(cx, partition, Body::Join { dots: missing.clone() }, Completion::None);
-        }
         cx.timers.set(cx.now.time + cx.config.session_timeout, AntiEntropyTimer::Session(id));
         let cursor = if is_full_sync { Cursor::FullSync(0) } else { Cursor::Dots(missing) };
         Self {
@@ -214,9 +210,6 @@ impl Session {
             return Err(TransferError::Unreadable);
         }
         self.progress_at = now;
-        if broken(Mutation::JoinNewerClock) {
-            response.objects.iter().for_each(|object| self.report.clock.union(&object.state.context));
-        }
         Ok(())
     }
 
@@ -251,7 +244,7 @@ impl Session {
                     objects.retain(|object| {
                         !object.state.versions.is_empty() || !object.state.context.is_subset(&self.report.clock)
                     });
-                } else if !broken(Mutation::IgnoreAbsentKeys) {
+                } else {
                     range = Some(HashRange { from, next });
                 }
             }

@@ -136,7 +136,7 @@ impl SyncSessions {
             None
         };
         let Some(kind) = kind else { return };
-        let session = Session::start(cx, store, source, report, kind, missing);
+        let session = Session::start(cx, source, report, kind, missing);
         let slots = if is_repair { &mut self.repair_slots } else { &mut self.bootstrap_slots };
         slots.insert(partition);
         // The short sessions with further sources say nothing about the size of the partitions.

@@ -14,7 +14,7 @@ mod write;
 pub(crate) use listing::{ListingContext, Listings};
 
 use crate::base::limits::MAX_OPEN_COMMANDS;
-use crate::base::{Key, Mutation, NodeId, broken};
+use crate::base::{Key, NodeId};
 use crate::causal::Actor;
 use crate::control::ActorGcMode;
 use crate::node::context::{Context, CoordinatorTimer, DiskSpace, ForwardId, NodeEvent, Origin, Work};
@@ -97,9 +97,7 @@ impl Coordinator {
         let has_space = store.space() == DiskSpace::Available
             || !matches!(command.operation, Operation::Write { content: Some(_), .. });
         let is_able = eligible && has_space && store.may_allocate(cx, partition);
-        let needs_first_primary = command.operation.is_conditional()
-            && matches!(origin, Origin::Client { .. })
-            && !broken(Mutation::ConditionOnAnyPrimary);
+        let needs_first_primary = command.operation.is_conditional() && matches!(origin, Origin::Client { .. });
         if is_able && !needs_first_primary {
             return self.coordinate(cx, store, origin, command, quorums);
         }

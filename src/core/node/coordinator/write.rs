@@ -12,7 +12,7 @@ use super::context_read::{ContextProgress, ContextRead};
 use super::copies::{Copies, NewVersion};
 use super::hybrid_clock::HybridClock;
 use crate::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLINGS};
-use crate::base::{HybridTime, Key, Mutation, NodeId, Time, WallTime, broken};
+use crate::base::{HybridTime, Key, NodeId, Time, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};
 use crate::node::context::{Context, CoordinatorTimer, DiskSpace, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError};
@@ -242,7 +242,7 @@ impl Write {
             cx.emit(NodeEvent::SiblingsCreated);
         }
         // The client's new context covers what this write superseded, but no surviving sibling (write-context rule).
-        let mut context = if broken(Mutation::ContextCoversSiblings) { state.context.clone() } else { seen };
+        let mut context = seen;
         context.insert(dot);
         let result = WriteResult { created, context, live, acks: 0, replicas: 0, hinted: 0, written_at, expires_at };
         let version = NewVersion { key: self.key.clone(), dot, state: alone.unwrap_or_else(|| state.clone()) };
@@ -380,7 +380,6 @@ impl Write {
         let responses = match &self.phase {
             Phase::ReadingContexts(read) => read.responses(),
             Phase::Loading(contexts) => contexts.responses(),
-            _ if broken(Mutation::TimeoutAsNotWritten) => 0,
             _ => return Failure::OutcomeUnknown { required, acks, coordinator: None },
         };
         Failure::TooFewReplicas {

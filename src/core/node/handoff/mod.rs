@@ -3,7 +3,7 @@
 //! A hint counts as a copy of its write, so it is kept until its target has acknowledged it as durable (hint-retention
 //! rule). Coordinators create hints in `coordinator/copies.rs`, and `local/hint_table.rs` indexes them.
 
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::node::context::{Context, NodeEvent, Reservation, Timer, TransferWindows, transfer_cost};
 use crate::node::local::{
     Change, Commit, Completion, Hint, HintDelivery, LoadedHint, LocalStore, Merge, MergeOrigin, Merged, UpdateError,
@@ -132,10 +132,6 @@ impl Handoff {
         // The layout may have changed since the hint was queued.
         let Some(hint) = store.hints().get(sequence).filter(|hint| hint.is_for(target)) else { return 0 };
         let cost = transfer_cost(1, u64::from(hint.location().length));
-        if broken(Mutation::DropHintUndelivered) {
-            mark_delivered(cx, store, sequence, target);
-            return cost;
-        }
         let delivery = HintDelivery { id: HandoffId(cx.next_id()), sequence, target };
         self.in_flight.insert(delivery.id, (delivery, self.windows.reserve(target, cost, cx.now.time)));
         store.load_hint(cx, delivery);

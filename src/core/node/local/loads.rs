@@ -11,7 +11,7 @@ use super::operations::{
 };
 use super::replica::{Candidates, Replica};
 use super::replicas::Replicas;
-use crate::base::{Key, Mutation, broken};
+use crate::base::Key;
 use crate::causal::{Filled, Object, Outline, entry_hash, live_hash};
 use crate::node::context::{Context, Effect, NodeEvent, Reuse};
 use crate::replication::Want;
@@ -227,7 +227,7 @@ impl Loads {
             Purpose::Update(key) => return self.finish_updates(cx, replicas, partition, key, location.zip(record)),
             Purpose::Read(key, tag) => {
                 let replica = replicas.get_or_create(partition);
-                if replica.has_moved(&key, &candidates) && !broken(Mutation::ClockNewerThanObject) {
+                if replica.has_moved(&key, &candidates) {
                     (tag, self.read_key(cx, replicas, partition, &key, tag)?)
                 } else {
                     (tag, durable_state(replica, key, record.map(object_of).unwrap_or_default(), tag))
@@ -333,9 +333,6 @@ impl Loads {
             _ => {}
         }
         cx.emit(NodeEvent::ReadFailed);
-        if broken(Mutation::NotFoundOnReadError) {
-            return self.finish(cx, replicas, load, None);
-        }
         let (tag, found) = match load.purpose {
             Purpose::Update(key) => return Some(self.release_updates(partition, key, Err(UpdateError::Unreadable))),
             Purpose::Read(_, tag) | Purpose::Slot { tag, .. } => (tag, Found::Failed),

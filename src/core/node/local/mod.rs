@@ -30,7 +30,7 @@ pub(crate) use replica::Replica;
 pub(crate) use restore_fence::RestoredClock;
 
 use crate::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
-use crate::base::{Key, Mutation, NodeId, broken};
+use crate::base::{Key, NodeId};
 use crate::causal::{Actor, Dot, DotSet, bytes_of_all};
 use crate::control::{LayoutFreshness, StoreCheck};
 use crate::large::Entry;
@@ -462,16 +462,12 @@ impl LocalStore {
     pub(crate) fn on_append_failed(&mut self, cx: &mut Context, id: u64) -> Option<Vec<(Record, Completion)>> {
         let at = self.appends.iter().position(|append| append.id == id)?;
         cx.emit(NodeEvent::AppendFailed);
-        let failed = |append: Append| (append.record, append.completion);
-        if broken(Mutation::FailOnlyOneAppend) {
-            return Some(self.appends.drain(at..=at).map(failed).collect());
-        }
         for replica in self.replicas.values_mut().filter(|replica| !replica.is_settled()) {
             replica.roll_back(cx.me.actor);
         }
         self.hints.roll_back();
         // The driver completes appends in order, so none before `at` is still in flight.
-        Some(self.appends.drain(..).skip(at).map(failed).collect())
+        Some(self.appends.drain(..).skip(at).map(|append| (append.record, append.completion)).collect())
     }
 
     /// Returns the id of the oldest append in flight.

@@ -4,7 +4,7 @@ use super::operations::Base;
 use super::pending_keys::PendingKeys;
 use super::readable::ReadableFlag;
 use super::version_cache::{CachedVersion, VersionCache, VersionMeta};
-use crate::base::{Key, Mutation, broken};
+use crate::base::Key;
 use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outline, Version, Versions, entry_hash};
 use crate::node::context::Context;
 use crate::register::RegisterVote;
@@ -69,7 +69,7 @@ impl Replica {
 
     /// Returns the clock that anti-entropy reports to peers.
     pub(crate) fn reported_clock(&self) -> &DotSet {
-        if broken(Mutation::ReportPendingClock) { &self.pending_clock } else { &self.table.clock }
+        &self.table.clock
     }
 
     pub(crate) fn pending_clock(&self) -> &DotSet {
@@ -113,7 +113,7 @@ impl Replica {
 
     /// Returns whether the replica counts toward read quorums and may coordinate (complete-replica rule).
     pub(crate) fn is_readable(&self) -> bool {
-        self.is_healthy() || broken(Mutation::ReadNewestLayout)
+        self.is_healthy()
     }
 
     /// Returns whether no append is in flight, so that the pending state equals the durable state.
@@ -207,8 +207,7 @@ impl Replica {
 
     /// Fills an object with the durable clock. The object must be the key's current durable record.
     pub(crate) fn fill_durable(&self, object: Object) -> Filled {
-        let pending = broken(Mutation::ReadPendingClock) || broken(Mutation::ClockNewerThanObject);
-        object.fill(if pending { &self.pending_clock } else { &self.table.clock })
+        object.fill(&self.table.clock)
     }
 
     /// Returns the durable state, without its value, of a key whose version is cached.
@@ -220,7 +219,6 @@ impl Replica {
 
     /// Builds the record for a key's new state, stripped against the pending clock and `dots`.
     pub(crate) fn object_body(&self, key: Key, state: Filled, dots: DotSet, allocated: Option<u64>) -> Body {
-        let dots = if broken(Mutation::DeleteWithoutDot) && state.versions.is_empty() { DotSet::EMPTY } else { dots };
         let object = if state.context.is_subset_of_union(&self.pending_clock, &dots) {
             // The common case, which avoids copying the clock.
             Object { versions: state.versions, residual: DotSet::EMPTY }
@@ -336,8 +334,7 @@ impl Replica {
         self.pending_clock = self.table.clock.clone();
         self.pending_vote = self.table.vote.clone();
         let mut lost = Intervals::default();
-        let sent = if broken(Mutation::AbortSentDots) { 0 } else { self.sent };
-        lost.insert_range(self.table.allocated.max(sent) + 1, self.allocated);
+        lost.insert_range(self.table.allocated.max(self.sent) + 1, self.allocated);
         self.aborted = DotSet::default();
         self.aborted.insert_all(actor, &lost);
     }

@@ -13,7 +13,7 @@ mod resync;
 
 pub(crate) use resync::Resync;
 
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::node::context::{AntiEntropyTimer, Context, Effect, Timer};
 use crate::node::local::{Completion, LocalStore, Replica};
@@ -240,9 +240,6 @@ impl Rebalance {
 
 fn ownership(cx: &Context, partition: PartitionId) -> Ownership {
     let (layouts, me) = (&cx.view.layouts, cx.me.node);
-    if broken(Mutation::DropPartitionEarly) && !layouts.newest().is_primary(partition, me) {
-        return Ownership::Lost;
-    }
     match layouts.owned_since(partition, me) {
         None => Ownership::Lost,
         Some(since) if since > layouts.acknowledged || layouts.regained(partition, me) => Ownership::Gained,

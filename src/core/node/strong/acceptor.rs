@@ -1,6 +1,6 @@
 //! The CASPaxos acceptor. It decides on its pending vote, and responds from its durable vote (acceptor rule).
 
-use crate::base::{Key, Mutation, broken};
+use crate::base::Key;
 use crate::causal::{Actor, DotSet, Filled};
 use crate::control::StoreCheck;
 use crate::node::context::Context;
@@ -48,8 +48,8 @@ pub(super) fn accept(
     let stamp = register.head.stamp;
     vote(cx, store, (caller, VotePhase::Accept), partition, |vote| {
         let is_latest = vote.accepted.as_ref().is_none_or(|accepted| stamp >= accepted.head.stamp);
-        let is_promised = stamp.ballot >= vote.promised || broken(Mutation::IgnorePromise);
-        let promised = stamp.ballot.max(vote.promised);
+        let is_promised = stamp.ballot >= vote.promised;
+        let promised = stamp.ballot;
         (is_promised && is_latest).then(|| RegisterVote { voter: vote.voter, promised, accepted: Some(register) })
     });
 }

@@ -1,6 +1,6 @@
 //! Applies steps to a register. This is the state machine that CASPaxos replicates.
 
-use crate::base::{HybridTime, Key, Mutation, WallTime, broken};
+use crate::base::{HybridTime, Key, WallTime};
 use crate::causal::{Content, DotSet, Filled, Version};
 use crate::register::{Attempt, Branch, KeyChange, KeyLock, KeyUpdate, Register, TransactionRecord, revision_dot};
 use crate::replication::{Condition, NewContent, Outcome, ReadResult, RecordStep, Step, StepResult, WriteResult};
@@ -105,7 +105,7 @@ impl Edit {
         if let Some(conflict) = self.prefix_conflict(None, |prefix| key.as_bytes().starts_with(prefix)) {
             return conflict;
         }
-        if let Some(lock) = self.register.locks.get(&key).filter(|_| !broken(Mutation::WriteThroughLock)) {
+        if let Some(lock) = self.register.locks.get(&key) {
             return StepResult::KeyLocked(lock.attempt);
         }
         let before = self.value_of(&key);
@@ -128,9 +128,7 @@ impl Edit {
         let revision = updates.iter().any(|update| update.written().is_some()).then(|| self.next_revision());
         let [then, otherwise] = updates.map(|update| update.map(|content| stamp(content, self.wall)));
         let lock = KeyLock { attempt, revision, then, otherwise };
-        if revision.is_some() || !broken(Mutation::SkipReadLocks) {
-            self.register.locks.insert(key, lock.clone());
-        }
+        self.register.locks.insert(key, lock.clone());
         StepResult::Key { version, lock: Some(lock) }
     }
 

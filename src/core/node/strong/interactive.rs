@@ -11,7 +11,7 @@ use super::request::{Request, as_unwritten};
 use crate::base::limits::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, TRANSACTION_LEASE,
 };
-use crate::base::{Key, KeyPrefix, Mutation, WallTime, broken};
+use crate::base::{Key, KeyPrefix, WallTime};
 use crate::causal::{Actor, Dot, DotSet, Version};
 use crate::register::{Attempt, KeyChange};
 use crate::replication::{
@@ -282,12 +282,15 @@ impl Interactive {
             self.abort_record(request).await;
             return Err(TransactionError::Forbidden.into());
         }
-        let validated = self.reads.iter().filter(|_| !broken(Mutation::SkipReadValidation));
         let operation = |write: Option<&(NewContent, Version)>| {
             write.map_or(KeyOperation::Delete, |(content, _)| KeyOperation::Put(content.clone()))
         };
         let transaction = Transaction {
-            comparisons: validated.map(|(key, read)| (key.clone(), Comparison::Revision(read.revision))).collect(),
+            comparisons: self
+                .reads
+                .iter()
+                .map(|(key, read)| (key.clone(), Comparison::Revision(read.revision)))
+                .collect(),
             then: self.buffered().into_iter().map(|(key, write)| (key.clone(), operation(write))).collect(),
             otherwise: Vec::new(),
         };

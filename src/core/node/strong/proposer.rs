@@ -6,7 +6,7 @@ use super::edit::Edit;
 use super::executor::Io;
 use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters};
 use super::{read, replicate};
-use crate::base::{Mutation, Time, broken};
+use crate::base::Time;
 use crate::causal::DotSet;
 use crate::node::context::{Context, DiskSpace, NodeEvent};
 use crate::node::local::{LocalStore, StrongCaller};
@@ -429,9 +429,6 @@ impl Proposer {
         let request = StrongRequest::Accept(self.partition, Arc::clone(&next));
         let mut call = self.io.call(&owners, request, self.phase_deadline());
         self.responders.clear();
-        if broken(Mutation::StoreBeforeChosen) {
-            self.store_pending(&next);
-        }
         while !next.head.has_quorum(self.responders.iter().map(|(node, voter)| (*node, *voter))) {
             match call.next().await {
                 Some((node, StrongResponse::Accepted(voter))) => _ = self.responders.insert(node, voter),
@@ -469,7 +466,7 @@ impl Proposer {
         let line = || chosen.ancestry.iter().chain([&chosen.head.stamp]);
         for (stamp, proposal, result) in std::mem::take(&mut self.in_doubt) {
             let is_ancestor = line().any(|last| last.ballot == stamp.ballot && last.round >= stamp.round);
-            if is_ancestor && (stamp == chosen.head.stamp || !broken(Mutation::RepeatDoubtfulSteps)) {
+            if is_ancestor {
                 self.reply(&proposal, Ok(result));
             } else if line().any(|last| last.ballot <= stamp.ballot) {
                 self.queue.push_back(proposal);

@@ -1,7 +1,7 @@
 //! Reads registers and stored states from the owners, without a Paxos round.
 
 use super::executor::Io;
-use crate::base::{Key, Mutation, NodeId, NodeMap, Time, broken};
+use crate::base::{Key, NodeId, NodeMap, Time};
 use crate::causal::{DotSet, Filled, Version};
 use crate::register::{KeyLock, Register, RegisterHead, revisions_up_to};
 use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
@@ -53,8 +53,7 @@ fn proven_state(reports: &NodeMap<VoteReport<KeyReport>>) -> Option<KeyState> {
 /// register includes every step that was chosen before the reports were requested.
 fn highest_of_quorum<T>(reports: &NodeMap<VoteReport<T>>) -> Option<&VoteReport<T>> {
     let highest = reports.values().max_by_key(|report| report.head.stamp)?;
-    let is_trusted = broken(Mutation::ReadWithoutQuorum) && !highest.head.voters.is_empty();
-    (is_quorum(&highest.head, reports.iter()) || is_trusted).then_some(highest)
+    is_quorum(&highest.head, reports.iter()).then_some(highest)
 }
 
 fn is_quorum<'a, T: 'a>(head: &RegisterHead, reports: impl Iterator<Item = (&'a NodeId, &'a VoteReport<T>)>) -> bool {
@@ -71,7 +70,7 @@ fn stored_version<'a>(
 ) -> Option<Option<Version>> {
     let mut merged = states.fold(Filled::default(), Filled::merge);
     let is_covered = revisions_up_to(revision).is_subset_of_union(&merged.context, irrelevant);
-    (is_covered || broken(Mutation::IgnoreCoverage)).then(|| merged.versions.pop())
+    is_covered.then(|| merged.versions.pop())
 }
 
 /// Returns the value that a key has in a proposer's `register`. Tries the local replica first.

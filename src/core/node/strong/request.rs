@@ -3,7 +3,7 @@
 use super::edit::{has_expired, read_result};
 use super::executor::Io;
 use super::read::{self, KeyState};
-use crate::base::{Key, KeyPrefix, Mutation, Time, broken};
+use crate::base::{Key, KeyPrefix, Time};
 use crate::causal::Version;
 use crate::register::{Attempt, Branch, TransactionRecord};
 use crate::replication::{
@@ -198,7 +198,7 @@ impl Request {
     pub(super) async fn get(&self, key: &Key) -> Result<Option<Version>, Failure> {
         loop {
             let KeyState { version, lock } = self.read_state(key).await?;
-            let Some(lock) = lock.filter(|_| !broken(Mutation::ReadIgnoresLock)) else { return Ok(version) };
+            let Some(lock) = lock else { return Ok(version) };
             match self.record(lock.attempt, RecordStep::Get).await? {
                 Some(TransactionRecord::Open { .. }) => return Ok(version),
                 Some(TransactionRecord::Decided { branch, .. }) => {

@@ -1,7 +1,7 @@
 //! The `keys` file, which holds the directory's data keys wrapped by a master key. The contents are stored twice,
 //! because no encrypted data can be read without them.
 
-use crate::store::disk::files::{remove_if_exists, sync_directory};
+use crate::store::disk::files::remove_if_exists;
 use crate::store::format::bytes::u32_at;
 use crate::store::format::envelope;
 use crate::store::format::names::{keys_name, new_keys_name};
@@ -80,7 +80,7 @@ pub(super) fn replace<D: Disk>(disk: &D, keys: &[WrappedKey]) -> Result<(), Disk
     disk.write_at(&file, 0, &encode(keys))?;
     disk.sync(&file)?;
     disk.rename(&new_keys_name(), &keys_name())?;
-    sync_directory(disk)
+    disk.sync_dir()
 }
 
 fn encode(keys: &[WrappedKey]) -> Vec<u8> {

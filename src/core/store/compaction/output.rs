@@ -2,9 +2,7 @@
 
 use super::CompactionError;
 use super::source::Source;
-use crate::base::{Mutation, broken};
 use crate::store::codec::{Codec, Stored};
-use crate::store::disk::files::sync_directory;
 use crate::store::format::names::{key_file_name, segment_name, unfinished_name};
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{KeyEntry, KeyRun, write_key_file};
@@ -74,10 +72,6 @@ impl<F> Output<F> {
         header: FrameHeader,
         payload: &Stored,
     ) -> Result<(), CompactionError> {
-        let mut header = header;
-        if broken(Mutation::CompactionRenumbers) {
-            header.sequence = Sequence(self.through.0 + self.run.len() as u64 + 1);
-        }
         let position = FramePosition { segment: self.number, generation: self.generation, offset: self.end };
         let location = put_copy(&self.codec, &mut self.pending, position, &header, payload);
         self.end = self.end.checked_add(location.length).ok_or(CompactionError::Full)?;
@@ -111,11 +105,10 @@ impl<F> Output<F> {
             data_key: self.run.segment_key().number,
         };
         let written = disk.write_at(&self.file, 0, &header.encode());
-        let sync = || if broken(Mutation::CompactionSkipsSync) { Ok(()) } else { disk.sync(&self.file) };
         let named = || disk.rename(&unfinished_name(self.number), &segment_name(self.number));
-        written.and_then(|()| sync()).and_then(|()| named()).map_err(CompactionError::of_write)?;
+        written.and_then(|()| disk.sync(&self.file)).and_then(|()| named()).map_err(CompactionError::of_write)?;
         let key_file = write_key_file(disk, &self.run).map_err(CompactionError::of_write)?;
-        sync_directory(disk).map_err(CompactionError::of_write)?;
+        disk.sync_dir().map_err(CompactionError::of_write)?;
         Ok(SealedSegment {
             segment: self.number,
             generation: self.generation,

@@ -1,7 +1,6 @@
 //! The snapshot of the sealed segments that a compaction works on.
 
 use super::CompactionError;
-use crate::base::{Mutation, broken};
 use crate::ring::PartitionId;
 use crate::store::format::names::segment_name;
 use crate::store::format::sealed::SealedSegment;
@@ -86,9 +85,6 @@ impl<D: Disk> Source<D> {
     ///
     /// Unsealed segments hold only newer records. A segment that cannot be checked is assumed to hold an older one.
     pub(super) fn is_older_elsewhere(&mut self, delete: &KeyEntry, inputs: &BTreeSet<u32>) -> bool {
-        if broken(Mutation::CompactionDropsTombstones) {
-            return false;
-        }
         let begins_before = |lowest| lowest < delete.sequence;
         let others: Vec<u32> = (self.sealed.iter())
             .filter(|sealed| sealed.sequences.is_some_and(|(lowest, _)| begins_before(lowest)))

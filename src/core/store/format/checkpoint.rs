@@ -8,7 +8,7 @@ use super::meta_state::MetaState;
 use super::names::checkpoint_name;
 use super::partition_meta::PartitionMeta;
 use super::sealed::CheckpointStamp;
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::causal::Actor;
 use crate::ring::PartitionId;
 use crate::store::disk::files::remove_if_exists;
@@ -67,7 +67,7 @@ impl Checkpoint {
     pub(crate) fn meta_state(&self, actor: Actor, initial_state: InitialState) -> MetaState {
         let mut meta_state = MetaState::new(actor, initial_state);
         meta_state.partitions.extend(self.partitions.iter().cloned());
-        if actor != self.actor || broken(Mutation::ReuseCounter) {
+        if actor != self.actor {
             meta_state.partitions.values_mut().for_each(|meta| meta.allocated = 0);
         }
         meta_state.hints.extend(self.hints.iter().cloned());

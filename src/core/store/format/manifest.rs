@@ -5,7 +5,7 @@ use super::location::Sequence;
 use super::names::{manifest_name, new_manifest_name};
 use super::sealed::SealedLog;
 use crate::causal::{Actor, Intervals};
-use crate::store::disk::files::{remove_if_exists, sync_directory};
+use crate::store::disk::files::remove_if_exists;
 use crate::store::{Disk, DiskError, DiskErrorKind};
 use serde::{Deserialize, Serialize};
 
@@ -112,7 +112,7 @@ impl Manifest {
         disk.rename(&new_manifest_name(), &manifest_name())?;
         // Some file systems report a full disk only here. Either manifest may survive a crash now, so this must not be
         // reported as `Full`.
-        sync_directory(disk).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
+        disk.sync_dir().map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
     }
 
     /// Returns the sequence numbers recorded as lost.

@@ -4,7 +4,7 @@ use super::location::Sequence;
 use super::manifest::InitialState;
 use super::partition_meta::{PartitionMeta, apply_to_vote};
 use super::record::{Body, Record};
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::causal::{Actor, DotSet};
 use crate::register::RegisterVote;
 use crate::ring::PartitionId;
@@ -69,8 +69,7 @@ impl MetaState {
 
     /// Returns whether an object record is newer than the last `Drop` of its partition.
     pub(crate) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
-        let meta = self.partitions.get(&partition);
-        meta.is_none_or(|meta| sequence > meta.dropped) || broken(Mutation::IgnoreDropRecord)
+        self.partitions.get(&partition).is_none_or(|meta| sequence > meta.dropped)
     }
 
     /// Applies the changes of the next records.

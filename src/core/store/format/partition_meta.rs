@@ -2,7 +2,6 @@
 
 use super::location::Sequence;
 use super::record::{Body, HintBody};
-use crate::base::{Mutation, broken};
 use crate::causal::{Actor, DotSet};
 use crate::register::RegisterVote;
 use serde::{Deserialize, Serialize};
@@ -81,5 +80,5 @@ fn is_own(actor: Actor, body: &Body) -> bool {
         | Body::Drop
         | Body::Vote(_) => return false,
     };
-    dots.of(actor).is_some() && !broken(Mutation::ReuseCounter)
+    dots.of(actor).is_some()
 }

@@ -5,7 +5,7 @@ use super::manifest::ManifestStore;
 use super::writer::Writer;
 use crate::store::cipher::DataKeys;
 use crate::store::compaction::{Source, remove_output};
-use crate::store::disk::files::{remove_if_exists, sync_directory};
+use crate::store::disk::files::remove_if_exists;
 use crate::store::format::names::{is_quarantine, key_file_name, segment_name};
 use crate::store::{Compaction, CompactionError, CompactionOptions, Disk, DiskError, FileName, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,7 +168,7 @@ impl CompactionState {
         if disk.list()?.iter().any(is_quarantine) {
             return Ok(());
         }
-        sync_directory(disk)?;
+        disk.sync_dir()?;
         keys.remove(disk, &unused)?;
         self.removed_keys = unused;
         Ok(())

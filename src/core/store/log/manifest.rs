@@ -4,7 +4,6 @@ use super::directory::{AppendError, LogDirectory};
 use super::seal::{SealResult, SealTask};
 use crate::causal::{Actor, Intervals};
 use crate::store::cipher::{SegmentKey, encrypt_votes};
-use crate::store::disk::files::sync_directory;
 use crate::store::format::checkpoint::Checkpoint;
 use crate::store::format::manifest::Manifest;
 use crate::store::format::meta_state::MetaState;
@@ -149,7 +148,7 @@ impl ManifestStore {
         }
         let votes = encrypt_votes(&meta_state.votes, sealed.through, &key);
         sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through, votes).write(disk)?);
-        sync_directory(disk)?;
+        disk.sync_dir()?;
         self.meta_state = Arc::new(meta_state);
         self.current.sealed = sealed;
         Ok(())

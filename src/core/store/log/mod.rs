@@ -23,7 +23,6 @@ mod seal;
 mod tests;
 pub(crate) mod writer;
 
-use crate::base::{Mutation, broken};
 use crate::causal::Actor;
 use crate::store::format::manifest::Shutdown;
 use crate::store::segment::frame::EncodedRecord;
@@ -61,7 +60,7 @@ impl<D: Disk> Log<D> {
         let encoded = EncodedRecord::all_after(self.directory.reader().codec(), self.writer.last(), records);
         let before = self.writer.active_segment();
         let locations = self.writer.write(&mut self.directory, &mut self.manifest, &encoded)?;
-        if self.manifest.current().durability == Durability::Fsync && !broken(Mutation::AcknowledgeBeforeSync) {
+        if self.manifest.current().durability == Durability::Fsync {
             self.writer.sync(&mut self.directory)?;
         }
         if self.writer.active_segment() != before {

@@ -4,7 +4,6 @@
 //! manifest. After a crash at any earlier point, the segment is still unsealed and is sealed again.
 
 use crate::store::cipher::encrypt_votes;
-use crate::store::disk::files::sync_directory;
 use crate::store::format::checkpoint::Checkpoint;
 use crate::store::format::meta_state::MetaState;
 use crate::store::format::sealed::{CheckpointStamp, SealedSegment};
@@ -49,7 +48,7 @@ impl SealTask {
             _ => Checkpoint::of(&after, through, encrypt_votes(votes, through, self.tail.run.segment_key()))
                 .write(disk)?,
         };
-        sync_directory(disk)?;
+        disk.sync_dir()?;
         Ok(SealResult { segment: self.tail.sealed(key_file.into()), after, through, checkpoint })
     }
 }

@@ -3,8 +3,6 @@
 use super::allocator::{NextSegment, PAGE_BYTES, Preallocation, SegmentAllocator};
 use super::directory::{AppendError, LogDirectory};
 use super::manifest::ManifestStore;
-use crate::base::{Mutation, broken};
-use crate::store::disk::files::sync_directory;
 use crate::store::segment::frame::{EncodedRecord, FramePosition};
 use crate::store::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::store::segment::tail::TailSegment;
@@ -171,11 +169,7 @@ impl<D: Disk> Writer<D> {
 
     /// Syncs the active segment. A failure poisons the log, because a retry could falsely succeed (fsync rule).
     pub(crate) fn sync(&mut self, directory: &mut LogDirectory<D>) -> Result<(), AppendError> {
-        let sync = || self.active.as_ref().map_or(Ok(()), |active| directory.disk().sync(&active.file));
-        let mut synced = sync();
-        if synced.is_err() && broken(Mutation::RetryFailedSync) {
-            synced = sync();
-        }
+        let synced = self.active.as_ref().map_or(Ok(()), |active| directory.disk().sync(&active.file));
         synced.map_err(|error| directory.poison(error))?;
         // During recovery, records up to `last` may still be waiting to be rewritten.
         if self.phase == Phase::Serving {
@@ -209,9 +203,7 @@ impl<D: Disk> Writer<D> {
     ) -> Result<(), AppendError> {
         let next = self.allocator.take(directory.disk(), batch, self.active_segment());
         let next = next.map_err(|error| directory.poison_unless_full(error))?;
-        if !broken(Mutation::ReplayPastGap) {
-            self.sync_pending(directory)?;
-        }
+        self.sync_pending(directory)?;
         let NextSegment { segment, ref file, bytes } = next;
         let generation = self.allocator.generation(segment);
         let segment_key = directory.reader().codec().current_key();
@@ -230,7 +222,7 @@ impl<D: Disk> Writer<D> {
         };
         let disk = directory.disk();
         let written = disk.write_at(file, 0, &header.encode()).and_then(|()| disk.sync(file));
-        let renamed = written.and_then(|()| next.rename_to_final(disk)).and_then(|()| sync_directory(disk));
+        let renamed = written.and_then(|()| next.rename_to_final(disk)).and_then(|()| disk.sync_dir());
         renamed.map_err(|error| directory.poison(error))?;
         // Recovery ignores the new segment until the manifest lists it.
         if self.phase == Phase::Serving

@@ -5,7 +5,6 @@ use super::error::RecoveryError;
 use super::plan::{RecoveryPlan, Trust, VerifyLevel};
 use super::recovered::{OpenOutcome, Recovered};
 use super::replay::Recovery;
-use crate::base::{Mutation, broken};
 use crate::causal::Actor;
 use crate::store::cipher::DataKeys;
 use crate::store::codec::Codec;
@@ -60,7 +59,7 @@ impl<D: Disk> Opened<D> {
     /// A node must call this before it allocates a dot. An intact directory may be an old snapshot, and its actor may
     /// have allocated more dots since (unique-dot rule).
     pub fn renew_actor(mut self, fresh: Actor) -> Result<Self, OpenError> {
-        if self.recovered.outcome != OpenOutcome::SameActor || broken(Mutation::KeepActorAtStart) {
+        if self.recovered.outcome != OpenOutcome::SameActor {
             return Ok(self);
         }
         self.recovered.actor = if self.recovered.actor.is_provisional() { fresh.provisional() } else { fresh };

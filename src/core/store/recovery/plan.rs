@@ -2,7 +2,6 @@
 
 use super::directory_scan::{DirectoryScan, FoundSegment, SegmentDefect};
 use super::recovered::{OpenOutcome, RotationReason};
-use crate::base::{Mutation, broken};
 use crate::causal::Intervals;
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
 use crate::store::format::sealed::{SealedLog, SealedSegment};
@@ -45,13 +44,9 @@ impl RecoveryPlan {
         present.insert_range(1, sealed.through.max(dir_scan.compacted_through()).0);
         frames.iter().for_each(|frame_ref| present.insert(frame_ref.sequence.0));
         let missing = Intervals::up_to(durable.0).difference(&present);
-        let (mut durable, mut missing) = (durable, missing);
-        if broken(Mutation::TruncateAtCorruption) {
-            (durable, missing) = (Sequence(durable.0.min(present.base())), Intervals::default());
-        }
         let mut covered = present;
         covered.insert_range(1, durable.0);
-        let last = if broken(Mutation::ReplayPastGap) { covered.highest() } else { covered.base() };
+        let last = covered.base();
         let accepted = frames.into_iter().filter(|frame_ref| frame_ref.sequence.0 <= last).collect::<Vec<_>>();
         let mut lost = known_lost;
         lost.union(&missing);

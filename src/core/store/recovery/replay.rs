@@ -6,12 +6,12 @@ use super::index_builder::{IndexBuilder, LogView};
 use super::open::{OpenOptions, Opened};
 use super::plan::{RecoveryPlan, Trust, VerifyLevel};
 use super::recovered::{OpenOutcome, Recovered, RecoveredHint};
-use crate::base::{Mutation, NodeId, broken};
+use crate::base::NodeId;
 use crate::causal::DotSet;
 use crate::ring::PartitionId;
 use crate::store::cipher::decrypt_votes;
 use crate::store::codec::Codec;
-use crate::store::disk::files::{put_marker, sync_directory};
+use crate::store::disk::files::put_marker;
 use crate::store::format::manifest::Manifest;
 use crate::store::format::meta_state::MetaState;
 use crate::store::format::names::{
@@ -130,7 +130,6 @@ impl<D: Disk> Recovery<D> {
         let IndexBuilder { mut tables, residuals, hints, recent, .. } = indexes;
         self.restore_residuals(&mut tables, residuals)?;
         let hints = self.recover_hints(meta_state.hints, &hints)?;
-        self.count_from_hints_if_broken(&mut tables, &hints);
         self.cut_torn_tail()?;
         self.commit()?;
         let Manifest { actor, initial_state, .. } = *self.manifest.current();
@@ -193,7 +192,7 @@ impl<D: Disk> Recovery<D> {
     /// file only if the contents are identical.
     fn replace_key_file(&mut self, found: &TailSegment) -> Result<(), DiskError> {
         let summary = write_key_file(self.directory.disk(), &found.run)?;
-        sync_directory(self.directory.disk())?;
+        self.directory.disk().sync_dir()?;
         self.manifest.stage_segment(found.sealed(summary.into()));
         Ok(())
     }
@@ -208,7 +207,7 @@ impl<D: Disk> Recovery<D> {
         for segment in &unused {
             self.directory.disk().remove(&segment_name(*segment))?;
         }
-        if unused.is_empty() { Ok(()) } else { sync_directory(self.directory.disk()) }
+        if unused.is_empty() { Ok(()) } else { self.directory.disk().sync_dir() }
     }
 
     /// Replays the unsealed records and rewrites those that may not be durable.
@@ -321,9 +320,6 @@ impl<D: Disk> Recovery<D> {
         before: &MetaState,
         indexes: &IndexBuilder,
     ) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
-        if broken(Mutation::KeepClockAfterCorruption) {
-            return Ok(clocks_of(before));
-        }
         let mut clocks: BTreeMap<PartitionId, DotSet> =
             before.partitions.keys().map(|partition| (*partition, DotSet::EMPTY)).collect();
         clocks.extend(indexes.live_dots(&self.view())?);
@@ -382,21 +378,6 @@ impl<D: Disk> Recovery<D> {
         Ok(hints)
     }
 
-    fn count_from_hints_if_broken(
-        &self,
-        tables: &mut BTreeMap<PartitionId, PartitionTable>,
-        hints: &BTreeMap<Sequence, RecoveredHint>,
-    ) {
-        if !broken(Mutation::CounterFromHints) {
-            return;
-        }
-        let actor = self.manifest.current().actor;
-        for (partition, table) in tables {
-            let held = hints.values().filter(|hint| hint.partition == *partition);
-            table.allocated = held.filter_map(|hint| hint.dots.of(actor)).map(|own| own.highest()).max().unwrap_or(0);
-        }
-    }
-
     /// Makes the recovered state durable, writes the new manifest, and deletes obsolete files and markers.
     fn commit(&mut self) -> Result<(), RecoveryError> {
         self.writer.sync(&mut self.directory).map_err(append_failed)?;
@@ -410,14 +391,14 @@ impl<D: Disk> Recovery<D> {
             disk.rename(&segment_name(*segment), &quarantine_name(*segment))?;
         }
         self.writer.start_serving();
-        sync_directory(disk)?;
+        disk.sync_dir()?;
         let newest = self.writer.active_segment().max(newest);
         self.manifest.update(disk, self.writer.last(), |next| next.newest = newest)?;
         self.remove_obsolete()?;
         let markers = [genesis_name(), verify_marker_name(), poison_marker_name()];
         for name in markers.iter().filter(|name| disk.open(name).is_ok()) {
             disk.remove(name)?;
-            sync_directory(disk)?;
+            disk.sync_dir()?;
         }
         Ok(())
     }

@@ -5,7 +5,6 @@
 
 use super::verify::DecodedSegment;
 use crate::causal::Intervals;
-use crate::store::disk::files::sync_directory;
 use crate::store::format::names::segment_name;
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
@@ -241,7 +240,7 @@ impl<D: Disk> SegmentScrub<D> {
         };
         if let Some(decoded) = decoded.filter(|decoded| decoded.found.records == self.sealed.records) {
             let summary = write_key_file(&*self.disk, &decoded.found.run)?;
-            sync_directory(&*self.disk)?;
+            self.disk.sync_dir()?;
             if self.sealed.key_file == summary.into() {
                 return Ok(ScrubProgress::KeyFileRebuilt);
             }

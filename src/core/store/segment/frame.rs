@@ -1,6 +1,6 @@
 //! Frames, the on-disk form of records: a checksummed header followed by a payload.
 
-use crate::base::{Key, Mutation, broken};
+use crate::base::Key;
 use crate::store::cipher::CipherPosition;
 use crate::store::codec::{Codec, Encoding, Stored, Undecodable};
 use crate::store::format::bytes::{u32_at, u64_at};
@@ -239,10 +239,7 @@ impl Frame<'_> {
 
 /// Returns the CRC-32C of the position and the frame, excluding the checksum field.
 fn checksum(position: FramePosition, frame: &[u8]) -> u32 {
-    let mut sum = 0;
-    if !broken(Mutation::ChecksumWithoutOffset) {
-        sum = crc32c::crc32c_append(sum, &position.bytes());
-    }
+    let mut sum = crc32c::crc32c(&position.bytes());
     sum = crc32c::crc32c_append(sum, frame.get(..4).unwrap_or_default());
     crc32c::crc32c_append(sum, frame.get(8..).unwrap_or_default())
 }

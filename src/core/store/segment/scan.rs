@@ -2,7 +2,6 @@
 
 use super::frame::{self, Frame, FrameError, FrameHeader, FramePosition};
 use super::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
-use crate::base::{Mutation, broken};
 use crate::store::codec::Codec;
 use crate::store::format::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
 use crate::store::format::names::segment_name;
@@ -98,7 +97,6 @@ impl Scan {
                     let file = segment_name(header.segment).0;
                     return Err(OpenError::UnknownFormat { file, format: format.into() });
                 }
-                Err(FrameError::Corrupt) if broken(Mutation::TruncateAtCorruption) => break,
                 Err(FrameError::Corrupt) => {
                     let from = *gap.get_or_insert(offset);
                     let zeros = window.zeros_at(offset)?;
