@@ -100,10 +100,6 @@ inject points="200" seed="1":
 disk-full:
     cargo build --release --workspace && target/release/chaos inject --disk-full
 
-# Compare the storage engine with fjall, redb, a minimal Bitcask and the raw disk
-peers *args="compare":
-    cargo run --profile dist --manifest-path tests/bench/peers/Cargo.toml --target-dir target/peers -- {{args}}
-
 # Run the microbenchmarks
 micro *args:
     cargo bench --profile dist -p micro --bench time -- {{args}}

@@ -5,7 +5,7 @@ use crate::store::{AppendError, Job, Log};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 /// A handle to the log job thread, which runs one job at a time and exits when the handle is dropped.
-pub struct LogJobs {
+pub(super) struct LogJobs {
     submitted: Sender<Job<NodeDisk>>,
     done: Receiver<Job<NodeDisk>>,
     is_running: bool,
@@ -13,7 +13,7 @@ pub struct LogJobs {
 
 impl LogJobs {
     /// Starts the thread. Fails if the operating system cannot create it.
-    pub fn start() -> std::io::Result<LogJobs> {
+    pub(super) fn start() -> std::io::Result<LogJobs> {
         LogJobs::start_with(Job::run)
     }
 
@@ -32,13 +32,13 @@ impl LogJobs {
     }
 
     /// Returns whether a job is running.
-    pub fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.is_running
     }
 
     /// Applies a finished job to the log and submits the next one, without blocking. Poisons the log if the job thread
     /// has died.
-    pub fn poll(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
+    pub(super) fn poll(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
         match self.done.try_recv() {
             Ok(job) => {
                 self.is_running = false;
@@ -55,7 +55,7 @@ impl LogJobs {
     }
 
     /// Waits for the running job, if any, and applies it to the log.
-    pub fn wait(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
+    pub(super) fn wait(&mut self, log: &mut Log<NodeDisk>) -> Result<(), AppendError> {
         if !std::mem::take(&mut self.is_running) {
             return Ok(());
         }

@@ -14,7 +14,7 @@ pub mod encryption;
 pub(crate) mod flusher;
 pub(crate) mod handle;
 pub(crate) mod listing_pool;
-pub mod log_jobs;
+mod log_jobs;
 mod node_disk;
 pub(crate) mod read_pool;
 pub(crate) mod record_cache;
