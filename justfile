@@ -88,10 +88,6 @@ recovery *args:
 strong *args:
     cargo build --profile dist && tests/bench/strong.py target/dist/dunlin {{args}}
 
-# Build target/pgo/dunlin with profile-guided optimization (needs `rustup component add llvm-tools`)
-pgo:
-    tests/bench/micro/pgo.sh
-
 # Inject failed syncs and SIGKILL into the system calls of a real node (needs strace)
 inject points="200" seed="1":
     cargo build --release --workspace && target/release/chaos inject --points {{points}} --seed {{seed}}
@@ -99,14 +95,6 @@ inject points="200" seed="1":
 # Fill and free the disk of a real node (needs root)
 disk-full:
     cargo build --release --workspace && target/release/chaos inject --disk-full
-
-# Run the microbenchmarks
-micro *args:
-    cargo bench --profile dist -p micro --bench time -- {{args}}
-
-# Compare instruction counts with the accepted baseline (needs valgrind)
-instructions *args:
-    cargo bench --profile dist -p micro --bench instructions -- {{args}}
 
 # Run the commands in the guides (needs root or unprivileged network namespaces)
 walkthrough:

@@ -69,7 +69,7 @@ pub use log::jobs::Job;
 #[cfg(test)]
 pub(crate) use memory::tests::FaultyDisk;
 pub use memory::{MemoryDisk, MemoryFile};
-pub use recovery::open::{DEFAULT_SEGMENT_BYTES, OpenOptions, Opened, open};
+pub use recovery::open::{OpenOptions, Opened, open};
 pub use recovery::recovered::{OpenOutcome, Recovered, RecoveredHint, RotationReason};
 pub use scrub::segment_scrub::{CorruptRecords, ScrubProgress, SegmentScrub};
 pub use segment::reader::{DEFAULT_OPEN_SEGMENTS, Reader};

@@ -362,7 +362,6 @@ mod tests {
     use super::super::Sources;
     use super::*;
     use crate::runtime::http::HttpLimits;
-    use crate::store::DEFAULT_SEGMENT_BYTES;
 
     fn defaults() -> Settings {
         Sources::default().read().unwrap()
@@ -423,6 +422,6 @@ mod tests {
         assert_eq!(HttpLimits::from(&settings.limits), HttpLimits::default());
         assert_eq!(settings.membership.detector(1), DetectorConfig::default());
         assert_eq!(settings.repair.timings(), NodeConfig::default());
-        assert_eq!(settings.storage.segment_bytes.0, u64::from(DEFAULT_SEGMENT_BYTES));
+        assert_eq!(settings.storage.segment_bytes.0, 64 << 20);
     }
 }

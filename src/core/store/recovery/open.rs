@@ -12,9 +12,6 @@ use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shu
 use crate::store::{AppendError, CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
 use std::sync::Arc;
 
-/// Default segment size. 256 segments hold 16 GiB, and losing one to corruption affects little data.
-pub const DEFAULT_SEGMENT_BYTES: u32 = 64 << 20;
-
 /// Options for [`open`].
 #[derive(Debug, Clone)]
 pub struct OpenOptions {
