@@ -1,19 +1,17 @@
 //! A simulated client that sends one request at a time.
 
-use super::history::{WriteKind, WriteOutcome};
 use super::lane::Lane;
 use super::report::stats::Outcome;
 use super::run::StageState;
 use super::scheduler::{Scheduler, Ticket, Waited};
 use super::workload::StageRole;
 use super::workload::operation::Operation;
-use super::workload::value::ValueTag;
 use crate::base::Random;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Delay after a failure that leaves no open connection. It avoids flooding a node that is restarting.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
@@ -44,7 +42,7 @@ enum SendError {
 #[derive(Debug, Clone, Copy)]
 enum Method {
     Get,
-    Put { bytes: usize, tag: ValueTag },
+    Put { bytes: usize },
     Delete,
 }
 
@@ -81,43 +79,37 @@ impl Connection {
     }
 
     async fn perform(&mut self, state: &StageState, operation: Operation, key: u64) -> Outcome {
-        let began = Instant::now();
         match operation {
             Operation::Read => read_outcome(self.key_request(state, key, Method::Get, None).await),
-            Operation::Update | Operation::Insert => self.put(state, key, None, began).await,
+            Operation::Update | Operation::Insert => self.put(state, key, None).await,
             Operation::Delete => self.delete(state, key).await,
-            Operation::Transaction => self.transaction(state, key, began).await,
+            Operation::Transaction => self.transaction(state, key).await,
             Operation::Scan => self.scan(state, key).await,
             Operation::ReadModifyWrite => match self.key_request(state, key, Method::Get, None).await {
-                Ok(Response { status: 200 | 404 | 409, context, .. }) => self.put(state, key, context, began).await,
+                Ok(Response { status: 200 | 404 | 409, context, .. }) => self.put(state, key, context).await,
                 other => read_outcome(other),
             },
         }
     }
 
-    /// Writes a value that supersedes the writes acknowledged before `began`. For read-modify-write, `began` is the
-    /// start of the read, because writes between the read and the write survive as siblings.
-    async fn put(&mut self, state: &StageState, key: u64, context: Option<String>, began: Instant) -> Outcome {
-        let write = state.begin(key, WriteKind::Value);
+    async fn put(&mut self, state: &StageState, key: u64, context: Option<String>) -> Outcome {
         let bytes = state.values.draw_bytes(&mut self.random);
-        let method = Method::Put { bytes, tag: ValueTag { write, key } };
+        let method = Method::Put { bytes };
         let response = self.key_request(state, key, method, context.as_deref()).await;
-        write_outcome(state, &[(key, write)], began, response)
+        write_outcome(response)
     }
 
     async fn delete(&mut self, state: &StageState, key: u64) -> Outcome {
-        let (write, began) = (state.begin(key, WriteKind::Delete), Instant::now());
         let response = self.key_request(state, key, Method::Delete, None).await;
-        write_outcome(state, &[(key, write)], began, response)
+        write_outcome(response)
     }
 
     /// Writes `key` and a second key, which is drawn independently, in one transaction.
-    async fn transaction(&mut self, state: &StageState, key: u64, began: Instant) -> Outcome {
+    async fn transaction(&mut self, state: &StageState, key: u64) -> Outcome {
         let keys = [key, state.keys.borrow().draw(&mut self.random)];
-        let writes = keys.map(|key| (key, state.begin(key, WriteKind::Value)));
-        let [first, second] = writes.map(|(key, write)| {
+        let [first, second] = keys.map(|key| {
             let (mut value, bytes) = (Vec::new(), state.values.draw_bytes(&mut self.random));
-            state.values.put(&mut value, bytes, ValueTag { write, key }, &mut self.random);
+            state.values.put(&mut value, bytes, &mut self.random);
             let (key, value) = (key_text(state.load.prefix(), key), STANDARD.encode(value));
             format!(r#"{{"op":"put","key":"{key}","value_b64":"{value}"}}"#)
         });
@@ -126,7 +118,7 @@ impl Connection {
         self.request.extend(b"POST /txn HTTP/1.1\r\n");
         self.write_common_headers(state, node);
         let _ = write!(self.request, "Content-Length: {}\r\n\r\n{body}", body.len());
-        write_outcome(state, &writes, began, self.send(state, node).await)
+        write_outcome(self.send(state, node).await)
     }
 
     async fn scan(&mut self, state: &StageState, key: u64) -> Outcome {
@@ -166,9 +158,9 @@ impl Connection {
         if let Some(context) = context {
             let _ = write!(self.request, "Dunlin-Context: {context}\r\n");
         }
-        if let Method::Put { bytes, tag } = method {
+        if let Method::Put { bytes } = method {
             let _ = write!(self.request, "Content-Length: {bytes}\r\n\r\n");
-            state.values.put(&mut self.request, bytes, tag, &mut self.random);
+            state.values.put(&mut self.request, bytes, &mut self.random);
         } else {
             self.request.extend(b"\r\n");
         }
@@ -239,23 +231,10 @@ fn read_outcome(response: Result<Response, SendError>) -> Outcome {
     }
 }
 
-/// Records the outcome of `writes`, each given as its key and its number.
-fn write_outcome(
-    state: &StageState,
-    writes: &[(u64, u64)],
-    began: Instant,
-    response: Result<Response, SendError>,
-) -> Outcome {
-    let (write_result, outcome) = match response {
-        Ok(Response { status: 200 | 201 | 204, .. }) => (WriteOutcome::Acknowledged, Outcome::Done),
-        // These statuses do not guarantee that nothing was written.
-        Ok(response @ Response { status: 500 | 502 | 504, .. }) => {
-            (WriteOutcome::InDoubt, Outcome::Failed(response.status.to_string()))
-        }
-        Ok(response) => (WriteOutcome::Refused, Outcome::Failed(response.status.to_string())),
-        Err(SendError::NotSent(why)) => (WriteOutcome::Refused, Outcome::Failed(why)),
-        Err(SendError::Unknown(why)) => (WriteOutcome::InDoubt, Outcome::Failed(why)),
-    };
-    writes.iter().for_each(|(key, write)| state.end(*key, (*write, began), write_result));
-    outcome
+fn write_outcome(response: Result<Response, SendError>) -> Outcome {
+    match response {
+        Ok(Response { status: 200 | 201 | 204, .. }) => Outcome::Done,
+        Ok(response) => Outcome::Failed(response.status.to_string()),
+        Err(SendError::NotSent(why) | SendError::Unknown(why)) => Outcome::Failed(why),
+    }
 }

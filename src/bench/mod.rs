@@ -9,7 +9,6 @@
 //! ```
 
 mod connection;
-mod history;
 mod lane;
 pub mod plot;
 mod progress;
@@ -17,7 +16,6 @@ pub(crate) mod report;
 mod run;
 mod scheduler;
 mod target;
-mod verify;
 pub(crate) mod workload;
 
 use crate::client::{Client, Request};
@@ -42,10 +40,6 @@ pub(crate) async fn measure(
     let (mut run, tasks) = (Run::new(plan, target), LocalSet::new());
     let watched_nodes = run.servers();
     let stages = tasks.run_until(run.stages(plan)).await?;
-    let verification = match run.into_history() {
-        Some(history) => Some(tasks.run_until(verify::verify(client, plan.load.prefix(), history)).await?),
-        None => None,
-    };
     let load = LoadReport {
         nodes: urls.to_vec(),
         living_nodes,
@@ -58,7 +52,7 @@ pub(crate) async fn measure(
         seed: plan.load.seed,
     };
     let version = env!("CARGO_PKG_VERSION").into();
-    Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages, verification })
+    Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages })
 }
 
 /// Fails unless the keys under `prefix` are strong. Otherwise the run would silently measure eventual keys.

@@ -1,7 +1,6 @@
 //! Runs the stages of a plan in order, reusing the same connections.
 
 use super::connection::Connection;
-use super::history::{WriteHistory, WriteKind, WriteOutcome};
 use super::progress::Progress;
 use super::report::StageReport;
 use super::report::stats::StageStats;
@@ -15,7 +14,6 @@ use super::workload::{Load, Pace, Plan, Stage, StagePace, StageRole};
 use crate::base::Random;
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Instant;
 use tokio::task::{JoinHandle, spawn_local};
 
 /// State shared by all connections during one stage. All of them run on one thread.
@@ -26,7 +24,6 @@ pub(super) struct StageState {
     pub(super) values: Rc<Values>,
     pub(super) keys: RefCell<Keys>,
     pub(super) stats: RefCell<StageStats>,
-    history: Option<Rc<RefCell<WriteHistory>>>,
 }
 
 /// State that persists across stages.
@@ -35,7 +32,6 @@ pub(super) struct Run {
     target: Rc<Target>,
     values: Rc<Values>,
     connections: Vec<Connection>,
-    history: Option<Rc<RefCell<WriteHistory>>>,
     keys: u64,
     /// Throughput of the last measured closed-loop stage, in requests per second.
     peak: f64,
@@ -43,18 +39,6 @@ pub(super) struct Run {
 }
 
 impl StageState {
-    /// Records the start of a write and returns its number, or 0 if verification is off.
-    pub(super) fn begin(&self, key: u64, kind: WriteKind) -> u64 {
-        self.history.as_ref().map_or(0, |history| history.borrow_mut().begin(key, kind))
-    }
-
-    /// Records the outcome of a write.
-    pub(super) fn end(&self, key: u64, (write, began): (u64, Instant), outcome: WriteOutcome) {
-        if let Some(history) = &self.history {
-            history.borrow_mut().end(key, write, (began, Instant::now()), outcome);
-        }
-    }
-
     pub(super) fn wants_context(&self) -> bool {
         self.stage.mix.has(Operation::ReadModifyWrite)
     }
@@ -68,9 +52,8 @@ impl Run {
         let nodes = target.nodes.len();
         let connections = (0..load.connections).map(|index| Connection::new(index, nodes, random.fork())).collect();
         let servers = Processes::listening_at(&target.addresses());
-        let history = plan.verify.then(Rc::default);
         let keys = load.keys;
-        Run { load, target: Rc::new(target), values, connections, history, keys, peak: 0.0, servers }
+        Run { load, target: Rc::new(target), values, connections, keys, peak: 0.0, servers }
     }
 
     /// Returns the number of node processes whose resource usage is measured.
@@ -102,7 +85,6 @@ impl Run {
             values: Rc::clone(&self.values),
             keys: RefCell::new(Keys::new(stage.distribution, self.keys)),
             stats: RefCell::default(),
-            history: self.history.clone(),
         });
         let before = self.servers.snapshot();
         let scheduler = Rc::new(Scheduler::new(pace, stage.length));
@@ -131,10 +113,5 @@ impl Run {
             spawn_local(async move { connection.run(&state, &scheduler).await })
         };
         connections.map(run).collect()
-    }
-
-    /// Returns the write history if verification is on.
-    pub(super) fn into_history(self) -> Option<WriteHistory> {
-        self.history.map(|history| history.take())
     }
 }

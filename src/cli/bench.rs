@@ -4,7 +4,7 @@ use super::dev::{DEFAULT_STRONG_PREFIX, LocalCluster};
 use crate::bench::report::{Report, compare, html};
 use crate::bench::workload::keys::Distribution;
 use crate::bench::workload::operation::{Mix, Operation};
-use crate::bench::workload::value::{Sizes, TAG_BYTES};
+use crate::bench::workload::value::Sizes;
 use crate::bench::workload::{Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, Workload};
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::usage;
@@ -86,9 +86,6 @@ pub(super) struct Bench {
     /// Skip loading the keys because they already exist
     #[arg(long)]
     no_prepare: bool,
-    /// Afterwards, read back every written key and check that no acknowledged write was lost
-    #[arg(long)]
-    verify: bool,
     /// Read quorum: 1..N, one, quorum or all
     #[arg(long)]
     r: Option<String>,
@@ -135,13 +132,7 @@ impl Bench {
         if let Some(baseline) = baseline {
             print(&compare::text(&report, &baseline))?;
         }
-        self.output.write(&report).map_err(anyhow::Error::msg)?;
-        match &report.verification {
-            Some(verification) if verification.wrong > 0 => {
-                Err(anyhow!("{} keys failed verification", verification.wrong))
-            }
-            _ => Ok(()),
-        }
+        self.output.write(&report).map_err(anyhow::Error::msg)
     }
 
     async fn measure(&self, plan: &Plan) -> Result<Report, String> {
@@ -170,12 +161,6 @@ impl Bench {
 
     /// Builds the benchmark plan. Fails if the options conflict.
     fn plan(&self) -> Result<Plan, String> {
-        if self.verify && self.value_size.from < TAG_BYTES {
-            return Err(format!("--verify requires a --value-size of at least {TAG_BYTES} bytes"));
-        }
-        if self.verify && self.no_prepare {
-            return Err("--verify cannot be combined with --no-prepare: it must write every key itself".into());
-        }
         if !self.strong && self.loads().iter().any(|(_, mix, _)| mix.has(Operation::Transaction)) {
             return Err("transactions require --strong".into());
         }
@@ -193,7 +178,7 @@ impl Bench {
         for (name, mix, distribution) in self.loads() {
             stages.extend(self.stages(&name, &mix, distribution));
         }
-        Ok(Plan { load, stages, route: self.route, verify: self.verify })
+        Ok(Plan { load, stages, route: self.route })
     }
 
     fn loads(&self) -> Vec<(String, Mix, Distribution)> {
@@ -335,8 +320,6 @@ mod tests {
     #[test]
     fn invalid_options_are_rejected() {
         for (line, expected) in [
-            ("--verify --value-size 10", "at least 40 bytes"),
-            ("--verify --no-prepare", "cannot be combined with --no-prepare"),
             ("--workload txn", "require --strong"),
             ("--strong --r 1", "cannot be used with"),
             ("--rate 0", "requests per second"),

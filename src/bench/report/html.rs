@@ -9,13 +9,10 @@ pub(crate) fn page(report: &Report) -> String {
     let Report { machine, load, .. } = report;
     let rows: String = report.stages.iter().map(row).collect();
     let charts: String = report.stages.iter().map(charts).collect();
-    let verified = report.verification.as_ref().map_or_else(String::new, |verification| {
-        format!("<p>Verified: {} keys, {} wrong.</p>", verification.keys, verification.wrong)
-    });
     let caveat = load.caveat().map_or_else(String::new, |caveat| format!("<p>Note: {}.</p>", escape(&caveat)));
     let body = format!(
         "<h1>dunlin bench</h1><p><code>{}</code></p><p>Dunlin {}; {} cores, {}, Linux {}; {} connections, {} keys, \
-         values of {} bytes, {} nodes.</p>{verified}<table><tr><th>stage<th>offered/s<th>completed/s<th>failed\
+         values of {} bytes, {} nodes.</p><table><tr><th>stage<th>offered/s<th>completed/s<th>failed\
          <th>p50 ms<th>p90 ms<th>p99 ms<th>p99.9 ms<th>p99.99 ms<th>max ms<th>server CPU µs<th>client CPU µs</tr>\
          {rows}</table>{caveat}{charts}",
         escape(&report.command.join(" ")),

@@ -25,7 +25,6 @@ pub(crate) struct Report {
     pub(crate) machine: Machine,
     pub(crate) load: LoadReport,
     pub(crate) stages: Vec<StageReport>,
-    pub(crate) verification: Option<Verification>,
 }
 
 /// The current version of the JSON schema.
@@ -84,17 +83,6 @@ pub(crate) struct StageReport {
     pub(crate) each_second: Vec<Second>,
     /// The latency distribution as (percentile, microseconds) pairs.
     pub(crate) curve: Vec<(f64, f64)>,
-}
-
-/// The result of `--verify`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Verification {
-    /// Number of keys read.
-    pub(crate) keys: u64,
-    /// Number of keys that contradict the write history or could not be read.
-    pub(crate) wrong: u64,
-    /// Descriptions of the first few failures.
-    pub(crate) examples: Vec<String>,
 }
 
 /// A latency summary in microseconds.
@@ -204,10 +192,6 @@ impl Report {
     pub(crate) fn text(&self) -> String {
         let mut text: String = self.stages.iter().map(|stage| stage.line() + "\n").collect();
         text.extend(self.load.caveat().map(|caveat| caveat + "\n"));
-        if let Some(Verification { keys, wrong, examples }) = &self.verification {
-            let _ = writeln!(text, "verified: {keys} keys, {wrong} wrong");
-            examples.iter().for_each(|example| text.push_str(&format!("  {example}\n")));
-        }
         text
     }
 }
@@ -284,7 +268,6 @@ mod tests {
                 seed: 1,
             },
             stages: stages.iter().map(stage).collect(),
-            verification: Some(Verification { keys: 10, wrong: 1, examples: vec!["key 1: lost".into()] }),
         }
     }
 
@@ -311,9 +294,9 @@ mod tests {
     }
 
     #[test]
-    fn text_shows_rates_failures_and_verification() {
+    fn text_shows_rates_and_failures() {
         let text = report(&["put"]).text();
-        for part in ["10/s", "p99 0.30 ms", "offered 20/s", "server cpu 30.0 us", "failed 503: 1", "10 keys, 1 wrong"] {
+        for part in ["10/s", "p99 0.30 ms", "offered 20/s", "server cpu 30.0 us", "failed 503: 1"] {
             assert!(text.contains(part), "{part} in {text}");
         }
     }

@@ -15,8 +15,6 @@ pub(crate) struct Plan {
     pub(crate) load: Load,
     pub(crate) stages: Vec<Stage>,
     pub(crate) route: Route,
-    /// Whether to check after the run that no acknowledged write was lost.
-    pub(crate) verify: bool,
 }
 
 /// Parameters shared by all stages.

@@ -1,4 +1,4 @@
-//! Generation of incompressible values, each tagged with the write that produced it.
+//! Generation of incompressible values.
 
 use crate::base::Random;
 use bytesize::ByteSize;
@@ -9,9 +9,6 @@ const POOL_BYTES: usize = 1 << 20;
 
 /// Upper bound on `--value-size`. A node's default limit is 1 MiB.
 pub(crate) const MAX_VALUE_BYTES: usize = 16 << 20;
-
-/// Length of an encoded tag: the write number, the key number and a checksum, all in hexadecimal.
-pub(crate) const TAG_BYTES: usize = 16 + 16 + 8;
 
 /// The range of value sizes. Sizes are drawn uniformly from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,13 +24,6 @@ pub(crate) struct Sizes {
 pub(crate) struct Values {
     pool: Vec<u8>,
     sizes: Sizes,
-}
-
-/// A prefix of a value that identifies its write and its key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ValueTag {
-    pub(crate) write: u64,
-    pub(crate) key: u64,
 }
 
 impl Sizes {
@@ -69,14 +59,10 @@ impl Values {
         Values { pool, sizes }
     }
 
-    /// Appends a value of `bytes` bytes to `out`. The value starts with the tag if it is long enough to hold one.
-    pub(crate) fn put(&self, out: &mut Vec<u8>, bytes: usize, tag: ValueTag, random: &mut Random) {
-        let begin = out.len();
+    /// Appends a value of `bytes` bytes to `out`.
+    pub(crate) fn put(&self, out: &mut Vec<u8>, bytes: usize, random: &mut Random) {
         let at = random.below(POOL_BYTES as u64) as usize;
         out.extend(self.pool.get(at..at + bytes).unwrap_or_default());
-        if let Some(head) = out.get_mut(begin..begin + TAG_BYTES) {
-            head.copy_from_slice(tag.text().as_bytes());
-        }
     }
 
     /// Draws the size of the next value.
@@ -85,39 +71,9 @@ impl Values {
     }
 }
 
-impl ValueTag {
-    /// Parses the tag of a value. Returns `None` if it is missing or corrupt.
-    pub(crate) fn read(value: &[u8]) -> Option<ValueTag> {
-        let text = std::str::from_utf8(value.get(..TAG_BYTES)?).ok()?;
-        let number = |range| u64::from_str_radix(text.get(range)?, 16).ok();
-        let tag = ValueTag { write: number(0..16)?, key: number(16..32)? };
-        (tag.text() == text).then_some(tag)
-    }
-
-    fn text(self) -> String {
-        let numbers = format!("{:016x}{:016x}", self.write, self.key);
-        format!("{numbers}{:08x}", crc32c::crc32c(numbers.as_bytes()))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn tag_round_trips_and_detects_corruption() {
-        let mut random = Random::from_seed(1);
-        let values = Values::new("100".parse().unwrap(), &mut random);
-        let (mut value, tag) = (Vec::new(), ValueTag { write: 1 << 40, key: 7 });
-        values.put(&mut value, 100, tag, &mut random);
-        assert_eq!((value.len(), ValueTag::read(&value)), (100, Some(tag)));
-        for at in 0..TAG_BYTES {
-            let mut torn = value.clone();
-            torn[at] ^= 1;
-            assert_eq!(ValueTag::read(&torn), None, "{at}");
-        }
-        assert_eq!(ValueTag::read(&value[..TAG_BYTES - 1]), None);
-    }
 
     #[test]
     fn sizes_stay_within_the_range() {

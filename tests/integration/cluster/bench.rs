@@ -18,14 +18,14 @@ fn result(file: &Path) -> Value {
 }
 
 #[test]
-fn mixed_workload_is_measured_verified_and_reported() {
+fn mixed_workload_is_measured_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let (json, html) = (directory.path().join("result.json"), directory.path().join("result.html"));
     let mix = "read=2,update=2,insert=1,read-modify-write=1,delete=1";
     // An open loop sends the same number of requests on any machine, so that every operation is drawn.
     let load = ["--mix", mix, "--rate", "300"];
     let files = ["--json", json.to_str().unwrap(), "--html", html.to_str().unwrap()];
-    let output = bench(&[&load[..], &["--route", "placement", "--verify"], &files].concat());
+    let output = bench(&[&load[..], &["--route", "placement"], &files].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
     let result = result(&json);
@@ -37,20 +37,18 @@ fn mixed_workload_is_measured_verified_and_reported() {
     // The portable fallbacks cannot find the process of a node.
     let finds_nodes = cfg!(target_os = "linux") && std::env::var_os(PORTABLE_VARIABLE).is_none();
     assert_eq!(result["load"]["watched_nodes"], u64::from(finds_nodes));
-    assert!(result["verification"]["keys"].as_u64().unwrap() >= 50);
-    assert_eq!(result["verification"]["wrong"], 0, "{result}");
     assert!(std::fs::read_to_string(&html).unwrap().contains("<svg"));
     let again = bench(&[&load[..], &["--compare", json.to_str().unwrap()]].concat());
     assert!(String::from_utf8_lossy(&again.stdout).contains("rate x "), "{again:?}");
 }
 
 #[test]
-fn strong_workloads_are_measured_and_verified() {
+fn strong_workloads_are_measured() {
     let (cluster, directory) = (Cluster::start(1, |_| {}), tempfile::tempdir().unwrap());
     let json = directory.path().join("result.json");
     let run = || {
         let mut bench = dunlin();
-        bench.args(["bench", "--url", &cluster.urls[0], "--strong", "--workload", "cas,txn,hot", "--verify"]);
+        bench.args(["bench", "--url", &cluster.urls[0], "--strong", "--workload", "cas,txn,hot"]);
         bench.args(["--keys", "50", "--connections", "1", "--warm-up", "0", "--duration", "0.1", "--rate", "100"]);
         bench.arg("--json").arg(&json).output().unwrap()
     };
@@ -64,7 +62,6 @@ fn strong_workloads_are_measured_and_verified() {
     for (stage, operation) in ["read-modify-write", "transaction", "update"].into_iter().enumerate() {
         assert_eq!(result["stages"][stage]["operations"][operation]["count"], 10, "{result}");
     }
-    assert_eq!([&result["verification"]["keys"], &result["verification"]["wrong"]], [50, 0]);
 }
 
 #[test]

@@ -547,8 +547,7 @@ fn users_tokens_and_namespaces_replicate_to_every_node() {
     assert!(dunlin(first, admin.trim(), &["token", "revoke", id]).0);
     everywhere(&token, &Request::get(b"others/a"), 401);
     let few = ["--keys", "20", "--connections", "2", "--warm-up", "0", "--duration", "0.2", "--route", "placement"];
-    let (done, _, stderr) =
-        dunlin(first, admin.trim(), &[&["bench", "--verify", "--workload", "e,f"][..], &few].concat());
+    let (done, _, stderr) = dunlin(first, admin.trim(), &[&["bench", "--workload", "e,f"][..], &few].concat());
     assert!(done, "{stderr}");
     let (done, listed, stderr) = dunlin(last, "", &["user", "list", "--user", "root:hunter2"]);
     assert!(done && listed.contains("root") && !listed.contains("argon2"), "{stderr}");
