@@ -28,9 +28,9 @@ lint:
 check-macos:
     cargo-zigbuild check --workspace --all-targets --target aarch64-apple-darwin
 
-# Run the tests of real nodes with the portable fallbacks that macOS uses (the benchmark cannot find the nodes then)
+# Run the tests of real nodes with the portable fallbacks that macOS uses
 test-portable:
-    DUNLIN_PORTABLE=1 cargo test --test integration -- --skip server_cpu
+    DUNLIN_PORTABLE=1 cargo test --test integration
 
 # Simulate one cluster per seed, with faults
 sim seeds="1..50":

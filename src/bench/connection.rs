@@ -6,9 +6,10 @@ use super::run::StageState;
 use super::scheduler::{Scheduler, Ticket, Waited};
 use super::workload::StageRole;
 use super::workload::operation::Operation;
-use crate::base::Random;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
@@ -19,7 +20,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// One of the benchmark's `--connections`. It opens one socket to each node that it sends requests to.
 pub(super) struct Connection {
     index: usize,
-    random: Random,
+    random: SmallRng,
     /// Indexed by node. Boxed because a lane includes its TLS state and is moved for each request.
     lanes: Vec<Option<Box<Lane>>>,
     request: Vec<u8>,
@@ -47,9 +48,9 @@ enum Method {
 }
 
 impl Connection {
-    pub(super) fn new(index: usize, nodes: usize, mut random: Random) -> Connection {
+    pub(super) fn new(index: usize, nodes: usize, mut random: SmallRng) -> Connection {
         let lanes = (0..nodes).map(|_| None).collect();
-        Connection { index, random: random.fork(), lanes, request: Vec::new(), key: Vec::new() }
+        Connection { index, random: SmallRng::from_rng(&mut random), lanes, request: Vec::new(), key: Vec::new() }
     }
 
     /// Sends requests until the stage ends.

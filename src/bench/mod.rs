@@ -10,6 +10,7 @@
 
 mod connection;
 mod lane;
+mod platform;
 pub mod plot;
 mod progress;
 pub(crate) mod report;

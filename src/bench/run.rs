@@ -11,7 +11,8 @@ use super::workload::keys::Keys;
 use super::workload::operation::Operation;
 use super::workload::value::Values;
 use super::workload::{Load, Pace, Plan, Stage, StagePace, StageRole};
-use crate::base::Random;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 use std::cell::RefCell;
 use std::rc::Rc;
 use tokio::task::{JoinHandle, spawn_local};
@@ -47,10 +48,11 @@ impl StageState {
 impl Run {
     pub(super) fn new(plan: &Plan, target: Target) -> Run {
         let load = plan.load.clone();
-        let mut random = Random::from_seed(load.seed);
+        let mut random = SmallRng::seed_from_u64(load.seed);
         let values = Rc::new(Values::new(load.sizes, &mut random));
         let nodes = target.nodes.len();
-        let connections = (0..load.connections).map(|index| Connection::new(index, nodes, random.fork())).collect();
+        let connections =
+            (0..load.connections).map(|index| Connection::new(index, nodes, SmallRng::from_rng(&mut random))).collect();
         let servers = Processes::listening_at(&target.addresses());
         let keys = load.keys;
         Run { load, target: Rc::new(target), values, connections, keys, peak: 0.0, servers }

@@ -1,7 +1,7 @@
 //! Request scheduling for closed and open loops.
 
+use super::platform::FineTimer;
 use super::workload::{Length, Pace};
-use crate::runtime::platform::platform;
 use std::cell::Cell;
 use std::io;
 use std::time::{Duration, Instant};
@@ -78,7 +78,7 @@ impl Scheduler {
     /// Releases open-loop requests as they become due, until all are released. Returns at once for a closed loop.
     pub(super) async fn release_on_schedule(&self) -> io::Result<()> {
         let Pace::Open { per_second } = self.pace else { return Ok(()) };
-        let (mut timer, count, mut released) = (platform().fine_timer()?, self.count(per_second), 0);
+        let (mut timer, count, mut released) = (FineTimer::new()?, self.count(per_second), 0);
         loop {
             let now = Instant::now();
             // The first request is due immediately.

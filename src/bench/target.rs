@@ -162,7 +162,6 @@ async fn placement(client: &Client) -> Result<Placement, String> {
 mod tests {
     use super::*;
     use crate::client::Security;
-    use crate::runtime::process::reserved_port::ReservedPort;
     use std::net::TcpListener;
 
     #[test]
@@ -181,8 +180,10 @@ mod tests {
 
     #[tokio::test]
     async fn at_least_one_node_must_be_reachable() {
-        let (closed, open) = (ReservedPort::at(0).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-        let nodes = [closed.address(), open.local_addr().unwrap()].map(|at| Node::at(&format!("http://{at}")).unwrap());
+        let (closed, open) = (tokio::net::TcpSocket::new_v4().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let nodes = [closed.local_addr().unwrap(), open.local_addr().unwrap()]
+            .map(|at| Node::at(&format!("http://{at}")).unwrap());
         assert_eq!(check_reachable(&nodes).await, Ok(()));
         let error = check_reachable(&nodes[..1]).await.unwrap_err();
         assert!(error.starts_with("cannot connect to any node: 127.0.0.1:"), "{error}");

@@ -5,8 +5,8 @@ pub(crate) mod html;
 pub(super) mod stats;
 pub(super) mod usage;
 
+use super::platform::processor;
 use super::workload::{Pace, Stage};
-use crate::runtime::platform::platform;
 use serde::{Deserialize, Serialize};
 use stats::{Latencies, Second, StageStats};
 use std::collections::BTreeMap;
@@ -201,7 +201,7 @@ impl Machine {
     pub(crate) fn current() -> Machine {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Machine {
-            processor: platform().processor(),
+            processor: processor().unwrap_or_else(|| std::env::consts::ARCH.to_owned()),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
             ended_at: now.as_secs(),

@@ -1,6 +1,7 @@
 //! CPU and memory usage of the load generator and of local node processes.
 
-use crate::runtime::platform::platform;
+use crate::bench::platform::{Usage, listening_processes, usage};
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -13,15 +14,7 @@ pub(crate) struct Processes(BTreeSet<u32>);
 pub(crate) struct Snapshot {
     /// The sum over all measured nodes, or `None` if there are none.
     servers: Option<Usage>,
-    own: Usage,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Usage {
-    /// User and system time since the process started.
-    cpu_seconds: f64,
-    /// Resident memory that is not backed by a file.
-    anonymous_bytes: u64,
+    own_cpu_seconds: f64,
 }
 
 /// Resource usage during one stage. The server figures are `None` if no node is measured.
@@ -39,7 +32,7 @@ impl Processes {
     pub(crate) fn listening_at(addresses: &[SocketAddr]) -> Processes {
         let ports: BTreeSet<u16> =
             addresses.iter().filter(|address| address.ip().is_loopback()).map(SocketAddr::port).collect();
-        Processes(platform().listening_processes(&ports))
+        Processes(listening_processes(&ports))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -53,7 +46,8 @@ impl Processes {
             cpu_seconds: sum.cpu_seconds + usage.cpu_seconds,
             anonymous_bytes: sum.anonymous_bytes + usage.anonymous_bytes,
         });
-        Snapshot { servers, own: usage(std::process::id()).unwrap_or_default() }
+        let own = clock_gettime(ClockId::ProcessCPUTime);
+        Snapshot { servers, own_cpu_seconds: own.tv_sec as f64 + own.tv_nsec as f64 / 1e9 }
     }
 }
 
@@ -63,14 +57,9 @@ impl StageUsage {
         StageUsage {
             server_cpu_seconds: servers.map(|(start, end)| end.cpu_seconds - start.cpu_seconds),
             server_anonymous_bytes: end.servers.map(|usage| usage.anonymous_bytes),
-            own_cpu_seconds: end.own.cpu_seconds - start.own.cpu_seconds,
+            own_cpu_seconds: end.own_cpu_seconds - start.own_cpu_seconds,
         }
     }
-}
-
-fn usage(pid: u32) -> Option<Usage> {
-    let process = platform().process(pid)?;
-    Some(Usage { cpu_seconds: process.cpu_seconds, anonymous_bytes: process.anonymous_bytes })
 }
 
 #[cfg(test)]

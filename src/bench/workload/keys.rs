@@ -1,6 +1,7 @@
 //! Key distributions.
 
-use crate::base::Random;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use std::str::FromStr;
 
 /// The Zipf exponent used by YCSB. With a million keys, the hottest gets about 7% of the requests.
@@ -94,18 +95,18 @@ impl Keys {
     }
 
     /// Draws an existing key.
-    pub(crate) fn draw(&self, random: &mut Random) -> u64 {
+    pub(crate) fn draw(&self, random: &mut SmallRng) -> u64 {
         let count = self.count.max(1);
         match self.distribution {
-            Distribution::Uniform => random.below(count),
+            Distribution::Uniform => random.random_range(0..count),
             Distribution::Single => 0,
             Distribution::Zipf => scattered(self.ranks.draw(random)) % count,
             Distribution::Latest => count - 1 - self.ranks.draw(random).min(count - 1),
             Distribution::HotSet { keys, requests } => {
                 let hot = (count * u64::from(keys) / 100).max(1);
-                match random.below(100) < u64::from(requests) {
-                    true => scattered(random.below(hot)) % count,
-                    false => random.below(count),
+                match random.random_range(0..100) < requests {
+                    true => scattered(random.random_range(0..hot)) % count,
+                    false => random.random_range(0..count),
                 }
             }
         }
@@ -127,8 +128,8 @@ impl Zipf {
         Zipf { ranks, zeta, eta, alpha: 1.0 / (1.0 - ZIPF_SKEW) }
     }
 
-    fn draw(&self, random: &mut Random) -> u64 {
-        let unit = random.unit();
+    fn draw(&self, random: &mut SmallRng) -> u64 {
+        let unit = random.random::<f64>();
         let scaled = unit * self.zeta;
         if scaled < 1.0 || self.ranks == 1 {
             return 0;
@@ -151,10 +152,11 @@ fn scattered(rank: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::SeedableRng;
     use std::collections::BTreeMap;
 
     fn drawn(distribution: Distribution, count: u64) -> BTreeMap<u64, u32> {
-        let (keys, mut random) = (Keys::new(distribution, count), Random::from_seed(3));
+        let (keys, mut random) = (Keys::new(distribution, count), SmallRng::seed_from_u64(3));
         let mut drawn = BTreeMap::new();
         for _ in 0..50_000 {
             let key = keys.draw(&mut random);
@@ -185,7 +187,7 @@ mod tests {
     fn latest_distribution_follows_inserts() {
         let mut keys = Keys::new(Distribution::Latest, 10);
         assert_eq!((keys.insert(), keys.insert(), keys.count()), (10, 11, 12));
-        let mut random = Random::from_seed(1);
+        let mut random = SmallRng::seed_from_u64(1);
         let newest = (0..1000).filter(|_| keys.draw(&mut random) == 11).count();
         assert!(newest > 250, "{newest}");
     }

@@ -1,6 +1,7 @@
 //! Benchmark operations and their mix.
 
-use crate::base::Random;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use std::str::FromStr;
 
 /// A unit of work whose latency is measured.
@@ -59,8 +60,8 @@ impl Mix {
     }
 
     /// Draws an operation according to the weights.
-    pub(crate) fn draw(&self, random: &mut Random) -> Operation {
-        let mut left = random.below(self.0.iter().map(|(_, weight)| u64::from(*weight)).sum());
+    pub(crate) fn draw(&self, random: &mut SmallRng) -> Operation {
+        let mut left = random.random_range(0..self.0.iter().map(|(_, weight)| u64::from(*weight)).sum::<u64>());
         for (operation, weight) in &self.0 {
             match left.checked_sub(u64::from(*weight)) {
                 Some(rest) => left = rest,
@@ -113,11 +114,12 @@ fn names() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::SeedableRng;
 
     #[test]
     fn operations_are_drawn_in_proportion_to_their_weights() {
         let mix: Mix = "read=3,update=1".parse().unwrap();
-        let mut random = Random::from_seed(1);
+        let mut random = SmallRng::seed_from_u64(1);
         let reads = (0..4000).filter(|_| mix.draw(&mut random) == Operation::Read).count();
         assert!((2800..3200).contains(&reads), "{reads}");
         assert!(mix.has(Operation::Update) && !mix.has(Operation::Scan));

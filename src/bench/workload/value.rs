@@ -1,7 +1,8 @@
 //! Generation of incompressible values.
 
-use crate::base::Random;
 use bytesize::ByteSize;
+use rand::RngExt;
+use rand::rngs::SmallRng;
 use std::str::FromStr;
 
 /// Size of the pool of random bytes that values are copied from.
@@ -51,33 +52,34 @@ impl FromStr for Sizes {
 }
 
 impl Values {
-    pub(crate) fn new(sizes: Sizes, random: &mut Random) -> Values {
+    pub(crate) fn new(sizes: Sizes, random: &mut SmallRng) -> Values {
         let mut pool = Vec::with_capacity(POOL_BYTES + sizes.to);
         while pool.len() < POOL_BYTES + sizes.to {
-            pool.extend(random.u64().to_le_bytes());
+            pool.extend(random.random::<u64>().to_le_bytes());
         }
         Values { pool, sizes }
     }
 
     /// Appends a value of `bytes` bytes to `out`.
-    pub(crate) fn put(&self, out: &mut Vec<u8>, bytes: usize, random: &mut Random) {
-        let at = random.below(POOL_BYTES as u64) as usize;
+    pub(crate) fn put(&self, out: &mut Vec<u8>, bytes: usize, random: &mut SmallRng) {
+        let at = random.random_range(0..POOL_BYTES);
         out.extend(self.pool.get(at..at + bytes).unwrap_or_default());
     }
 
     /// Draws the size of the next value.
-    pub(crate) fn draw_bytes(&self, random: &mut Random) -> usize {
-        random.between(self.sizes.from as u64, self.sizes.to as u64) as usize
+    pub(crate) fn draw_bytes(&self, random: &mut SmallRng) -> usize {
+        random.random_range(self.sizes.from..=self.sizes.to)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rand::SeedableRng;
 
     #[test]
     fn sizes_stay_within_the_range() {
-        let mut random = Random::from_seed(1);
+        let mut random = SmallRng::seed_from_u64(1);
         let values = Values::new("10..12".parse().unwrap(), &mut random);
         let mut seen: Vec<usize> = (0..100).map(|_| values.draw_bytes(&mut random)).collect();
         seen.sort_unstable();

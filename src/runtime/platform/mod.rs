@@ -1,7 +1,7 @@
 //! The operating system calls that are not available on every supported system.
 //!
 //! Each method of [`Platform`] has a portable default that works on Linux and macOS. Linux overrides the defaults with
-//! faster or more precise calls. No other module makes a call that is specific to one system.
+//! faster or more precise calls. No other server module makes a call that is specific to one system.
 //!
 //! Syncing needs no method: `File::sync_data` and `File::sync_all` use `F_FULLFSYNC` on macOS, where a plain `fsync`
 //! leaves the data in the drive's cache.
@@ -10,13 +10,10 @@
 mod linux;
 mod portable;
 
-use futures_util::future::BoxFuture;
 use socket2::Socket;
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 /// If this environment variable is set, a process on Linux uses the portable defaults. It exists for testing them.
 pub const PORTABLE_VARIABLE: &str = "DUNLIN_PORTABLE";
@@ -57,27 +54,6 @@ pub trait Platform: Sync {
     fn open_descriptors(&self) -> Option<u64> {
         Some(std::fs::read_dir("/dev/fd").ok()?.count() as u64)
     }
-
-    /// Returns the ids of the processes that listen on one of the TCP `ports`. The default finds none.
-    fn listening_processes(&self, _ports: &BTreeSet<u16>) -> BTreeSet<u32> {
-        BTreeSet::new()
-    }
-
-    /// Returns the model of the processor. The default is its architecture.
-    fn processor(&self) -> String {
-        std::env::consts::ARCH.to_owned()
-    }
-
-    /// Creates a timer. Requires a Tokio runtime.
-    fn fine_timer(&self) -> io::Result<Box<dyn FineTimer>> {
-        Ok(Box::new(portable::ThreadTimer))
-    }
-}
-
-/// A timer with microsecond resolution. Tokio's timers only have millisecond resolution.
-pub trait FineTimer: Send {
-    /// Sleeps for at least `duration`.
-    fn sleep(&mut self, duration: Duration) -> BoxFuture<'_, io::Result<()>>;
 }
 
 /// The state and resource usage of a process.

@@ -1,19 +1,14 @@
 //! The longer of the portable defaults.
 
-use super::{FineTimer, ProcessInfo};
-use futures_util::future::BoxFuture;
+use super::ProcessInfo;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 /// Chunk size for writing zeros.
 const ZERO_BYTES: usize = 1 << 20;
-
-/// The last part of a sleep, for which Tokio's timer is too coarse.
-const FINE_SLEEP: Duration = Duration::from_millis(2);
 
 /// Extends `file` to `length` bytes by writing zeros.
 pub(super) fn write_zeros(file: &File, length: u64) -> io::Result<()> {
@@ -61,22 +56,6 @@ fn parse_ps_line(line: &str) -> Option<ProcessInfo> {
 fn parse_cpu_time(text: &str) -> Option<f64> {
     let parts = text.rsplit([':', '-']).zip([1.0, 60.0, 3_600.0, 86_400.0]);
     parts.map(|(number, unit)| Some(number.parse::<f64>().ok()? * unit)).sum()
-}
-
-/// A timer that ends each sleep on a blocking thread.
-pub(super) struct ThreadTimer;
-
-impl FineTimer for ThreadTimer {
-    fn sleep(&mut self, duration: Duration) -> BoxFuture<'_, io::Result<()>> {
-        let due = Instant::now() + duration;
-        Box::pin(async move {
-            if duration > FINE_SLEEP {
-                tokio::time::sleep(duration - FINE_SLEEP).await;
-            }
-            let rest = move || std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            tokio::task::spawn_blocking(rest).await.map_err(io::Error::other)
-        })
-    }
 }
 
 #[cfg(test)]

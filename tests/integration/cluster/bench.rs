@@ -2,7 +2,6 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::dunlin;
-use dunlin::runtime::platform::PORTABLE_VARIABLE;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Output;
@@ -35,7 +34,7 @@ fn mixed_workload_is_measured_and_reported() {
     }
     assert_eq!(stage["failed"], 0, "{stage}");
     // The portable fallbacks cannot find the process of a node.
-    let finds_nodes = cfg!(target_os = "linux") && std::env::var_os(PORTABLE_VARIABLE).is_none();
+    let finds_nodes = cfg!(target_os = "linux");
     assert_eq!(result["load"]["watched_nodes"], u64::from(finds_nodes));
     assert!(std::fs::read_to_string(&html).unwrap().contains("<svg"));
     let again = bench(&[&load[..], &["--compare", json.to_str().unwrap()]].concat());

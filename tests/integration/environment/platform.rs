@@ -87,15 +87,3 @@ fn open_descriptors_are_counted() {
         assert!(platform.open_descriptors().unwrap() > files.len() as u64);
     }
 }
-
-#[tokio::test]
-async fn sleep_lasts_at_least_the_requested_time() {
-    for platform in PLATFORMS {
-        let mut timer = platform.fine_timer().unwrap();
-        for duration in [5_000, 0, 100, 5_000].map(Duration::from_micros) {
-            let began = Instant::now();
-            tokio::time::timeout(Duration::from_secs(60), timer.sleep(duration)).await.unwrap().unwrap();
-            assert!(began.elapsed() >= duration);
-        }
-    }
-}

@@ -2,8 +2,8 @@
 
 use super::{assert_no_violations, files, read};
 
-/// The platform module and this file.
-const EXEMPT: &[&str] = &["src/runtime/platform/", "tests/integration/tidy/platform.rs"];
+/// The platform modules and this file.
+const EXEMPT: &[&str] = &["src/runtime/platform/", "src/bench/platform.rs", "tests/integration/tidy/platform.rs"];
 
 /// Calls and paths that exist only on Linux, or that give weaker guarantees on macOS.
 const NOT_PORTABLE: &[&str] = &[
