@@ -80,14 +80,6 @@ porcupine scenario="register" duration="60s" seed="1":
 bench *args:
     cargo run --profile dist -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
 
-# Measure the speed of bootstrap, hinted handoff and anti-entropy, and their effect on clients (needs Python)
-recovery *args:
-    cargo build --release && tests/bench/recovery.py target/release/dunlin {{args}}
-
-# Compare strong keys with etcd (needs Python and etcd)
-strong *args:
-    cargo build --profile dist && tests/bench/strong.py target/dist/dunlin {{args}}
-
 # Inject failed syncs and SIGKILL into the system calls of a real node (needs strace)
 inject points="200" seed="1":
     cargo build --release --workspace && target/release/chaos inject --points {{points}} --seed {{seed}}

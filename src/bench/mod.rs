@@ -1,7 +1,7 @@
 //! The load generator behind `dunlin bench`, and the charts for HTML reports.
 //!
-//! The benchmark reaches nodes only over HTTP. Latency is measured from the time at which a request was scheduled, so a
-//! slow response cannot hide the requests queued behind it (coordinated omission). Failed requests are counted but
+//! The benchmark reaches nodes only as a client. Latency is measured from the time at which a request was scheduled, so
+//! a slow response cannot hide the requests queued behind it (coordinated omission). Failed requests are counted but
 //! excluded from the latency histograms.
 //!
 //! ```text
@@ -9,42 +9,51 @@
 //! ```
 
 mod connection;
-mod lane;
+mod error;
 mod platform;
 pub mod plot;
 mod progress;
+mod protocol;
 pub(crate) mod report;
 mod run;
 mod scheduler;
 mod target;
 pub(crate) mod workload;
 
-use crate::client::{Client, Request};
+use crate::client::Security;
+pub(crate) use error::BenchError;
 use report::{FORMAT, LoadReport, Machine, Report};
 use run::Run;
+use std::time::Duration;
 use target::Target;
 use tokio::task::LocalSet;
-use workload::Plan;
+use workload::{Plan, StageRole};
 
-/// Runs `plan` against the nodes at `urls`. `client` must use the same URLs. `command` is copied into the report.
+/// Pause between turns on different clusters. Dunlin stores the last replica after it has responded, and etcd commits
+/// its database every 100 ms. That work must not slow down the other cluster's turn.
+const TURN_PAUSE: Duration = Duration::from_millis(200);
+
+/// Runs `plan` against the nodes at `urls` and, in alternating turns, against those at `peer_urls` if there are any.
+/// `command` is copied into the report.
 pub(crate) async fn measure(
     plan: &Plan,
     urls: &[String],
-    client: Client,
+    peer_urls: &[String],
+    security: &Security,
     command: Vec<String>,
-) -> Result<Report, String> {
-    let target = Target::find(urls, plan.route, &client).await?;
-    if let Some(prefix) = plan.load.strong_prefix {
-        check_strong(&client, prefix).await?;
-    }
+) -> Result<Report, BenchError> {
+    let target = Target::find(urls, plan, security).await?;
     let living_nodes = target.living_addresses.as_ref().map(Vec::len);
-    let (mut run, tasks) = (Run::new(plan, target), LocalSet::new());
-    let watched_nodes = run.servers();
-    let stages = tasks.run_until(run.stages(plan)).await?;
+    let mut run = Run::new(plan, target);
+    let mut peer = match peer_urls {
+        [] => None,
+        urls => Some(Run::new(plan, Target::find(urls, plan, security).await?)),
+    };
+    LocalSet::new().run_until(run_stages(plan, std::iter::once(&mut run).chain(&mut peer).collect())).await?;
     let load = LoadReport {
         nodes: urls.to_vec(),
         living_nodes,
-        watched_nodes,
+        watched_nodes: run.servers(),
         connections: plan.load.connections,
         keys: plan.load.keys,
         value_size: plan.load.sizes.text(),
@@ -53,21 +62,22 @@ pub(crate) async fn measure(
         seed: plan.load.seed,
     };
     let version = env!("CARGO_PKG_VERSION").into();
-    Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages })
+    let (stages, peer_stages) = (run.into_reports(), peer.map(Run::into_reports).unwrap_or_default());
+    Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages, peer_stages })
 }
 
-/// Fails unless the keys under `prefix` are strong. Otherwise the run would silently measure eventual keys.
-async fn check_strong(client: &Client, prefix: &str) -> Result<(), String> {
-    let mut failure = String::new();
-    for node in 0..client.nodes() {
-        failure = match client.send(Request::get(connection::key_text(prefix, 0).as_bytes()).at(node)).await {
-            Ok(response) if response.header("dunlin-consistency") == Some("strong") => return Ok(()),
-            Ok(response) if matches!(response.status.as_u16(), 200 | 404 | 409) => {
-                return Err(format!("--strong needs a namespace: dunlin namespace set {prefix} --consistency strong"));
+async fn run_stages(plan: &Plan, mut runs: Vec<&mut Run>) -> Result<(), BenchError> {
+    let pause = if runs.len() > 1 { TURN_PAUSE } else { Duration::ZERO };
+    for stage in &plan.stages {
+        let turns = if stage.role == StageRole::Measure { plan.turns } else { 1 };
+        for _ in 0..turns {
+            for run in &mut runs {
+                run.stage(stage).await?;
+                tokio::time::sleep(pause).await;
             }
-            Ok(response) => format!("status {}", response.status),
-            Err(error) => error.to_string(),
-        };
+            // A gradual change in the machine's speed then favors neither cluster.
+            runs.reverse();
+        }
     }
-    Err(format!("cannot read the keys under {prefix}: {failure}"))
+    Ok(())
 }

@@ -1,6 +1,7 @@
-//! Runs the stages of a plan in order, reusing the same connections.
+//! Runs stages on one cluster, reusing the same connections.
 
 use super::connection::Connection;
+use super::error::BenchError;
 use super::progress::Progress;
 use super::report::StageReport;
 use super::report::stats::StageStats;
@@ -8,7 +9,6 @@ use super::report::usage::{Processes, StageUsage};
 use super::scheduler::Scheduler;
 use super::target::Target;
 use super::workload::keys::Keys;
-use super::workload::operation::Operation;
 use super::workload::value::Values;
 use super::workload::{Load, Pace, Plan, Stage, StagePace, StageRole};
 use rand::SeedableRng;
@@ -37,12 +37,7 @@ pub(super) struct Run {
     /// Throughput of the last measured closed-loop stage, in requests per second.
     peak: f64,
     servers: Processes,
-}
-
-impl StageState {
-    pub(super) fn wants_context(&self) -> bool {
-        self.stage.mix.has(Operation::ReadModifyWrite)
-    }
+    reports: Vec<StageReport>,
 }
 
 impl Run {
@@ -55,7 +50,7 @@ impl Run {
             (0..load.connections).map(|index| Connection::new(index, nodes, SmallRng::from_rng(&mut random))).collect();
         let servers = Processes::listening_at(&target.addresses());
         let keys = load.keys;
-        Run { load, target: Rc::new(target), values, connections, keys, peak: 0.0, servers }
+        Run { load, target: Rc::new(target), values, connections, keys, peak: 0.0, servers, reports: Vec::new() }
     }
 
     /// Returns the number of node processes whose resource usage is measured.
@@ -63,19 +58,13 @@ impl Run {
         self.servers.len()
     }
 
-    /// Runs all stages and returns the reports of the measured ones. Requires a `LocalSet`.
-    pub(super) async fn stages(&mut self, plan: &Plan) -> Result<Vec<StageReport>, String> {
-        let mut reports = Vec::new();
-        for stage in &plan.stages {
-            let report = self.stage(stage).await?;
-            if stage.role == StageRole::Measure {
-                reports.push(report);
-            }
-        }
-        Ok(reports)
+    /// Returns the reports of the measured stages.
+    pub(super) fn into_reports(self) -> Vec<StageReport> {
+        self.reports
     }
 
-    async fn stage(&mut self, stage: &Stage) -> Result<StageReport, String> {
+    /// Runs one turn of a stage. Requires a `LocalSet`.
+    pub(super) async fn stage(&mut self, stage: &Stage) -> Result<(), BenchError> {
         let pace = match stage.pace {
             StagePace::Fixed(pace) => pace,
             StagePace::ShareOfPeak(share) => Pace::Open { per_second: (self.peak * share).max(1.0) },
@@ -92,9 +81,9 @@ impl Run {
         let scheduler = Rc::new(Scheduler::new(pace, stage.length));
         let running = self.start(&state, &scheduler);
         let progress = Progress::start(Rc::clone(&state), scheduler.began());
-        scheduler.release_on_schedule().await.map_err(|error| format!("open-loop timer failed: {error}"))?;
+        scheduler.release_on_schedule().await.map_err(BenchError::Timer)?;
         for connection in running {
-            self.connections.push(connection.await.map_err(|error| format!("connection task failed: {error}"))?);
+            self.connections.push(connection.await?);
         }
         let elapsed = scheduler.began().elapsed();
         drop(progress);
@@ -105,7 +94,8 @@ impl Run {
             self.peak = report.per_second;
         }
         eprintln!("{}", report.line());
-        Ok(report)
+        self.reports.extend((stage.role == StageRole::Measure).then_some(report));
+        Ok(())
     }
 
     fn start(&mut self, state: &Rc<StageState>, scheduler: &Rc<Scheduler>) -> Vec<JoinHandle<Connection>> {

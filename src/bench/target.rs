@@ -1,9 +1,11 @@
 //! The nodes under test, and the choice of a node for each request.
 
-use super::lane::Lanes;
-use super::workload::Route;
-use crate::client::{Client, Placement, Uri};
-use hyper::header::HeaderValue;
+use super::error::BenchError;
+use super::protocol::socket::Connector;
+use super::protocol::{Endpoint, Protocol, Request};
+use super::workload::operation::Operation;
+use super::workload::{Load, Plan, Route};
+use crate::client::{self, FetchError, Client, Placement, Security, Uri};
 use serde::Deserialize;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
@@ -22,7 +24,7 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) nodes: Vec<Node>,
-    pub(super) lanes: Lanes,
+    pub(super) connector: Connector,
     /// HTTP `host:port` of each live member, or `None` if `/cluster` could not be read (for example without
     /// permission).
     pub(super) living_addresses: Option<Vec<String>>,
@@ -30,15 +32,13 @@ pub(super) struct Target {
 }
 
 /// A node that receives requests.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct Node {
+    /// The URL to connect to. Its scheme is `https` for TLS, and otherwise `http` for every protocol.
     pub(super) url: Uri,
     /// All addresses of the host name. The node may listen on only one of them.
-    pub(super) addresses: Vec<SocketAddr>,
-    /// Value of the `Host` header.
-    pub(super) host: String,
-    /// Value of the `Authorization` header.
-    pub(super) authorization: Option<HeaderValue>,
+    addresses: Vec<SocketAddr>,
+    pub(super) endpoint: Endpoint,
 }
 
 /// The fields of `GET /cluster` that the benchmark needs.
@@ -65,29 +65,62 @@ struct Addresses {
 }
 
 impl Target {
-    /// Resolves `urls` and checks that at least one node is reachable. `client` must use the same URLs.
-    pub(super) async fn find(urls: &[String], route: Route, client: &Client) -> Result<Target, String> {
-        let mut nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<Node>, String>>()?;
+    /// Resolves `urls` and checks that at least one node is reachable.
+    pub(super) async fn find(urls: &[String], plan: &Plan, security: &Security) -> Result<Target, BenchError> {
+        let nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<_>, _>>()?;
+        let connector = Connector::new(urls, security)?;
         check_reachable(&nodes).await?;
-        let living_addresses = fetch_cluster(client, CLUSTER_TIMEOUT).await.map(Cluster::living);
-        nodes.iter_mut().for_each(|node| node.authorization = client.security().authorization().cloned());
-        let lanes = Lanes::new(urls, client.security()).map_err(|error| error.to_string())?;
-        let placement = match route {
-            Route::Any => None,
-            Route::Placement => Some(placement(client).await?),
-        };
-        Ok(Target { nodes, lanes, living_addresses, placement })
+        let mut target = Target { nodes, connector, living_addresses: None, placement: None };
+        if target.uses(Protocol::Dunlin) {
+            target.discover(&Client::with_security(urls, security.clone())?, plan).await?;
+        } else if target.uses(Protocol::Redis) {
+            let is_used = |operation: &Operation| plan.stages.iter().any(|stage| stage.mix.has(*operation));
+            if let Some(operation) = [Operation::Scan, Operation::Transaction].into_iter().find(is_used) {
+                return Err(BenchError::Unsupported(operation.name()));
+            }
+        } else if !target.uses(Protocol::Etcd) {
+            return Err(BenchError::MixedProtocols);
+        }
+        Ok(target)
     }
 
-    /// Returns the index of the node that receives this connection's request for `key`.
-    pub(super) fn node_for(&self, connection: usize, key: &[u8]) -> usize {
-        let placed = self.placement.as_ref().and_then(|placement| placement.primaries(key).next());
+    fn uses(&self, protocol: Protocol) -> bool {
+        self.nodes.iter().all(|node| node.endpoint.protocol == protocol)
+    }
+
+    /// Reads the members and the placement of a Dunlin cluster, and completes its endpoints.
+    async fn discover(&mut self, client: &Client, plan: &Plan) -> Result<(), BenchError> {
+        self.living_addresses = fetch_cluster(client, CLUSTER_TIMEOUT).await.map(Cluster::living);
+        if plan.route == Route::Placement {
+            self.placement = Some(placement(client).await.map_err(BenchError::Placement)?);
+        }
+        for Node { endpoint, .. } in &mut self.nodes {
+            endpoint.query.clone_from(&plan.load.query);
+            if let Some(credentials) = client.security().authorization() {
+                endpoint.headers.extend([b"Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
+            }
+        }
+        check_strong(client, &plan.load).await
+    }
+
+    /// Returns the index of the node that receives this connection's request.
+    pub(super) fn node_for(&self, connection: usize, request: Request<'_>) -> usize {
+        let placed = match (&self.placement, request) {
+            (Some(placement), Request::Get { key } | Request::Put { key, .. } | Request::Delete { key }) => {
+                placement.primaries(key.as_bytes()).next()
+            }
+            _ => None,
+        };
         placed.unwrap_or(connection % self.nodes.len().max(1))
     }
 
     /// Returns the addresses of the nodes whose resource usage should be measured. This includes nodes that receive no
     /// client requests, because they still work as replicas.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+        // Dynomite is a proxy, so the usage of its processes would omit that of the Redis servers.
+        if self.uses(Protocol::Redis) {
+            return Vec::new();
+        }
         let named: Vec<SocketAddr> = self.nodes.iter().flat_map(|node| node.addresses.iter().copied()).collect();
         let living = self.living_addresses.iter().flatten().filter_map(|address| address.parse().ok());
         let living: Vec<SocketAddr> = living.collect();
@@ -107,19 +140,40 @@ impl Cluster {
 }
 
 impl Node {
-    fn at(url: &str) -> Result<Node, String> {
+    fn at(url: &str) -> Result<Node, BenchError> {
         let url = url.trim_end_matches('/');
-        let expected = || format!("invalid node URL {url:?}: expected http://HOST:PORT or https://HOST:PORT");
-        let (host, port) = match url.split_once("://") {
-            Some(("http", host)) => (host, 80),
-            Some(("https", host)) => (host, 443),
-            _ => return Err(expected()),
+        let invalid = || BenchError::Url(url.to_owned());
+        let (scheme, host) = url.split_once("://").filter(|(_, host)| !host.contains('/')).ok_or_else(invalid)?;
+        let (protocol, transport, port) = match scheme {
+            "http" => (Protocol::Dunlin, "http", 80),
+            "https" => (Protocol::Dunlin, "https", 443),
+            "etcd" => (Protocol::Etcd, "http", 2379),
+            "redis" => (Protocol::Redis, "http", 6379),
+            _ => return Err(invalid()),
         };
-        let parsed = url.parse::<Uri>().ok().filter(|_| !host.contains('/')).ok_or_else(expected)?;
-        let named = if parsed.port().is_some() { host.to_owned() } else { format!("{host}:{port}") };
-        let addresses = named.to_socket_addrs().map_err(|error| format!("{url}: {error}"))?.collect();
-        Ok(Node { url: parsed, addresses, host: host.to_owned(), authorization: None })
+        let has_port = url.parse::<Uri>().map_err(|_| invalid())?.port().is_some();
+        let named = if has_port { host.to_owned() } else { format!("{host}:{port}") };
+        let addresses = named.to_socket_addrs().map_err(|error| BenchError::Resolve(url.to_owned(), error))?.collect();
+        let endpoint = Endpoint { protocol, headers: format!("Host: {host}\r\n").into_bytes(), query: String::new() };
+        Ok(Node { url: format!("{transport}://{named}").parse().map_err(|_| invalid())?, addresses, endpoint })
     }
+}
+
+/// Fails if the load needs strong keys and they are not strong. The run would silently measure eventual keys.
+async fn check_strong(client: &Client, load: &Load) -> Result<(), BenchError> {
+    let Some(prefix) = load.strong_prefix else { return Ok(()) };
+    let mut failure = BenchError::NotStrong(prefix);
+    for node in 0..client.nodes() {
+        failure = match client.send(client::Request::get(load.key(0).as_bytes()).at(node)).await {
+            Ok(response) if response.header("dunlin-consistency") == Some("strong") => return Ok(()),
+            Ok(response) => match response.status.as_u16() {
+                200 | 404 | 409 => return Err(BenchError::NotStrong(prefix)),
+                status => BenchError::Unreadable(prefix, status),
+            },
+            Err(error) => error.into(),
+        };
+    }
+    Err(failure)
 }
 
 /// Fetches `/cluster` from the first node that responds in time. A hung node may still accept connections.
@@ -133,7 +187,7 @@ async fn fetch_cluster(client: &Client, limit: Duration) -> Option<Cluster> {
 }
 
 /// Fails unless at least one node accepts a TCP connection.
-async fn check_reachable(nodes: &[Node]) -> Result<(), String> {
+async fn check_reachable(nodes: &[Node]) -> Result<(), BenchError> {
     let mut attempts = JoinSet::new();
     for address in nodes.iter().flat_map(|node| node.addresses.iter().copied()) {
         attempts.spawn(async move { (address, timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await) });
@@ -146,32 +200,32 @@ async fn check_reachable(nodes: &[Node]) -> Result<(), String> {
             Err(_) => failed.push(format!("{address}: connect timed out after {} s", CONNECT_TIMEOUT.as_secs())),
         }
     }
-    let failed = failed.join("; ");
-    Err(format!("cannot connect to any node: {failed}. Start a cluster with `dunlin dev`, or pass --local"))
+    Err(BenchError::Unreachable(failed))
 }
 
-async fn placement(client: &Client) -> Result<Placement, String> {
+async fn placement(client: &Client) -> Result<Placement, FetchError> {
     let mut names = Vec::with_capacity(client.nodes());
     for node in 0..client.nodes() {
-        names.push(client.fetch::<Cluster>(node, "/cluster").await.map_err(|error| error.to_string())?.node.name);
+        names.push(client.fetch::<Cluster>(node, "/cluster").await?.node.name);
     }
-    Placement::fetch(client, 0, &names).await.map_err(|error| error.to_string())
+    Placement::fetch(client, 0, &names).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Security;
     use std::net::TcpListener;
 
     #[test]
     fn url_is_parsed_into_host_and_port() {
         let node = Node::at("http://127.0.0.1:8101/").unwrap();
-        assert_eq!((node.addresses[0], node.host.as_str()), ("127.0.0.1:8101".parse().unwrap(), "127.0.0.1:8101"));
+        assert_eq!(node.addresses[0], "127.0.0.1:8101".parse().unwrap());
+        assert_eq!(node.endpoint.headers, b"Host: 127.0.0.1:8101\r\n");
         assert_eq!(Node::at("http://[::1]:9").unwrap().addresses[0], "[::1]:9".parse().unwrap());
         assert_eq!(
-            ["http", "https"].map(|by| Node::at(&format!("{by}://127.0.0.1")).unwrap().addresses[0].port()),
-            [80, 443]
+            ["http", "https", "etcd", "redis"]
+                .map(|by| Node::at(&format!("{by}://127.0.0.1")).unwrap().addresses[0].port()),
+            [80, 443, 2379, 6379]
         );
         for url in ["", "127.0.0.1:1", "ftp://127.0.0.1:1", "http://127.0.0.1:1/kv", "http://"] {
             assert!(Node::at(url).is_err(), "{url}");
@@ -184,8 +238,8 @@ mod tests {
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let nodes = [closed.local_addr().unwrap(), open.local_addr().unwrap()]
             .map(|at| Node::at(&format!("http://{at}")).unwrap());
-        assert_eq!(check_reachable(&nodes).await, Ok(()));
-        let error = check_reachable(&nodes[..1]).await.unwrap_err();
+        check_reachable(&nodes).await.unwrap();
+        let error = check_reachable(&nodes[..1]).await.unwrap_err().to_string();
         assert!(error.starts_with("cannot connect to any node: 127.0.0.1:"), "{error}");
     }
 
@@ -201,7 +255,7 @@ mod tests {
     #[test]
     fn route_any_pins_each_connection_to_a_node() {
         let target = target(&["http://127.0.0.1:1", "http://127.0.0.1:2"], None);
-        assert_eq!([2, 3].map(|at| target.node_for(at, b"a")), [0, 1]);
+        assert_eq!([2, 3].map(|at| target.node_for(at, Request::Get { key: "a" })), [0, 1]);
     }
 
     #[test]
@@ -223,6 +277,11 @@ mod tests {
 
     fn target(urls: &[&str], living_addresses: Option<Vec<String>>) -> Target {
         let nodes = urls.iter().map(|url| Node::at(url).unwrap()).collect();
-        Target { nodes, lanes: Lanes::new(&[], &Security::default()).unwrap(), living_addresses, placement: None }
+        Target {
+            nodes,
+            connector: Connector::new(&[], &Security::default()).unwrap(),
+            living_addresses,
+            placement: None,
+        }
     }
 }

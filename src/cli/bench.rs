@@ -5,7 +5,9 @@ use crate::bench::report::{Report, compare, html};
 use crate::bench::workload::keys::Distribution;
 use crate::bench::workload::operation::{Mix, Operation};
 use crate::bench::workload::value::Sizes;
-use crate::bench::workload::{Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, Workload};
+use crate::bench::workload::{
+    Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, TransactionShape, Workload,
+};
 use crate::cli::process::block_on::{block_on, cannot_start};
 use crate::cli::process::exit::usage;
 use crate::cli::process::shutdown::Signals;
@@ -44,6 +46,12 @@ pub(super) struct Bench {
     #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3", conflicts_with = "url",
           value_parser = clap::value_parser!(u64).range(1..=32))]
     local: Option<u64>,
+    /// Compare with a second cluster in alternating turns; its scheme is http or https (Dunlin), etcd or redis
+    #[arg(long, value_delimiter = ',', conflicts_with = "knee", value_name = "URL,...")]
+    peer: Vec<String>,
+    /// Run each stage this many times, and print the median
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    turns: u32,
     /// Workloads to run, one stage each
     #[arg(long, value_delimiter = ',', value_enum, ignore_case = true, default_values = ["put", "get"], value_name = "NAME,...")]
     workload: Vec<Workload>,
@@ -80,6 +88,8 @@ pub(super) struct Bench {
     /// Number of keys per scan
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     scan_length: u32,
+    #[command(flatten)]
+    transaction: TransactionShape,
     /// How to choose the node for each request
     #[arg(long, value_enum, default_value = "any")]
     route: Route,
@@ -124,45 +134,51 @@ struct Output {
 impl Bench {
     pub(super) fn run(self) -> Result<()> {
         OpenFiles::raise();
-        let plan = self.plan().map_err(usage)?;
-        let baseline = self.output.compare.as_deref().map(compare::read).transpose().map_err(usage)?;
-        let report =
-            block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))?.map_err(anyhow::Error::msg)?;
+        let plan = self.plan()?;
+        let baseline = self.output.baseline()?;
+        let report = block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))??;
         print(&report.text())?;
         if let Some(baseline) = baseline {
             print(&compare::text(&report, &baseline))?;
         }
-        self.output.write(&report).map_err(anyhow::Error::msg)
+        self.output.write(&report)
     }
 
-    async fn measure(&self, plan: &Plan) -> Result<Report, String> {
+    async fn measure(&self, plan: &Plan) -> Result<Report> {
         let Some(nodes) = self.local else { return self.measure_at(&self.url, plan).await };
-        let cluster = LocalCluster::start(nodes as usize).await.map_err(|error| error.to_string())?;
-        let mut signals = Signals::new().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let cluster = LocalCluster::start(nodes as usize).await?;
+        let mut signals =
+            Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let urls = cluster.urls();
         let measuring = async {
             if let Some(prefix) = plan.load.strong_prefix {
-                cluster.make_strong(prefix).await.map_err(|error| error.to_string())?;
+                cluster.make_strong(prefix).await?;
             }
             self.measure_at(&urls, plan).await
         };
         let report = tokio::select! {
             report = measuring => report,
-            () = signals.next() => Err("interrupted".into()),
+            () = signals.next() => Err(anyhow!("interrupted")),
         };
         cluster.stop().await;
         report
     }
 
-    async fn measure_at(&self, urls: &[String], plan: &Plan) -> Result<Report, String> {
-        let client = self.login.client(urls).map_err(|error| error.to_string())?;
-        crate::bench::measure(plan, urls, client, redacted(std::env::args())).await
+    async fn measure_at(&self, urls: &[String], plan: &Plan) -> Result<Report> {
+        let client = self.login.client(urls)?;
+        let report = crate::bench::measure(plan, urls, &self.peer, client.security(), redacted(std::env::args())).await;
+        Ok(report?)
     }
 
     /// Builds the benchmark plan. Fails if the options conflict.
-    fn plan(&self) -> Result<Plan, String> {
-        if !self.strong && self.loads().iter().any(|(_, mix, _)| mix.has(Operation::Transaction)) {
-            return Err("transactions require --strong".into());
+    fn plan(&self) -> Result<Plan> {
+        if self.loads().iter().any(|(_, mix, _)| mix.has(Operation::Transaction)) {
+            if !self.strong {
+                return Err(usage("transactions require --strong"));
+            }
+            if !(1..=self.keys).contains(&self.transaction.keys()) {
+                return Err(usage("a transaction must have between 1 and --keys keys"));
+            }
         }
         let load = Load {
             connections: self.connections as usize,
@@ -170,6 +186,7 @@ impl Bench {
             keys: self.keys,
             sizes: self.value_size,
             scan_length: self.scan_length,
+            transaction: self.transaction,
             query: self.query(),
             timeout: Duration::from_secs_f64(self.timeout),
             seed: self.seed,
@@ -178,7 +195,7 @@ impl Bench {
         for (name, mix, distribution) in self.loads() {
             stages.extend(self.stages(&name, &mix, distribution));
         }
-        Ok(Plan { load, stages, route: self.route })
+        Ok(Plan { load, stages, route: self.route, turns: self.turns })
     }
 
     fn loads(&self) -> Vec<(String, Mix, Distribution)> {
@@ -242,10 +259,16 @@ impl Bench {
 }
 
 impl Output {
-    fn write(&self, report: &Report) -> Result<(), String> {
-        let path_error = |path: &std::path::Path, error: std::io::Error| format!("{}: {error}", path.display());
+    fn baseline(&self) -> Result<Option<Report>> {
+        let Some(path) = &self.compare else { return Ok(None) };
+        compare::read(path).map(Some).map_err(|error| usage(format!("--compare {}: {error}", path.display())))
+    }
+
+    fn write(&self, report: &Report) -> Result<()> {
+        let path_error =
+            |path: &std::path::Path, error: std::io::Error| anyhow!("{}: {error}", path.display());
         if let Some(path) = &self.json {
-            let json = serde_json::to_vec_pretty(report).map_err(|error| error.to_string())?;
+            let json = serde_json::to_vec_pretty(report).map_err(|error| path_error(path, error.into()))?;
             std::fs::write(path, json).map_err(|error| path_error(path, error))?;
         }
         match &self.html {
@@ -270,15 +293,15 @@ fn redacted(arguments: impl Iterator<Item = String>) -> Vec<String> {
     words
 }
 
-fn seconds(text: &str) -> Result<f64, String> {
+fn seconds(text: &str) -> Result<f64, &'static str> {
     let seconds = text.parse::<f64>().ok().or_else(|| Some(parse_duration(text)?.as_secs_f64()));
     let seconds = seconds.filter(|seconds| (0.0..=86_400.0).contains(seconds));
-    seconds.ok_or_else(|| "expected 0 to 86400 seconds, or a duration such as 500ms, 30s or 2m".into())
+    seconds.ok_or("expected 0 to 86400 seconds, or a duration such as 500ms, 30s or 2m")
 }
 
-fn rate(text: &str) -> Result<f64, String> {
+fn rate(text: &str) -> Result<f64, &'static str> {
     let rate = text.parse::<f64>().ok().filter(|rate| (0.1..=1e7).contains(rate));
-    rate.ok_or_else(|| "expected 0.1 to 10000000 requests per second".into())
+    rate.ok_or("expected 0.1 to 10000000 requests per second")
 }
 
 #[cfg(test)]
@@ -292,9 +315,10 @@ mod tests {
         bench: Bench,
     }
 
-    fn planned(line: &str) -> Result<Vec<String>, String> {
+    fn planned(line: &str) -> Result<Vec<String>> {
         let line = format!("bench {line}");
-        let bench = Line::try_parse_from(line.split_whitespace()).map_err(|error| error.to_string())?.bench;
+        let bench =
+            Line::try_parse_from(line.split_whitespace()).map_err(|error| usage(error.to_string()))?.bench;
         Ok(bench.plan()?.stages.into_iter().map(|stage| stage.name).collect())
     }
 
@@ -321,12 +345,13 @@ mod tests {
     fn invalid_options_are_rejected() {
         for (line, expected) in [
             ("--workload txn", "require --strong"),
+            ("--strong --workload txn --keys 8 --txn-reads 7", "between 1 and --keys"),
             ("--strong --r 1", "cannot be used with"),
             ("--rate 0", "requests per second"),
             ("--distribution pareto", "uniform, zipf, latest"),
             ("--connections 0", "1..=20000"),
         ] {
-            let error = planned(line).unwrap_err();
+            let error = planned(line).unwrap_err().to_string();
             assert!(error.contains(expected), "{line}: {error}");
         }
     }

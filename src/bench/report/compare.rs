@@ -1,29 +1,32 @@
-//! Comparison of a run with a baseline result (`--compare`).
+//! Comparison of a run with a baseline result (`--compare`) or with another cluster (`--peer`).
 
 use super::{FORMAT, Report, StageReport};
 use std::fmt::Write;
 use std::path::Path;
 
+/// The reason why a baseline cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BaselineError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error(transparent)]
+    Parse(#[from] serde_json::Error),
+    #[error("unsupported result format {0} (expected {FORMAT})")]
+    Format(u32),
+}
+
 /// Reads a result written by `--json`. Fails if its format version differs from the current one.
-pub(crate) fn read(path: &Path) -> Result<Report, String> {
-    let invalid = |error: &dyn std::fmt::Display| format!("--compare {}: {error}", path.display());
-    let text = std::fs::read(path).map_err(|error| invalid(&error))?;
-    let report: Report = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
+pub(crate) fn read(path: &Path) -> Result<Report, BaselineError> {
+    let report: Report = serde_json::from_slice(&std::fs::read(path)?)?;
     if report.format != FORMAT {
-        return Err(invalid(&format!("unsupported result format {} (expected {FORMAT})", report.format)));
+        return Err(BaselineError::Format(report.format));
     }
     Ok(report)
 }
 
 /// Formats the ratios `now / then` for each stage that appears in both results.
 pub(crate) fn text(now: &Report, then: &Report) -> String {
-    let mut text = String::new();
-    for stage in &now.stages {
-        match then.stages.iter().find(|baseline| baseline.name == stage.name) {
-            Some(baseline) => _ = writeln!(text, "{}", line(stage, baseline)),
-            None => _ = writeln!(text, "{:<16} not in the baseline", stage.name),
-        }
-    }
+    let mut text = ratios(&now.stages, &then.stages);
     if now.machine.processor != then.machine.processor || now.machine.cores != then.machine.cores {
         text.push_str("note: the baseline was measured on a different machine\n");
     }
@@ -34,20 +37,41 @@ pub(crate) fn text(now: &Report, then: &Report) -> String {
     text
 }
 
-fn line(now: &StageReport, then: &StageReport) -> String {
-    let mut line = format!("{:<16}", now.name);
-    let figures = [
-        ("rate", Some(now.per_second), Some(then.per_second)),
-        ("p50", Some(now.latency.p50_us), Some(then.latency.p50_us)),
-        ("p99", Some(now.latency.p99_us), Some(then.latency.p99_us)),
-        ("server cpu", now.server_cpu_us_per_request, then.server_cpu_us_per_request),
-    ];
-    for (name, now, then) in figures {
-        if let Some((now, then)) = now.zip(then.filter(|then| *then > 0.0)) {
-            let _ = write!(line, "   {name} x {:.2}", now / then);
-        }
+/// Groups the turns of each stage.
+pub(super) fn by_stage(turns: &[StageReport]) -> impl Iterator<Item = &[StageReport]> {
+    turns.chunk_by(|first, second| first.name == second.name)
+}
+
+/// Formats one line for each stage, with the median and the quartiles of the ratios of corresponding turns.
+pub(super) fn ratios(now: &[StageReport], then: &[StageReport]) -> String {
+    let mut text = String::new();
+    for turns in by_stage(now) {
+        let name = turns.first().map_or("", |turn| &turn.name);
+        let pairs = Vec::from_iter(turns.iter().zip(then.iter().filter(|turn| turn.name == name)));
+        let ratio = |label: &str, figure: fn(&StageReport) -> Option<f64>| {
+            let each =
+                pairs.iter().filter_map(|(now, then)| Some(figure(now)? / figure(then).filter(|then| *then > 0.0)?));
+            let Some([low, median, high]) = quartiles(each.collect()) else { return String::new() };
+            let spread = if pairs.len() > 1 { format!(" ({low:.2} to {high:.2})") } else { String::new() };
+            format!("   {label} x {median:.2}{spread}")
+        };
+        let figures = [
+            ratio("rate", |turn| Some(turn.per_second)),
+            ratio("p50", |turn| Some(turn.latency.p50_us)),
+            ratio("p99", |turn| Some(turn.latency.p99_us)),
+            ratio("server cpu", |turn| turn.server_cpu_us_per_request),
+        ];
+        let figures = if pairs.is_empty() { " not in the baseline".into() } else { figures.concat() };
+        let _ = writeln!(text, "{name:<16}{figures}");
     }
-    line
+    text
+}
+
+/// Returns the three quartiles by the nearest-rank method, or `None` if there are no values.
+pub(super) fn quartiles(mut values: Vec<f64>) -> Option<[f64; 3]> {
+    values.sort_unstable_by(f64::total_cmp);
+    let at = |quarters: usize| values.get((values.len() * quarters).div_ceil(4).checked_sub(1)?).copied();
+    Some([at(1)?, at(2)?, at(3)?])
 }
 
 #[cfg(test)]
@@ -68,11 +92,21 @@ mod tests {
     }
 
     #[test]
+    fn turns_are_compared_in_pairs() {
+        let (mut now, mut then) = (report(&["put"; 5]).stages, report(&["put"; 5]).stages);
+        for (turn, rates) in [(9.0, 1.0), (8.0, 8.0), (6.0, 2.0), (20.0, 5.0), (2.0, 1.0)].into_iter().enumerate() {
+            (now[turn].per_second, then[turn].per_second) = rates;
+        }
+        let text = ratios(&now, &then);
+        assert!(text.lines().count() == 1 && text.contains("rate x 3.00 (2.00 to 4.00)"), "{text}");
+    }
+
+    #[test]
     fn unknown_format_version_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let other = Report { format: 9, ..report(&[]) };
         std::fs::write(file.path(), serde_json::to_vec(&other).unwrap()).unwrap();
-        assert!(read(file.path()).unwrap_err().contains("unsupported result format 9"));
+        assert!(read(file.path()).unwrap_err().to_string().contains("unsupported result format 9"));
         assert!(read(Path::new("/nonexistent")).is_err());
     }
 }

@@ -24,7 +24,11 @@ pub(crate) struct Report {
     pub(crate) command: Vec<String>,
     pub(crate) machine: Machine,
     pub(crate) load: LoadReport,
+    /// One entry for each turn of each measured stage.
     pub(crate) stages: Vec<StageReport>,
+    /// The same turns on the cluster of `--peer`, if there is one.
+    #[serde(default)]
+    pub(crate) peer_stages: Vec<StageReport>,
 }
 
 /// The current version of the JSON schema.
@@ -165,6 +169,9 @@ impl StageReport {
             let _ = write!(line, "   server cpu {microseconds:.1} us");
         }
         let _ = write!(line, "   client cpu {:.1} us", self.own_cpu_us_per_request);
+        if self.misses > 0 {
+            let _ = write!(line, "   misses {}", self.misses);
+        }
         for (how, count) in &self.failures {
             let _ = write!(line, "   failed {how}: {count}");
         }
@@ -190,7 +197,13 @@ impl LoadReport {
 impl Report {
     /// Formats the results for the terminal.
     pub(crate) fn text(&self) -> String {
-        let mut text: String = self.stages.iter().map(|stage| stage.line() + "\n").collect();
+        let mut text: String = compare::by_stage(&self.stages).filter_map(median_line).collect();
+        if !self.peer_stages.is_empty() {
+            text.push_str("peer:\n");
+            text.extend(compare::by_stage(&self.peer_stages).filter_map(median_line));
+            text.push_str("relative to the peer:\n");
+            text.push_str(&compare::ratios(&self.stages, &self.peer_stages));
+        }
         text.extend(self.load.caveat().map(|caveat| caveat + "\n"));
         text
     }
@@ -207,6 +220,12 @@ impl Machine {
             ended_at: now.as_secs(),
         }
     }
+}
+
+/// Formats the turn with the median rate.
+fn median_line(turns: &[StageReport]) -> Option<String> {
+    let [_, median, _] = compare::quartiles(turns.iter().map(|turn| turn.per_second).collect())?;
+    turns.iter().find(|turn| turn.per_second == median).map(|turn| turn.line() + "\n")
 }
 
 /// Formats microseconds as milliseconds.
@@ -268,6 +287,7 @@ mod tests {
                 seed: 1,
             },
             stages: stages.iter().map(stage).collect(),
+            peer_stages: Vec::new(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Latency histograms and counters for one stage.
 
+use crate::bench::error::RequestError;
+use crate::bench::protocol::Outcome;
 use crate::bench::workload::operation::Operation;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
@@ -44,29 +46,17 @@ pub(crate) struct Second {
     pub(crate) p99_us: u64,
 }
 
-/// The outcome of an operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Done,
-    /// A read found no value.
-    Miss,
-    /// A read found several values.
-    Siblings,
-    /// The operation failed with this HTTP status or connection error.
-    Failed(String),
-}
-
 impl StageStats {
-    pub(crate) fn record(&mut self, operation: Operation, latency: Duration, outcome: Outcome) {
+    pub(crate) fn record(&mut self, operation: Operation, latency: Duration, outcome: Result<Outcome, RequestError>) {
         match outcome {
-            Outcome::Failed(how) => {
-                *self.failures.entry(how).or_default() += 1;
+            Err(error) => {
+                *self.failures.entry(error.to_string()).or_default() += 1;
                 self.running_failures += 1;
                 return;
             }
-            Outcome::Miss => self.misses += 1,
-            Outcome::Siblings => self.siblings += 1,
-            Outcome::Done => {}
+            Ok(Outcome::Miss) => self.misses += 1,
+            Ok(Outcome::Siblings) => self.siblings += 1,
+            Ok(Outcome::Done) => {}
         }
         let latencies = self.operations.entry(operation).or_insert_with(|| latencies(SIGNIFICANT_DIGITS));
         latencies.saturating_record(nanoseconds(latency));
@@ -134,9 +124,9 @@ mod tests {
     #[test]
     fn failures_are_counted_by_cause_and_excluded_from_latency() {
         let mut stats = StageStats::default();
-        stats.record(Operation::Read, Duration::from_micros(100), Outcome::Done);
-        stats.record(Operation::Read, Duration::from_micros(300), Outcome::Miss);
-        stats.record(Operation::Update, Duration::from_secs(9), Outcome::Failed("503".into()));
+        stats.record(Operation::Read, Duration::from_micros(100), Ok(Outcome::Done));
+        stats.record(Operation::Read, Duration::from_micros(300), Ok(Outcome::Miss));
+        stats.record(Operation::Update, Duration::from_secs(9), Err(RequestError::Status(503)));
         assert_eq!((stats.done(), stats.failed(), stats.misses), (2, 1, 1));
         assert!(stats.all().max() < 301_000);
         let second = stats.second();

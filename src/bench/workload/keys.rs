@@ -55,15 +55,15 @@ impl Distribution {
     }
 }
 
-impl FromStr for Distribution {
-    type Err = String;
+/// The text is not a distribution.
+#[derive(Debug, thiserror::Error)]
+#[error("expected uniform, zipf, latest, single or hot:KEYS:REQUESTS (percentages from 1 to 99)")]
+pub(crate) struct InvalidDistribution;
 
-    fn from_str(text: &str) -> Result<Distribution, String> {
-        let allowed = || {
-            format!(
-                "expected uniform, zipf, latest, single or hot:KEYS:REQUESTS (percentages from 1 to 99), got {text:?}"
-            )
-        };
+impl FromStr for Distribution {
+    type Err = InvalidDistribution;
+
+    fn from_str(text: &str) -> Result<Distribution, InvalidDistribution> {
         match text {
             "uniform" => return Ok(Distribution::Uniform),
             "zipf" => return Ok(Distribution::Zipf),
@@ -71,11 +71,11 @@ impl FromStr for Distribution {
             "single" => return Ok(Distribution::Single),
             _ => {}
         }
-        let percents = text.strip_prefix("hot:").and_then(|rest| rest.split_once(':')).ok_or_else(allowed)?;
+        let percents = text.strip_prefix("hot:").and_then(|rest| rest.split_once(':')).ok_or(InvalidDistribution)?;
         let percent = |text: &str| text.parse::<u32>().ok().filter(|percent| (1..100).contains(percent));
         match (percent(percents.0), percent(percents.1)) {
             (Some(keys), Some(requests)) => Ok(Distribution::HotSet { keys, requests }),
-            _ => Err(allowed()),
+            _ => Err(InvalidDistribution),
         }
     }
 }
@@ -110,6 +110,17 @@ impl Keys {
                 }
             }
         }
+    }
+
+    /// Returns `total` distinct keys, or all keys if there are fewer: the keys `0..fixed`, followed by drawn ones.
+    pub(crate) fn draw_distinct(&self, fixed: u64, total: u64, random: &mut SmallRng) -> Vec<u64> {
+        let mut keys = Vec::from_iter(0..fixed);
+        for _ in fixed..total {
+            // Drawing again would never end with the distribution `single`, so a duplicate takes the next unused key.
+            let drawn = self.draw(random);
+            keys.extend((drawn..self.count).chain(0..drawn).find(|key| !keys.contains(key)));
+        }
+        keys
     }
 
     /// Allocates a new key.
@@ -184,6 +195,15 @@ mod tests {
     }
 
     #[test]
+    fn transaction_keys_are_distinct_and_start_with_the_fixed_keys() {
+        for distribution in [Distribution::Uniform, Distribution::Single] {
+            let mut keys = Keys::new(distribution, 8).draw_distinct(2, 8, &mut SmallRng::seed_from_u64(1));
+            keys[2..].sort_unstable();
+            assert_eq!(keys, Vec::from_iter(0..8));
+        }
+    }
+
+    #[test]
     fn latest_distribution_follows_inserts() {
         let mut keys = Keys::new(Distribution::Latest, 10);
         assert_eq!((keys.insert(), keys.insert(), keys.count()), (10, 11, 12));
@@ -206,7 +226,7 @@ mod tests {
     #[test]
     fn invalid_distribution_error_lists_the_options() {
         for text in ["zipfian", "hot", "hot:0:50", "hot:10:100", "hot:a:b"] {
-            assert!(text.parse::<Distribution>().unwrap_err().contains("hot:KEYS:REQUESTS"), "{text}");
+            assert!(text.parse::<Distribution>().unwrap_err().to_string().contains("hot:KEYS:REQUESTS"), "{text}");
         }
         assert_eq!("hot:10:90".parse::<Distribution>().unwrap().text(), "hot:10:90");
     }

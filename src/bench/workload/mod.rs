@@ -15,6 +15,8 @@ pub(crate) struct Plan {
     pub(crate) load: Load,
     pub(crate) stages: Vec<Stage>,
     pub(crate) route: Route,
+    /// Number of times that each measured stage runs on each cluster.
+    pub(crate) turns: u32,
 }
 
 /// Parameters shared by all stages.
@@ -28,11 +30,26 @@ pub(crate) struct Load {
     pub(crate) sizes: Sizes,
     /// Maximum number of keys per scan.
     pub(crate) scan_length: u32,
+    pub(crate) transaction: TransactionShape,
     /// Query string for every single-key request, such as `?r=1&w=2`. May be empty.
     pub(crate) query: String,
     /// Client-side timeout for each request.
     pub(crate) timeout: Duration,
     pub(crate) seed: u64,
+}
+
+/// The keys of each transaction. They are distinct, because etcd rejects a transaction that writes a key twice.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct TransactionShape {
+    /// Number of keys that a transaction requires to exist; all transactions compare the same keys
+    #[arg(long = "txn-compares", default_value_t = 0, value_name = "KEYS")]
+    pub(super) compares: u8,
+    /// Number of other keys that a transaction reads
+    #[arg(long = "txn-reads", default_value_t = 0, value_name = "KEYS")]
+    pub(super) reads: u8,
+    /// Number of other keys that a transaction writes
+    #[arg(long = "txn-writes", default_value_t = 2, value_name = "KEYS")]
+    writes: u8,
 }
 
 /// A period of load with one operation mix and one pace.
@@ -112,16 +129,23 @@ pub(crate) enum Workload {
     F,
     /// 100% read-modify-writes, uniform keys; with --strong, each is a compare-and-set
     Cas,
-    /// 100% transactions that write two keys, uniform keys; needs --strong
+    /// 100% transactions (see --txn-writes), uniform keys; needs --strong
     Txn,
     /// 100% updates of one key
     Hot,
 }
 
 impl Load {
-    /// Returns the text before the number in each key.
-    pub(crate) fn prefix(&self) -> &'static str {
-        self.strong_prefix.unwrap_or_default()
+    /// Returns the key with this number: the prefix and 16 more bytes.
+    pub(super) fn key(&self, number: u64) -> String {
+        format!("{}key{number:013}", self.strong_prefix.unwrap_or_default())
+    }
+}
+
+impl TransactionShape {
+    /// Returns the number of keys in a transaction.
+    pub(crate) fn keys(self) -> u64 {
+        u64::from(self.compares) + u64::from(self.reads) + u64::from(self.writes)
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) enum Operation {
     Scan,
     /// DELETE of an existing key.
     Delete,
-    /// One-shot transaction that writes two existing keys.
+    /// One-shot transaction that compares, reads and writes existing keys.
     Transaction,
 }
 
@@ -84,31 +84,37 @@ impl Mix {
     }
 }
 
+/// The reason why a text is not a mix.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidMix {
+    #[error("expected OPERATION=WEIGHT, got {0:?}")]
+    Syntax(String),
+    #[error("unknown operation {0:?}: expected one of {names}", names = OPERATIONS.map(Operation::name).join(", "))]
+    Operation(String),
+    #[error("weight {0:?} is not a whole number")]
+    Weight(String),
+    #[error("at least one weight must be above 0")]
+    Empty,
+}
+
 impl FromStr for Mix {
-    type Err = String;
+    type Err = InvalidMix;
 
     /// Parses a list such as `read=95,update=5`. The weights need not add up to 100.
-    fn from_str(text: &str) -> Result<Mix, String> {
+    fn from_str(text: &str) -> Result<Mix, InvalidMix> {
         let mut mix = Vec::new();
         for part in text.split(',') {
-            let (name, weight) =
-                part.split_once('=').ok_or_else(|| format!("expected OPERATION=WEIGHT, got {part:?}"))?;
+            let (name, weight) = part.split_once('=').ok_or_else(|| InvalidMix::Syntax(part.into()))?;
             let operation = OPERATIONS.into_iter().find(|operation| operation.name() == name.trim());
-            let operation =
-                operation.ok_or_else(|| format!("unknown operation {name:?}: expected one of {}", names()))?;
-            let weight =
-                weight.trim().parse::<u32>().map_err(|_| format!("weight {weight:?} is not a whole number"))?;
+            let operation = operation.ok_or_else(|| InvalidMix::Operation(name.into()))?;
+            let weight = weight.trim().parse::<u32>().map_err(|_| InvalidMix::Weight(weight.into()))?;
             mix.push((operation, weight));
         }
         if mix.iter().all(|(_, weight)| *weight == 0) {
-            return Err("at least one weight must be above 0".into());
+            return Err(InvalidMix::Empty);
         }
         Ok(Mix(mix))
     }
-}
-
-fn names() -> String {
-    OPERATIONS.map(Operation::name).join(", ")
 }
 
 #[cfg(test)]
@@ -128,7 +134,7 @@ mod tests {
 
     #[test]
     fn invalid_mix_error_explains_the_syntax() {
-        let refused = |text: &str| text.parse::<Mix>().unwrap_err();
+        let refused = |text: &str| text.parse::<Mix>().unwrap_err().to_string();
         assert!(refused("reed=1").contains("read, update, insert, read-modify-write, scan, delete"));
         assert!(refused("read").contains("OPERATION=WEIGHT"));
         assert!(refused("read=0").contains("above 0"));

@@ -9,15 +9,15 @@ use std::str::FromStr;
 const POOL_BYTES: usize = 1 << 20;
 
 /// Upper bound on `--value-size`. A node's default limit is 1 MiB.
-pub(crate) const MAX_VALUE_BYTES: usize = 16 << 20;
+const MAX_VALUE_BYTES: usize = 16 << 20;
 
 /// The range of value sizes. Sizes are drawn uniformly from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sizes {
     /// Minimum size in bytes.
-    pub(crate) from: usize,
+    from: usize,
     /// Maximum size in bytes, inclusive.
-    pub(crate) to: usize,
+    to: usize,
 }
 
 /// A value generator.
@@ -34,11 +34,15 @@ impl Sizes {
     }
 }
 
-impl FromStr for Sizes {
-    type Err = String;
+/// The text is not a range of sizes.
+#[derive(Debug, thiserror::Error)]
+#[error("expected SIZE or FROM..TO of at most {MAX_VALUE_BYTES} bytes")]
+pub(crate) struct InvalidSizes;
 
-    fn from_str(text: &str) -> Result<Sizes, String> {
-        let allowed = || format!("expected SIZE or FROM..TO of at most {MAX_VALUE_BYTES} bytes, got {text:?}");
+impl FromStr for Sizes {
+    type Err = InvalidSizes;
+
+    fn from_str(text: &str) -> Result<Sizes, InvalidSizes> {
         let bytes = |text: &str| {
             let size = text.parse::<ByteSize>().ok()?;
             usize::try_from(size.0).ok().filter(|bytes| *bytes <= MAX_VALUE_BYTES)
@@ -46,7 +50,7 @@ impl FromStr for Sizes {
         let (from, to) = text.split_once("..").unwrap_or((text, text));
         match (bytes(from), bytes(to)) {
             (Some(from), Some(to)) if from <= to => Ok(Sizes { from, to }),
-            _ => Err(allowed()),
+            _ => Err(InvalidSizes),
         }
     }
 }
@@ -60,15 +64,10 @@ impl Values {
         Values { pool, sizes }
     }
 
-    /// Appends a value of `bytes` bytes to `out`.
-    pub(crate) fn put(&self, out: &mut Vec<u8>, bytes: usize, random: &mut SmallRng) {
+    /// Draws the next value.
+    pub(crate) fn draw(&self, random: &mut SmallRng) -> &[u8] {
         let at = random.random_range(0..POOL_BYTES);
-        out.extend(self.pool.get(at..at + bytes).unwrap_or_default());
-    }
-
-    /// Draws the size of the next value.
-    pub(crate) fn draw_bytes(&self, random: &mut SmallRng) -> usize {
-        random.random_range(self.sizes.from..=self.sizes.to)
+        self.pool.get(at..at + random.random_range(self.sizes.from..=self.sizes.to)).unwrap_or_default()
     }
 }
 
@@ -81,7 +80,7 @@ mod tests {
     fn sizes_stay_within_the_range() {
         let mut random = SmallRng::seed_from_u64(1);
         let values = Values::new("10..12".parse().unwrap(), &mut random);
-        let mut seen: Vec<usize> = (0..100).map(|_| values.draw_bytes(&mut random)).collect();
+        let mut seen: Vec<usize> = (0..100).map(|_| values.draw(&mut random).len()).collect();
         seen.sort_unstable();
         seen.dedup();
         assert_eq!(seen, [10, 11, 12]);

@@ -49,6 +49,7 @@ fn strong_workloads_are_measured() {
         let mut bench = dunlin();
         bench.args(["bench", "--url", &cluster.urls[0], "--strong", "--workload", "cas,txn,hot"]);
         bench.args(["--keys", "50", "--connections", "1", "--warm-up", "0", "--duration", "0.1", "--rate", "100"]);
+        bench.args(["--txn-compares", "1", "--txn-reads", "2"]);
         bench.arg("--json").arg(&json).output().unwrap()
     };
     let refused = run();
@@ -74,6 +75,21 @@ fn server_cpu_includes_replicas_that_receive_no_client_requests() {
     assert!(output.status.success(), "{output:?}");
     let load = &result(&json)["load"];
     assert_eq!([&load["living_nodes"], &load["watched_nodes"]], [3, 3]);
+}
+
+#[test]
+fn peer_receives_the_same_turns() {
+    let (peer, directory) = (Cluster::start(1, |_| {}), tempfile::tempdir().unwrap());
+    let json = directory.path().join("result.json");
+    let load = ["--workload", "get", "--rate", "20", "--turns", "2"];
+    let output = bench(&[&load[..], &["--peer", &peer.urls[0], "--json", json.to_str().unwrap()]].concat());
+    assert!(String::from_utf8_lossy(&output.stdout).contains("rate x "), "{output:?}");
+    let result = result(&json);
+    for turn in ["stages", "peer_stages"].iter().flat_map(|cluster| [&result[cluster][0], &result[cluster][1]]) {
+        assert_eq!([&turn["latency"]["count"], &turn["misses"]], [10, 0], "{result}");
+    }
+    let stored = dunlin().args(["get", "key0000000000049", "--url", &peer.urls[0]]).output().unwrap();
+    assert!(stored.status.success(), "{stored:?}");
 }
 
 #[test]

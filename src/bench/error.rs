@@ -1,0 +1,72 @@
+//! The errors of the load generator.
+
+use crate::client::{ClientError, FetchError};
+use std::error::Error;
+use std::io;
+
+/// The reason why a benchmark could not run.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BenchError {
+    #[error("invalid node URL {0:?}: expected SCHEME://HOST:PORT with the scheme http, https, etcd or redis")]
+    Url(String),
+    #[error("the URLs of one cluster must all use the same protocol")]
+    MixedProtocols,
+    #[error("{0}: {1}")]
+    Resolve(String, io::Error),
+    #[error("cannot connect to any node: {}. Start a cluster with `dunlin dev`, or pass --local", .0.join("; "))]
+    Unreachable(Vec<String>),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("cannot read the placement of keys: {0}")]
+    Placement(FetchError),
+    #[error("--strong needs a namespace: dunlin namespace set {0} --consistency strong")]
+    NotStrong(&'static str),
+    #[error("cannot read the keys under {0}: status {1}")]
+    Unreadable(&'static str, u16),
+    #[error("the operation {0} is not available over the Redis protocol")]
+    Unsupported(&'static str),
+    #[error("open-loop timer failed: {0}")]
+    Timer(io::Error),
+    #[error("connection task failed: {0}")]
+    Task(#[from] tokio::task::JoinError),
+}
+
+/// The reason why one request failed. The report counts failures by their message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("connect timeout")]
+    ConnectTimeout,
+    #[error("connect error: {}", cause(.0))]
+    Connect(io::Error),
+    #[error("timeout")]
+    Timeout,
+    #[error("connection error: {}", .0.kind())]
+    Connection(#[from] io::Error),
+    #[error("invalid response")]
+    InvalidResponse,
+    #[error("unsupported operation")]
+    Unsupported,
+    #[error("{0}")]
+    Status(u16),
+    /// etcd or Redis responded with an error.
+    #[error("error response")]
+    ErrorResponse,
+    #[error("comparison")]
+    Comparison,
+}
+
+impl RequestError {
+    /// Returns whether a complete response was read, so that the socket can carry another request.
+    pub(super) fn is_response(&self) -> bool {
+        matches!(self, RequestError::Status(_) | RequestError::ErrorResponse | RequestError::Comparison)
+    }
+}
+
+/// Returns the error kind or, for `Other`, the innermost cause (such as a TLS error).
+fn cause(error: &io::Error) -> String {
+    if error.kind() != io::ErrorKind::Other {
+        return error.kind().to_string();
+    }
+    let causes = std::iter::successors(Some(error as &dyn Error), |error| (**error).source());
+    causes.last().map_or_else(String::new, ToString::to_string)
+}

@@ -1,0 +1,95 @@
+//! Minimal clients for Dunlin and for the systems that it is compared with.
+//!
+//! Each client sends one request at a time in the system's native protocol. General client libraries would take CPU
+//! time from nodes on the same machine, and a different amount for each system.
+
+mod dunlin;
+mod etcd;
+mod redis;
+pub(super) mod socket;
+
+use super::error::RequestError;
+use socket::Socket;
+
+/// The protocol of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Dunlin,
+    Etcd,
+    Redis,
+}
+
+/// A request in any protocol. Keys must need no escaping in URLs or JSON.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Request<'a> {
+    Get {
+        key: &'a str,
+    },
+    /// `version` is that of an earlier read of the key.
+    Put {
+        key: &'a str,
+        value: &'a [u8],
+        version: Option<&'a Version>,
+    },
+    Delete {
+        key: &'a str,
+    },
+    /// Lists up to `limit` keys without values. `end` is the key that follows them if none was deleted.
+    Scan {
+        start: &'a str,
+        end: &'a str,
+        limit: u32,
+    },
+    /// Reads and writes keys atomically if all keys in `compares` exist.
+    Transaction {
+        compares: &'a [String],
+        reads: &'a [String],
+        writes: &'a [(String, &'a [u8])],
+    },
+}
+
+/// The parts of a successful response that the benchmark uses.
+#[derive(Debug, Default)]
+pub(super) struct Response {
+    pub(super) outcome: Outcome,
+    pub(super) version: Option<Version>,
+}
+
+/// The state of a key that a read saw, encoded as the protocol sends it with a write.
+#[derive(Debug)]
+pub(super) struct Version(Vec<u8>);
+
+/// The outcome of a successful request.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    #[default]
+    Done,
+    /// A read found no value.
+    Miss,
+    /// A read found several values.
+    Siblings,
+}
+
+/// The parts of a request that are the same throughout a run.
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    pub(super) protocol: Protocol,
+    /// HTTP header lines for Dunlin, each with its line ending.
+    pub(super) headers: Vec<u8>,
+    /// Query string for Dunlin's single-key requests.
+    pub(super) query: String,
+}
+
+impl Endpoint {
+    /// Sends `request` once and reads the whole response. The socket is unusable after cancellation.
+    pub(super) async fn send(&self, socket: &mut Socket, request: Request<'_>) -> Result<Response, RequestError> {
+        match self.protocol {
+            Protocol::Dunlin => dunlin::send(socket, self, request).await,
+            Protocol::Etcd => etcd::send(socket, request).await,
+            Protocol::Redis => redis::send(socket, request).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
