@@ -3,6 +3,9 @@
 
 Usage: forced_recovery.py [SCHEDULES] [VARIANT...]
 
+The model checks the design, not the Rust code. Each variant other than `ok` breaks one rule to show that the rule is
+needed. The exit status is 1 if `ok` has a violation or another variant has none.
+
 Three nodes own one partition. Each has an acceptor, a replica and a proposer, and learns of a recovery at its own time.
 Tasks interleave between any two remote steps, and any request may be lost. One disk may be lost at a time, or several
 at once in a disaster: a majority is wiped, or all nodes are restored from snapshots of different ages. The operator
