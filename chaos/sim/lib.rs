@@ -29,6 +29,7 @@
 pub mod checkers;
 mod config;
 pub mod crash;
+#[path = "tests/detector/mod.rs"]
 pub mod detector;
 pub mod disk;
 mod engine;
@@ -36,6 +37,7 @@ mod faults;
 mod machine;
 mod node;
 pub mod oracle;
+#[path = "tests/placement/mod.rs"]
 pub mod placement;
 mod run;
 mod scenario;
