@@ -44,14 +44,6 @@ crash states="300000" seed="1":
 flips seed="1":
     cargo run --release -p chaos --no-default-features -- flips --seed {{seed}}
 
-# Measure balance and data movement over random layout changes
-placement histories="30" seed="1":
-    nice -n 10 cargo run --release -p chaos --no-default-features -- placement --histories {{histories}} --seed {{seed}}
-
-# Measure the failure detector under packet loss and pauses, with and without Lifeguard
-detector nodes="100" hours="0.1" *args:
-    nice -n 10 cargo run --release -p chaos --no-default-features -- detector --table --nodes {{nodes}} --hours {{hours}} {{args}}
-
 # Measure messages and bytes per request and per idle node in simulated clusters of 3 to 100 nodes
 scaling *args:
     cargo run --release -p chaos --no-default-features -- scaling {{args}}

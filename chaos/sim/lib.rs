@@ -21,24 +21,19 @@
 //! | [`oracle`] | the history of writes |
 //! | [`disk`] | an in-memory disk with crash semantics |
 //!
-//! [`crash`], [`detector`] and [`placement`] are separate harnesses for the store, the failure detector and the
-//! placement planner.
+//! [`crash`] is a separate harness for the store.
 
 #![allow(clippy::indexing_slicing, reason = "the simulator indexes only its own tables; a panic is a simulator bug")]
 
 pub mod checkers;
 mod config;
 pub mod crash;
-#[path = "tests/detector/mod.rs"]
-pub mod detector;
 pub mod disk;
 mod engine;
 mod faults;
 mod machine;
 mod node;
 pub mod oracle;
-#[path = "tests/placement/mod.rs"]
-pub mod placement;
 mod run;
 mod scenario;
 mod watch;

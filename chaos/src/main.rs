@@ -11,8 +11,6 @@ use clap::{Parser, Subcommand};
 use dunlin_core::ring::Partitioning;
 use dunlin_sim::checkers::Property;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
-use dunlin_sim::detector::DetectorCommand;
-use dunlin_sim::placement::{SIZE_CLASSES, measure};
 use dunlin_sim::{Part, ScalingReport, example_steps, scaling};
 use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
@@ -53,21 +51,6 @@ enum Command {
         #[arg(long, default_value_t = 8)]
         all_bits_every: u64,
     },
-    /// Apply random layout changes and measure balance, zone spread and data movement
-    Placement {
-        /// Number of clusters per size class
-        #[arg(long, default_value_t = 50)]
-        histories: u64,
-        /// Number of changes per cluster
-        #[arg(long, default_value_t = 20)]
-        changes: u64,
-        /// Number of partitions, a power of two
-        #[arg(long, default_value_t = Partitioning::DEFAULT_COUNT)]
-        partitions: u32,
-        /// Seed of the first cluster
-        #[arg(long, default_value_t = 1)]
-        seed: u64,
-    },
     /// Simulate clusters of several sizes and print messages / bytes per request, and per idle node and second
     Scaling {
         /// Cluster sizes
@@ -84,7 +67,6 @@ enum Command {
         #[arg(long)]
         dir: PathBuf,
     },
-    Detector(DetectorCommand),
     #[cfg(feature = "live")]
     Live(Box<Live>),
     #[cfg(feature = "live")]
@@ -102,7 +84,6 @@ fn main() -> ExitCode {
         Command::Mutants(gate) => gate.run(),
         Command::Crash { states, seed } => crash(seed, states),
         Command::Flips { seed, all_bits_every } => flips(seed, all_bits_every),
-        Command::Placement { histories, changes, partitions, seed } => placement(histories, changes, partitions, seed),
         Command::Scaling { nodes, seed } => scaling_table(&nodes, seed),
         Command::Golden { dir } => match write_golden(&dir) {
             Ok(()) => ExitCode::SUCCESS,
@@ -111,7 +92,6 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
-        Command::Detector(trial) => trial.run(),
         #[cfg(feature = "live")]
         Command::Live(live) => live.run(),
         #[cfg(feature = "live")]
@@ -152,32 +132,6 @@ fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
         if let Some(broken) = broken {
             println!("{broken}");
             exit = ExitCode::FAILURE;
-        }
-    }
-    exit
-}
-
-/// Measures each size class. Fails if any class misses a target.
-fn placement(histories: u64, changes: u64, partitions: u32, seed: u64) -> ExitCode {
-    let mut exit = ExitCode::SUCCESS;
-    let measured = |class| {
-        let partitioning = Partitioning::new(partitions).map_err(|error| error.to_string())?;
-        let seeds = seed..seed.saturating_add(histories);
-        measure(class, seeds, changes, partitioning).map_err(|error| error.to_string())
-    };
-    for class in SIZE_CLASSES {
-        match measured(class) {
-            Ok(report) => {
-                println!("{report}");
-                if !report.meets_targets() {
-                    println!("  TARGET MISSED");
-                    exit = ExitCode::FAILURE;
-                }
-            }
-            Err(error) => {
-                eprintln!("chaos: {error}");
-                exit = ExitCode::FAILURE;
-            }
         }
     }
     exit

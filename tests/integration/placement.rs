@@ -345,7 +345,7 @@ fn any_change(random: &mut Random, layout: &Layout, born: &mut usize, zones: u64
     }
 }
 
-/// `chaos placement` runs longer histories and computes the exact minimum.
+/// The tests in `chaos/sim/tests/placement/` compute the exact minimum.
 #[test]
 fn sequences_of_changes_keep_balance_and_move_little() {
     let mut random = Random::from_seed(3);

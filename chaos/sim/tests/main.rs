@@ -4,8 +4,10 @@
 
 mod actor_churn;
 mod crash;
+mod detector;
 mod golden;
 mod memory;
+mod placement;
 mod scaling;
 mod scenarios;
 mod simulation;

@@ -67,8 +67,7 @@ fn core_performs_no_io() {
 }
 
 fn simulator_is_deterministic(source: &Source) -> Vec<String> {
-    // The placement study reports how long the planner takes. Its results do not depend on that time.
-    if !source.path.starts_with("chaos/sim/") || source.path.starts_with("chaos/sim/placement/") {
+    if !source.path.starts_with("chaos/sim/") {
         return Vec::new();
     }
     banned_references(source, NONDETERMINISTIC, "a simulation must depend only on its seed")

@@ -1,38 +1,24 @@
 //! The parameters of a failure detector simulation.
 
-use dunlin_core::membership::Lifeguard;
 use std::time::Duration;
 
 /// A cluster and the faults to inject into it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Case {
+pub(super) struct Case {
     /// The number of nodes.
-    pub nodes: u32,
+    pub(super) nodes: u32,
     /// The duration of the measurement, after a warm-up of 30 seconds.
-    pub length: Duration,
+    pub(super) length: Duration,
     /// Share of the packets that are lost, from 0 to 1.
-    pub loss: f64,
+    pub(super) loss: f64,
     /// Share of the nodes that stall repeatedly, from 0 to 1. The number of nodes is rounded up.
-    pub stalling: f64,
+    pub(super) stalling: f64,
     /// The maximum duration of a stall.
-    pub longest_stall: Duration,
-    /// The connection model.
-    pub connections: Connections,
-    /// Whether the Lifeguard extensions to SWIM are enabled.
-    pub lifeguard: Lifeguard,
+    pub(super) longest_stall: Duration,
     /// The time between two crashes of healthy nodes.
-    pub death_every: Duration,
+    pub(super) death_every: Duration,
     /// The seed of all random choices.
-    pub seed: u64,
-}
-
-/// The connection model.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Connections {
-    /// One connection per pair of nodes, opened on demand as in the real transport
-    Dialled,
-    /// Connections always exist, so handshakes have no effect
-    Standing,
+    pub(super) seed: u64,
 }
 
 /// Results are discarded during this time, because detectors that start together probe in lockstep at first.
@@ -58,8 +44,6 @@ impl Default for Case {
             loss: 0.0,
             stalling: 0.0,
             longest_stall: Duration::from_secs(5),
-            connections: Connections::Dialled,
-            lifeguard: Lifeguard::On,
             death_every: Duration::from_secs(60),
             seed: 1,
         }
@@ -68,7 +52,7 @@ impl Default for Case {
 
 impl Case {
     /// Returns the number of nodes that stall.
-    pub fn stalling_nodes(&self) -> u32 {
+    pub(super) fn stalling_nodes(&self) -> u32 {
         (f64::from(self.nodes) * self.stalling).ceil() as u32
     }
 }

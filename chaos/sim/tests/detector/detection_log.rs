@@ -8,14 +8,20 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(super) struct DetectionLog {
     open: BTreeMap<u32, Death>,
+    pub(super) results: Results,
+}
+
+/// The observations of one run.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Results {
     /// For each crash, the time until all nodes had detected it.
-    detection_times: Vec<Duration>,
+    pub(super) detection_times: Vec<Duration>,
     /// The number of crashes that some node had not detected when the crashed node restarted.
-    missed: u64,
+    pub(super) missed: u64,
     /// Each (node, incarnation) that was declared down while it was alive.
-    false_deaths: BTreeSet<(u32, u64)>,
+    pub(super) false_deaths: BTreeSet<(u32, u64)>,
     /// Each (node, incarnation) that was suspected while it was alive.
-    false_suspicions: BTreeSet<(u32, u64)>,
+    pub(super) false_suspicions: BTreeSet<(u32, u64)>,
 }
 
 #[derive(Debug)]
@@ -35,7 +41,7 @@ impl DetectionLog {
     /// A crash counts as detected once every node outside `inactive` has detected it.
     pub(super) fn down(&mut self, observer: u32, node: u32, incarnation: u64, now: Time, inactive: &BTreeSet<u32>) {
         let Some(death) = self.open.get_mut(&node) else {
-            self.false_deaths.insert((node, incarnation));
+            self.results.false_deaths.insert((node, incarnation));
             return;
         };
         death.unaware.remove(&observer);
@@ -45,7 +51,7 @@ impl DetectionLog {
     /// Records a suspicion of `node`, which is a false positive unless `node` has crashed.
     pub(super) fn suspected(&mut self, node: u32, incarnation: u64) {
         if !self.open.contains_key(&node) {
-            self.false_suspicions.insert((node, incarnation));
+            self.results.false_suspicions.insert((node, incarnation));
         }
     }
 
@@ -59,7 +65,7 @@ impl DetectionLog {
         let Some(death) = self.open.get_mut(&node) else { return };
         let known = death.unaware.len() <= inactive.len() && death.unaware.is_subset(inactive);
         if known && death.at != Time::NEVER {
-            self.detection_times.push(now.since(death.at));
+            self.results.detection_times.push(now.since(death.at));
             death.at = Time::NEVER;
         }
     }
@@ -67,41 +73,11 @@ impl DetectionLog {
     /// Records that a crashed node has restarted.
     pub(super) fn restarted(&mut self, node: u32) {
         if self.open.remove(&node).is_some_and(|death| death.at != Time::NEVER) {
-            self.missed += 1;
+            self.results.missed += 1;
         }
         // A restarted node does not have to detect crashes that happened before its start.
         for death in self.open.values_mut() {
             death.unaware.remove(&node);
         }
-    }
-
-    /// Discards the measurements, but keeps the set of crashed nodes.
-    pub(super) fn reset(&mut self) {
-        self.detection_times.clear();
-        self.missed = 0;
-        self.false_deaths.clear();
-        self.false_suspicions.clear();
-    }
-
-    /// Returns the detection times in ascending order.
-    pub(super) fn detection_times(&self) -> Vec<Duration> {
-        let mut times = self.detection_times.clone();
-        times.sort_unstable();
-        times
-    }
-
-    /// Returns the number of crashes that were not detected by all nodes within [`super::case::DEAD_FOR`].
-    pub(super) fn missed(&self) -> u64 {
-        self.missed
-    }
-
-    /// Returns the node of each false positive.
-    pub(super) fn false_deaths(&self) -> impl Iterator<Item = u32> {
-        self.false_deaths.iter().map(|(node, _)| *node)
-    }
-
-    /// Returns the number of false suspicions.
-    pub(super) fn false_suspicions(&self) -> u64 {
-        self.false_suspicions.len() as u64
     }
 }

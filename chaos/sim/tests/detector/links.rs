@@ -47,22 +47,22 @@ impl Links {
         receiver: Peer,
         now: Time,
     ) -> Route {
-        let Some(place) = self.0.iter().position(|link| link.peer == peer) else { return Route::None };
-        let link = &mut self.0[place];
+        let Some(index) = self.0.iter().position(|link| link.peer == peer) else { return Route::None };
+        let link = &mut self.0[index];
         let limit = if link.ready == Time::NEVER { DIAL_LIMIT } else { IDLE };
         let (own_restarted, other_restarted) = match sender {
             Sender::Lower => (link.generations.0 != generations.0, link.generations.1 != generations.1),
             Sender::Higher => (link.generations.1 != generations.1, link.generations.0 != generations.0),
         };
         if now.since(link.last_used) > limit || own_restarted {
-            self.0.swap_remove(place);
+            self.0.swap_remove(index);
             return Route::None;
         }
         if link.ready == Time::NEVER || receiver == Peer::Unreachable {
             return Route::Lost;
         }
         if other_restarted {
-            self.0.swap_remove(place);
+            self.0.swap_remove(index);
             return Route::Lost;
         }
         link.last_used = now;

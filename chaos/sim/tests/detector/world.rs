@@ -1,17 +1,15 @@
 //! The main loop of the failure detector simulation.
 
-use super::case::{BETWEEN_STALLS, Case, Connections, DEAD_FOR, LIVES_FOR, SHORTEST_STALL, WARM_UP};
-use super::detection_log::DetectionLog;
+use super::case::{BETWEEN_STALLS, Case, DEAD_FOR, LIVES_FOR, SHORTEST_STALL, WARM_UP};
+use super::detection_log::{DetectionLog, Results};
 use super::host::{Host, Packet, Process};
 use super::links::{Peer, Route, Sender};
-use super::queue::Queue;
-use super::results::Results;
-use super::wire::{Traffic, delay, handshake, stream_delay};
+use super::wire::{delay, handshake, stream_delay};
 use dunlin_core::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use dunlin_core::membership::{
     Detector, DetectorConfig, DetectorEffect, DetectorInput, Identity, Member, MemberEvent, MemberState, MemberTable,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A realistic wall-clock incarnation, so that its encoding has a realistic size.
@@ -19,23 +17,21 @@ const FIRST_INCARNATION: u64 = 1_700_000_000_000;
 
 /// A simulated cluster of failure detectors.
 #[derive(Debug)]
-pub struct World {
+pub(super) struct World {
     case: Case,
     now: Time,
-    begun: Time,
     random: Random,
     hosts: Vec<Host>,
     /// The member table with which every process starts. All detectors share it until they modify it.
     known: MemberTable,
-    queue: Queue<Event>,
+    /// Pending events, ordered by time and then by insertion.
+    queue: BTreeMap<(Time, u64), Event>,
+    scheduled: u64,
     /// The nodes that have crashed or are stalled.
     absent: BTreeSet<u32>,
     /// The side of the partition that each node is on.
     side: Vec<Side>,
     detections: DetectionLog,
-    traffic: Traffic,
-    /// A buffer that is reused for each input.
-    effects: Vec<DetectorEffect>,
 }
 
 /// A side of a network partition.
@@ -57,20 +53,18 @@ enum Event {
 
 impl World {
     /// Creates a cluster in which all nodes have each other as members, and runs the warm-up.
-    pub fn new(case: Case) -> Self {
+    pub(super) fn new(case: Case) -> Self {
         let nodes = case.nodes as usize;
         let mut world = World {
             now: Time(1_000_000),
-            begun: Time(1_000_000) + WARM_UP,
             random: Random::from_seed(case.seed),
             hosts: Vec::new(),
             known: (0..case.nodes).map(member).collect(),
-            queue: Queue::default(),
-            effects: Vec::new(),
+            queue: BTreeMap::new(),
+            scheduled: 0,
             absent: BTreeSet::new(),
             side: vec![Side::One; nodes],
             detections: DetectionLog::default(),
-            traffic: Traffic::default(),
             case,
         };
         for node in 0..world.case.nodes {
@@ -82,16 +76,16 @@ impl World {
             world.plan_stall(node);
         }
         world.run(WARM_UP);
-        world.detections.reset();
-        world.traffic = Traffic::default();
+        world.detections.results = Results::default();
         world.after(world.case.death_every, Event::Death);
         world
     }
 
     /// Runs the simulation for `duration` of virtual time.
-    pub fn run(&mut self, duration: Duration) {
+    pub(super) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
-        while let Some((at, event)) = self.queue.pop(end) {
+        while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
+            let ((at, _), event) = next.remove_entry();
             self.now = self.now.max(at);
             self.dispatch(event);
         }
@@ -99,24 +93,24 @@ impl World {
     }
 
     /// Returns the results since the end of the warm-up.
-    pub fn results(&self) -> Results {
-        Results::new(&self.case, self.now.since(self.begun), &self.detections, self.traffic)
+    pub(super) fn results(self) -> Results {
+        self.detections.results
     }
 
     /// Partitions the network between the first `one` nodes and the rest.
-    pub fn partition(&mut self, one: u32) {
+    pub(super) fn partition(&mut self, one: u32) {
         for (node, side) in self.side.iter_mut().enumerate() {
             *side = if node < one as usize { Side::One } else { Side::Other };
         }
     }
 
     /// Ends the partition.
-    pub fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.side.fill(Side::One);
     }
 
     /// Returns whether every running node considers every running node alive.
-    pub fn has_converged(&self) -> bool {
+    pub(super) fn has_converged(&self) -> bool {
         let running: Vec<usize> =
             (0..self.hosts.len()).filter(|node| self.hosts[*node].process == Process::Running).collect();
         running.iter().all(|viewer| {
@@ -127,7 +121,7 @@ impl World {
     }
 
     /// Returns whether any running node considers a live node down.
-    pub fn has_false_positive(&self) -> bool {
+    pub(super) fn has_false_positive(&self) -> bool {
         self.hosts.iter().filter(|host| host.process == Process::Running).any(|host| {
             let down = host.detector.members().values().filter(|member| member.state == MemberState::Down);
             down.map(|member| number(member.node())).any(|node| self.hosts[node as usize].is_alive())
@@ -135,11 +129,7 @@ impl World {
     }
 
     fn boot(&mut self, node: u32, incarnation: u64, generation: u32) -> Host {
-        let config = DetectorConfig {
-            first_incarnation: incarnation,
-            lifeguard: self.case.lifeguard,
-            ..DetectorConfig::default()
-        };
+        let config = DetectorConfig { first_incarnation: incarnation, ..DetectorConfig::default() };
         let me = Identity::clone(&member(node).identity);
         let mut detector =
             Detector::new(config, me, Vec::new(), self.random.fork()).expect("simulated names are short");
@@ -196,23 +186,20 @@ impl World {
 
     fn handle(&mut self, node: u32, input: DetectorInput) {
         let now = Now { time: self.now, wall: WallTime(0) };
-        let mut effects = std::mem::take(&mut self.effects);
+        let mut effects = Vec::new();
         self.hosts[node as usize].detector.handle(now, input, &mut effects);
-        for effect in effects.drain(..) {
+        for effect in effects {
             match effect {
                 DetectorEffect::SendDatagram { to, bytes } => {
-                    self.traffic.datagram(bytes.len());
                     self.send(node, node_at(&to), Packet::Datagram(bytes));
                 }
                 DetectorEffect::SendFullSync { to, bytes } => {
-                    self.traffic.stream(bytes.len());
                     self.send(node, node_at(&to), Packet::FullSync(bytes));
                 }
                 DetectorEffect::Changed(events) => events.iter().for_each(|event| self.record(node, event)),
                 DetectorEffect::UpdateRefused(_) => {}
             }
         }
-        self.effects = effects;
         self.plan_tick(node);
     }
 
@@ -228,9 +215,6 @@ impl World {
 
     /// Returns the time at which a message can be sent, or `None` if it is lost.
     fn connect(&mut self, from: u32, to: u32) -> Option<Time> {
-        if self.case.connections == Connections::Standing {
-            return Some(self.now);
-        }
         let (low, high) = (from.min(to), from.max(to));
         let sender = if from == low { Sender::Lower } else { Sender::Higher };
         let generations = (self.hosts[low as usize].generation, self.hosts[high as usize].generation);
@@ -241,7 +225,6 @@ impl World {
             Route::Lost => return None,
             Route::None => {}
         }
-        self.traffic.handshakes += 1;
         let took = handshake(&mut self.random, self.case.loss).filter(|_| is_reachable);
         let ready = took.map_or(Time::NEVER, |took| self.now + took);
         self.hosts[low as usize].links.dial(high, generations, self.now, ready);
@@ -251,7 +234,8 @@ impl World {
     fn record(&mut self, observer: u32, event: &MemberEvent) {
         let (MemberEvent::Suspect(of) | MemberEvent::Down(of)) = event else { return };
         let node = number(*of);
-        let incarnation = self.hosts[observer as usize].detector.members().get(of).map_or(0, |held| held.incarnation);
+        let incarnation =
+            self.hosts[observer as usize].detector.members().get(of).map_or(0, |member| member.incarnation);
         let host = &self.hosts[node as usize];
         if host.is_alive() && incarnation < host.incarnation {
             // The event refers to an earlier process of the node, which did crash.
@@ -329,7 +313,8 @@ impl World {
     }
 
     fn at(&mut self, at: Time, event: Event) {
-        self.queue.push(at, event);
+        self.scheduled += 1;
+        self.queue.insert((at, self.scheduled), event);
     }
 
     fn up_to(&mut self, duration: Duration) -> Duration {
@@ -353,7 +338,7 @@ fn address(node: u32) -> String {
 /// Returns the node index of an address from [`address`].
 fn node_at(address: &str) -> u32 {
     let host = address.split(':').next().unwrap_or_default();
-    host.split('.').skip(2).filter_map(|part| part.parse::<u32>().ok()).fold(0, |place, part| place << 8 | part)
+    host.split('.').skip(2).filter_map(|part| part.parse::<u32>().ok()).fold(0, |index, part| index << 8 | part)
 }
 
 fn member(node: u32) -> Member {

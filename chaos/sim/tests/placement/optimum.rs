@@ -15,24 +15,13 @@ use dunlin_core::ring::Layout;
 /// The number of possible arc costs: -1, 0 and 1.
 const COSTS: usize = 3;
 
-/// The minimum movement of a layout change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Minimum {
-    /// The number of replicas that the best assignment found moves.
-    pub moves: usize,
-    /// Whether that assignment is proven to be optimal.
-    pub proved: bool,
-}
-
 /// Returns the minimum number of replicas that must move from `from` to any fair assignment over the nodes of `to`.
-pub fn minimum_moves(from: &Layout, to: &Layout) -> Minimum {
+pub(super) fn minimum_moves(from: &Layout, to: &Layout) -> usize {
     let mut flow = Flow::of(from, to);
-    loop {
-        let Some(cycle) = flow.negative_cycle() else { return Minimum { moves: flow.moved(), proved: true } };
-        if !flow.augment(&cycle) {
-            return Minimum { moves: flow.moved(), proved: false };
-        }
+    while let Some(cycle) = flow.negative_cycle() {
+        flow.augment(&cycle);
     }
+    flow.moved()
 }
 
 /// An assignment of replicas to nodes, with its constraints.
@@ -52,9 +41,9 @@ struct Flow {
 impl Flow {
     fn of(from: &Layout, to: &Layout) -> Self {
         let nodes = to.nodes.len();
-        let place = |id| to.nodes.binary_search_by_key(&id, |node| node.id).ok();
+        let index = |id| to.nodes.binary_search_by_key(&id, |node| node.id).ok();
         let rows_of = |layout: &Layout| -> Vec<Vec<usize>> {
-            let row = |partition| layout.primaries(partition).iter().filter_map(|&id| place(id)).collect();
+            let row = |partition| layout.primaries(partition).iter().filter_map(|&id| index(id)).collect();
             layout.partitioning.all().map(row).collect()
         };
         let shares = Shares::of(to);
@@ -92,9 +81,10 @@ impl Flow {
             return None;
         }
         let (left, entered) = (self.shares.zone_of[from], self.shares.zone_of[to]);
-        let held = |zone: usize| row.iter().filter(|&&node| self.shares.zone_of[node] == zone).count();
+        let replicas_in = |zone: usize| row.iter().filter(|&&node| self.shares.zone_of[node] == zone).count();
         let allowed = left == entered
-            || (held(left) > self.shares.per_row[left].0 && held(entered) < self.shares.per_row[entered].1);
+            || (replicas_in(left) > self.shares.per_row[left].0
+                && replicas_in(entered) < self.shares.per_row[entered].1);
         allowed.then(|| i32::from(!self.had(partition, to)) - i32::from(!self.had(partition, from)))
     }
 
@@ -142,12 +132,12 @@ impl Flow {
     /// Finds a short negative cycle with Bellman-Ford from all vertices at once. The first vertex is repeated at the
     /// end.
     fn negative_cycle(&self) -> Option<Vec<usize>> {
-        let places = self.hub() + 1;
-        let arcs: Vec<(usize, usize, i32)> = (0..places)
-            .flat_map(|from| (0..places).filter_map(move |to| Some((from, to, self.arc(from, to)?))))
+        let vertices = self.hub() + 1;
+        let arcs: Vec<(usize, usize, i32)> = (0..vertices)
+            .flat_map(|from| (0..vertices).filter_map(move |to| Some((from, to, self.arc(from, to)?))))
             .collect();
-        let (mut length, mut before) = (vec![0; places], vec![None; places]);
-        for _ in 0..=places {
+        let (mut length, mut before) = (vec![0; vertices], vec![None; vertices]);
+        for _ in 0..=vertices {
             let mut better = false;
             for &(from, to, cost) in &arcs {
                 if length[from] + cost < length[to] {
@@ -167,26 +157,23 @@ impl Flow {
         None
     }
 
-    /// Moves one replica along each arc of the cycle. Returns `false` and changes nothing if that is not possible.
+    /// Moves one replica along each arc of the cycle. Panics if that is not possible.
     ///
     /// A shortest negative cycle always succeeds: if it used a partition twice, it would split into two shorter cycles,
     /// one of which is negative. Longer cycles may fail.
-    fn augment(&mut self, cycle: &[usize]) -> bool {
-        let mut done: Vec<(usize, usize, usize)> = Vec::new();
+    fn augment(&mut self, cycle: &[usize]) {
+        let mut used = Vec::new();
         let between_nodes = cycle.windows(2).map(|step| (step[0], step[1]));
         for (from, to) in between_nodes.filter(|(from, to)| *from < self.nodes && *to < self.nodes).collect::<Vec<_>>()
         {
             let wanted = self.arc(from, to);
             let cheapest = |partition: &usize| wanted.is_some() && self.cost(*partition, from, to) == wanted;
-            let fresh = |partition: &usize| done.iter().all(|(used, ..)| used != partition);
-            let Some(partition) = (0..self.rows.len()).filter(fresh).find(cheapest) else {
-                done.into_iter().rev().for_each(|(partition, from, to)| self.pass(partition, to, from));
-                return false;
-            };
+            let fresh = |partition: &usize| !used.contains(partition);
+            let partition = (0..self.rows.len()).filter(fresh).find(cheapest).expect("cannot prove the minimum");
             self.pass(partition, from, to);
-            done.push((partition, from, to));
+            used.push(partition);
         }
-        !done.is_empty()
+        assert!(!used.is_empty(), "cannot prove the minimum");
     }
 
     fn pass(&mut self, partition: usize, from: usize, to: usize) {
@@ -205,20 +192,20 @@ impl Flow {
 fn cycle_in(before: &[Option<usize>]) -> Option<Vec<usize>> {
     let mut seen = vec![usize::MAX; before.len()];
     for start in 0..before.len() {
-        let mut place = start;
-        while seen[place] == usize::MAX {
-            seen[place] = start;
-            let Some(previous) = before[place] else { break };
-            place = previous;
+        let mut vertex = start;
+        while seen[vertex] == usize::MAX {
+            seen[vertex] = start;
+            let Some(previous) = before[vertex] else { break };
+            vertex = previous;
         }
-        if seen[place] == start && before[place].is_some() {
-            let mut cycle = vec![place];
-            let mut at = before[place]?;
-            while at != place {
+        if seen[vertex] == start && before[vertex].is_some() {
+            let mut cycle = vec![vertex];
+            let mut at = before[vertex]?;
+            while at != vertex {
                 cycle.push(at);
                 at = before[at]?;
             }
-            cycle.push(place);
+            cycle.push(vertex);
             cycle.reverse();
             return Some(cycle);
         }
@@ -232,16 +219,16 @@ mod tests {
     use dunlin_core::base::{ClusterId, NodeId};
     use dunlin_core::ring::{LayoutNode, Partitioning, moves};
 
-    fn nodes(places: std::ops::Range<u64>) -> Vec<LayoutNode> {
-        let node = |place: u64| LayoutNode {
-            id: NodeId(place),
-            name: format!("n{place}"),
-            zone: format!("z{}", place % 2),
+    fn nodes(ids: std::ops::Range<u64>) -> Vec<LayoutNode> {
+        let node = |id: u64| LayoutNode {
+            id: NodeId(id),
+            name: format!("n{id}"),
+            zone: format!("z{}", id % 2),
             capacity: 1,
-            address: format!("n{place}:1"),
-            membership_address: format!("n{place}:2"),
+            address: format!("n{id}:1"),
+            membership_address: format!("n{id}:2"),
         };
-        places.map(node).collect()
+        ids.map(node).collect()
     }
 
     #[test]
@@ -249,11 +236,11 @@ mod tests {
         let first = |nodes| Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes).unwrap();
         let from = first(nodes(0..9));
         // The first layout is fair but ignores the old assignment. The minimum must be the same for both.
-        let (careless, careful) = (first(nodes(0..10)), from.change(nodes(0..10), 3).unwrap());
-        let least = minimum_moves(&from, &careful);
-        assert_eq!(least, minimum_moves(&from, &careless));
-        assert!(least.proved && least.moves == moves(&from, &careful).len());
-        assert!(moves(&from, &careless).len() > least.moves);
+        let (from_scratch, incremental) = (first(nodes(0..10)), from.change(nodes(0..10), 3).unwrap());
+        let minimum = minimum_moves(&from, &incremental);
+        assert_eq!(minimum, minimum_moves(&from, &from_scratch));
+        assert_eq!(minimum, moves(&from, &incremental).len());
+        assert!(moves(&from, &from_scratch).len() > minimum);
     }
 
     #[test]
@@ -261,6 +248,6 @@ mod tests {
         let from = Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes(0..7)).unwrap();
         let other = Layout::first(ClusterId(1), Partitioning::new(64).unwrap(), 3, nodes(1..8)).unwrap();
         let back = other.change(nodes(0..7), 3).unwrap();
-        assert_eq!(minimum_moves(&from, &back), Minimum { moves: 0, proved: true });
+        assert_eq!(minimum_moves(&from, &back), 0);
     }
 }

@@ -8,43 +8,43 @@ const EPSILON: f64 = 1e-6;
 
 /// The fair shares of a layout. Replicas are divided among the zones by capacity, and then among the nodes of each
 /// zone.
-pub struct Shares {
+pub(super) struct Shares {
     /// The zone index of each node, in the order of the layout's nodes.
-    pub zone_of: Vec<usize>,
+    pub(super) zone_of: Vec<usize>,
     /// For each zone, the minimum and maximum number of replicas of one partition in the most even spread.
-    pub per_row: Vec<(usize, usize)>,
+    pub(super) per_row: Vec<(usize, usize)>,
     /// The share of each node, in replicas.
-    pub nodes: Vec<f64>,
+    pub(super) nodes: Vec<f64>,
     /// The share of each zone, in replicas.
-    pub zones: Vec<f64>,
+    pub(super) zones: Vec<f64>,
 }
 
 impl Shares {
     /// Computes the fair shares of `layout`.
-    pub fn of(layout: &Layout) -> Self {
+    pub(super) fn of(layout: &Layout) -> Self {
         let mut members: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        for (place, node) in layout.nodes.iter().enumerate() {
-            members.entry(&node.zone).or_default().push(place);
+        for (index, node) in layout.nodes.iter().enumerate() {
+            members.entry(&node.zone).or_default().push(index);
         }
         let copies = layout.copies();
-        let held_at = |most: usize| members.values().map(|members| members.len().min(most)).sum::<usize>();
-        let most = (1..=copies).find(|&most| held_at(most) >= copies).unwrap_or(copies);
-        let per_row: Vec<_> = members.values().map(|zone| (zone.len().min(most - 1), zone.len().min(most))).collect();
+        let capacity_at = |max: usize| members.values().map(|members| members.len().min(max)).sum::<usize>();
+        let max = (1..=copies).find(|&max| capacity_at(max) >= copies).unwrap_or(copies);
+        let per_row: Vec<_> = members.values().map(|zone| (zone.len().min(max - 1), zone.len().min(max))).collect();
 
         let partitions = f64::from(layout.partitioning.count());
-        let capacity = |place: usize| f64::from(layout.nodes[place].capacity);
-        let claim = |(zone, &(least, most)): (&Vec<usize>, &(usize, usize))| {
-            let weight = zone.iter().map(|&place| capacity(place)).sum();
-            (weight, least as f64 * partitions, most as f64 * partitions)
+        let capacity = |index: usize| f64::from(layout.nodes[index].capacity);
+        let claim = |(zone, &(min, max)): (&Vec<usize>, &(usize, usize))| {
+            let weight = zone.iter().map(|&index| capacity(index)).sum();
+            (weight, min as f64 * partitions, max as f64 * partitions)
         };
         let claims: Vec<_> = members.values().zip(&per_row).map(claim).collect();
         let zones = divide(partitions * copies as f64, &claims);
         let (mut nodes, mut zone_of) = (vec![0.0; layout.nodes.len()], vec![0; layout.nodes.len()]);
         for (zone, (members, share)) in members.values().zip(&zones).enumerate() {
-            let claims: Vec<_> = members.iter().map(|&place| (capacity(place), 0.0, partitions)).collect();
-            for (&place, share) in members.iter().zip(divide(*share, &claims)) {
-                nodes[place] = share;
-                zone_of[place] = zone;
+            let claims: Vec<_> = members.iter().map(|&index| (capacity(index), 0.0, partitions)).collect();
+            for (&index, share) in members.iter().zip(divide(*share, &claims)) {
+                nodes[index] = share;
+                zone_of[index] = zone;
             }
         }
         Self { zone_of, per_row, nodes, zones }
@@ -64,7 +64,7 @@ pub(super) fn rounded_up(share: f64) -> usize {
 /// Divides `total` in proportion to the weights of the (weight, minimum, maximum) claims, by bisection on the amount
 /// per unit of weight.
 fn divide(total: f64, claims: &[(f64, f64, f64)]) -> Vec<f64> {
-    let at = |price: f64| claims.iter().map(move |&(weight, least, most)| (weight * price).clamp(least, most));
+    let at = |price: f64| claims.iter().map(move |&(weight, min, max)| (weight * price).clamp(min, max));
     let (mut low, mut high) = (0.0, 1e12);
     for _ in 0..200 {
         let middle = (low + high) / 2.0;
