@@ -4,7 +4,8 @@ use clap::Args;
 use dunlin_core::base::Random;
 use dunlin_core::store::Durability;
 use dunlin_sim::{
-    Counters, DunlinMachine, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, run_reduced, shrink,
+    Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, run_reduced,
+    shrink,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -54,10 +55,35 @@ pub(crate) struct SimCommand {
     #[arg(long, value_name = "COUNT", default_value_t = 20, requires = "shrink")]
     tries: u64,
     #[command(flatten)]
-    reduction: Reduction,
+    reduction: ReductionArgs,
     /// Number of seeds to run in parallel
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=256))]
     jobs: u64,
+}
+
+#[derive(Args)]
+struct ReductionArgs {
+    /// Disable these features and faults (see `chaos list`)
+    #[arg(long, value_name = "PART,PART...", value_delimiter = ',')]
+    without: Vec<Part>,
+    /// Maximum number of nodes; never fewer than the replication factor
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    nodes: Option<usize>,
+    /// Maximum number of clients
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    clients: Option<usize>,
+    /// Maximum number of keys
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    keys: Option<usize>,
+    /// Maximum number of requests
+    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    operations: Option<usize>,
+    /// Maximum duration of the safety phase in virtual milliseconds
+    #[arg(long, value_name = "MILLISECONDS", value_parser = parse_count)]
+    duration_ms: Option<usize>,
+    /// Keep the seed's configuration, but use a different random schedule
+    #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
+    schedule: u64,
 }
 
 /// The options that restrict a run.
@@ -82,10 +108,7 @@ struct Summary {
 
 impl SimCommand {
     /// Runs the seeds and prints a summary. Fails on any violation or missing coverage.
-    pub(crate) fn run(mut self) -> ExitCode {
-        if self.no_faults {
-            self.reduction.without.extend(Reduction::without_faults().without);
-        }
+    pub(crate) fn run(self) -> ExitCode {
         if let (true, Some(seed)) = (self.shrink, self.seed) {
             return self.shrink(seed);
         }
@@ -98,10 +121,19 @@ impl SimCommand {
         if summary.failed == 0 && summary.missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
+    fn reduction(&self) -> Reduction {
+        let ReductionArgs { nodes, clients, keys, operations, duration_ms, schedule, .. } = self.reduction;
+        let mut without = self.reduction.without.clone();
+        if self.no_faults {
+            without.extend(Reduction::without_faults().without);
+        }
+        Reduction { without, nodes, clients, keys, operations, duration_ms, schedule }
+    }
+
     fn shrink(&self, seed: u64) -> ExitCode {
         let mut on_progress =
             |smaller: &Shrunk| eprintln!("after {} runs: --seed {seed}{}", smaller.runs, smaller.reduction);
-        let Some(shrunk) = shrink(seed, &self.reduction, &DunlinMachine::build, self.tries, &mut on_progress) else {
+        let Some(shrunk) = shrink(seed, &self.reduction(), &DunlinMachine::build, self.tries, &mut on_progress) else {
             println!("seed {seed} passes, so there is nothing to shrink");
             return ExitCode::FAILURE;
         };
@@ -148,11 +180,11 @@ impl SimCommand {
     /// Returns whether all seeds run without restrictions, which the coverage assertions require.
     fn is_unrestricted(&self) -> bool {
         let selects = self.layout_changes || self.actor_gc || self.memory || self.chunked || self.scenario.is_some();
-        !selects && self.reduction == Reduction::default()
+        !selects && self.reduction() == Reduction::default()
     }
 
     fn selects_seed(&self, seed: u64) -> bool {
-        let config = self.reduction.draw(&mut Random::from_seed(seed));
+        let config = self.reduction().draw(&mut Random::from_seed(seed));
         (!self.layout_changes || config.layout_changes.is_some())
             && (!self.actor_gc || config.actor_gc_requests.is_some())
             && (!self.memory || config.durability == Durability::Memory)
@@ -163,7 +195,7 @@ impl SimCommand {
         let verbosity = if self.verbose { Verbosity::Verbose } else { Verbosity::Quiet };
         match scenario {
             Some(scenario) => scenario.run(seed, verbosity),
-            None => run_reduced(seed, &self.reduction, &DunlinMachine::build, verbosity),
+            None => run_reduced(seed, &self.reduction(), &DunlinMachine::build, verbosity),
         }
     }
 }
@@ -246,6 +278,14 @@ fn print_failure(report: &Report, briefly: bool) {
     }
     for violation in report.violations.iter().take(1) {
         println!("seed {}: {violation}", report.seed);
+    }
+}
+
+fn parse_count(text: &str) -> Result<usize, String> {
+    match text.parse() {
+        Ok(0) => Err("must be at least 1".into()),
+        Ok(count) => Ok(count),
+        Err(error) => Err(format!("{error}")),
     }
 }
 

@@ -1,7 +1,6 @@
 //! Restrictions that make the run of a seed smaller, for debugging and shrinking.
 
 use super::run_config::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
-use clap::Args;
 use dunlin_core::base::Random;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
@@ -11,28 +10,21 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// Restrictions on the configuration that a seed selects. `Display` formats them as options of `chaos sim`.
-#[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reduction {
-    /// Disable these features and faults (see `chaos list`)
-    #[arg(long, value_name = "PART,PART...", value_delimiter = ',')]
+    /// The features and faults to disable.
     pub without: Vec<Part>,
-    /// Maximum number of nodes; never fewer than the replication factor
-    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    /// Maximum number of nodes; never fewer than the replication factor.
     pub nodes: Option<usize>,
-    /// Maximum number of clients
-    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    /// Maximum number of clients.
     pub clients: Option<usize>,
-    /// Maximum number of keys
-    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    /// Maximum number of keys.
     pub keys: Option<usize>,
-    /// Maximum number of requests
-    #[arg(long, value_name = "COUNT", value_parser = parse_count)]
+    /// Maximum number of requests.
     pub operations: Option<usize>,
-    /// Maximum duration of the safety phase in virtual milliseconds
-    #[arg(long, value_name = "MILLISECONDS", value_parser = parse_count)]
+    /// Maximum duration of the safety phase in virtual milliseconds.
     pub duration_ms: Option<usize>,
-    /// Keep the seed's configuration, but use a different random schedule
-    #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
+    /// Selects another random schedule for the same configuration, unless it is 0.
     pub schedule: u64,
 }
 
@@ -211,14 +203,6 @@ impl fmt::Display for Reduction {
         ];
         let given = limits.into_iter().filter_map(|(name, limit)| Some((name, limit?)));
         given.into_iter().try_for_each(|(name, limit)| write!(f, " --{name} {limit}"))
-    }
-}
-
-fn parse_count(text: &str) -> Result<usize, String> {
-    match text.parse() {
-        Ok(0) => Err("must be at least 1".into()),
-        Ok(count) => Ok(count),
-        Err(error) => Err(format!("{error}")),
     }
 }
 
