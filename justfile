@@ -90,7 +90,7 @@ containers:
 
 # Fuzz one target of tests/fuzz/hostile (needs nightly Rust and cargo-fuzz)
 fuzz target seconds="600":
-    mkdir -p target/corpus/{{target}} && cargo +nightly fuzz run --fuzz-dir tests/fuzz/libfuzzer --target-dir target/fuzz --sanitizer none {{target}} target/corpus/{{target}} tests/fuzz/hostile/seeds/{{target}} -- -max_total_time={{seconds}}
+    DUNLIN_FUZZ_TARGET={{target}} cargo +nightly fuzz run --fuzz-dir tests/fuzz/libfuzzer --target-dir target/fuzz --sanitizer none fuzz target/corpus/{{target}} -- -max_total_time={{seconds}}
 
 # Test the release binary from outside: conformance, OpenAPI, Python client, console and guides (needs Python and Chromium)
 black-box:

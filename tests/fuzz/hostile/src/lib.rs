@@ -1,7 +1,7 @@
 //! Fuzz targets for every kind of external input that Dunlin parses.
 //!
 //! Each module defines one [`Target`], which checks invariants that must hold for arbitrary bytes. Both the libFuzzer
-//! binaries and this crate's tests call these targets (see docs/internals/testing.md).
+//! binary and this crate's tests call these targets (see docs/internals/testing.md).
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "targets report violations by panicking")]
 
@@ -31,13 +31,14 @@ pub use records::RECORDS;
 pub use recovery::RECOVERY;
 pub use requests::REQUESTS;
 pub use settings::SETTINGS;
+pub use support::messages::messages;
 pub use token::TOKEN;
 pub use values::VALUES;
 
 /// A fuzz target for one kind of input.
 #[derive(Debug)]
 pub struct Target {
-    /// The name used by `cargo fuzz` and for the directories in `seeds/` and `regressions/`.
+    /// The name that selects the target for libFuzzer, and of its directory in `regressions/`.
     pub name: &'static str,
     /// Feeds the bytes to Dunlin and panics if an invariant is violated.
     pub check: fn(&[u8]),

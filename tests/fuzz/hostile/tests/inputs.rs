@@ -1,21 +1,20 @@
-//! Runs every fuzz target on its stored inputs and on random mutations of its seeds. Needs neither nightly Rust nor a
-//! fuzzer.
+//! Runs every fuzz target on its seeds, its regressions and random mutations of its seeds. Needs neither nightly Rust
+//! nor a fuzzer.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests may panic")]
 
-use hostile::{TARGETS, Target};
+use bytes::BufMut;
+use dunlin::runtime::transport::{Decoder, Encoder};
+use hostile::Target;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::{Config, TestRunner};
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// The command that regenerates the seed files.
-const BLESS: &str = "DUNLIN_BLESS=1 cargo test -p hostile --test inputs seed_files";
-
-/// Returns a target's directory under `seeds/` or `regressions/`. The latter holds inputs that once exposed a bug.
-fn folder(kind: &str, target: &Target) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(kind).join(target.name)
+/// Returns the saved inputs that once exposed a bug in a target, by file name.
+fn regressions(target: &Target) -> BTreeMap<String, Vec<u8>> {
+    files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions").join(target.name))
 }
 
 fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
@@ -67,10 +66,10 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Runs a target on all its stored inputs, then on `cases` mutated seeds.
-fn holds(target: &Target, cases: u32) {
+/// Runs a target on its seeds and regressions, then on `cases` mutated seeds.
+fn assert_passes(target: &Target, cases: u32) {
     let name = target.name;
-    let (seeds, regressions) = (files(&folder("seeds", target)), files(&folder("regressions", target)));
+    let (seeds, regressions) = (BTreeMap::from_iter((target.seeds)()), regressions(target));
     for (input, bytes) in seeds.iter().chain(&regressions) {
         println!("{name}/{input}");
         (target.check)(bytes);
@@ -92,87 +91,105 @@ fn holds(target: &Target, cases: u32) {
 
 #[test]
 fn frames_target_passes() {
-    holds(&hostile::FRAMES, 1000);
+    assert_passes(&hostile::FRAMES, 1000);
 }
 
 #[test]
 fn gossip_target_passes() {
-    holds(&hostile::GOSSIP, 300);
+    assert_passes(&hostile::GOSSIP, 300);
 }
 
 #[test]
 fn http_target_passes() {
-    holds(&hostile::HTTP, 500);
+    assert_passes(&hostile::HTTP, 500);
 }
 
 #[test]
 fn key_path_target_passes() {
-    holds(&hostile::KEY_PATH, 500);
+    assert_passes(&hostile::KEY_PATH, 500);
 }
 
 #[test]
 fn layouts_target_passes() {
-    holds(&hostile::LAYOUTS, 500);
+    assert_passes(&hostile::LAYOUTS, 500);
 }
 
 #[test]
 fn peer_target_passes() {
-    holds(&hostile::PEER, 500);
+    assert_passes(&hostile::PEER, 500);
 }
 
 #[test]
 fn policies_target_passes() {
-    holds(&hostile::POLICIES, 1000);
+    assert_passes(&hostile::POLICIES, 1000);
 }
 
 #[test]
 fn records_target_passes() {
-    holds(&hostile::RECORDS, 200);
+    assert_passes(&hostile::RECORDS, 200);
 }
 
 #[test]
 fn recovery_target_passes() {
-    holds(&hostile::RECOVERY, 200);
+    assert_passes(&hostile::RECOVERY, 200);
 }
 
 #[test]
 fn requests_target_passes() {
-    holds(&hostile::REQUESTS, 500);
+    assert_passes(&hostile::REQUESTS, 500);
 }
 
 #[test]
 fn settings_target_passes() {
-    holds(&hostile::SETTINGS, 500);
+    assert_passes(&hostile::SETTINGS, 500);
 }
 
 #[test]
 fn token_target_passes() {
-    holds(&hostile::TOKEN, 1000);
+    assert_passes(&hostile::TOKEN, 1000);
 }
 
 #[test]
 fn values_target_passes() {
-    holds(&hostile::VALUES, 1000);
+    assert_passes(&hostile::VALUES, 1000);
 }
 
-/// After a format change, regenerate the files with [`BLESS`].
+/// Pins the wire encoding. Each golden file is the body of one frame.
 #[test]
-fn seed_files_are_up_to_date() {
-    for target in TARGETS {
-        let (folder, made) = (folder("seeds", target), (target.seeds)());
+fn messages_encode_to_and_decode_from_the_golden_frames() {
+    const REMEDY: &str = "if the change is intended, raise the protocol version and rerun with DUNLIN_BLESS=1";
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../golden/frames");
+    let messages = hostile::messages();
+    for (number, message) in messages.iter().enumerate() {
+        let path = folder.join(format!("message-{number:02}"));
+        let encoded = Encoder::default().encode(message, usize::MAX).unwrap();
         if std::env::var_os("DUNLIN_BLESS").is_some() {
-            if folder.exists() {
-                fs::remove_dir_all(&folder).unwrap();
-            }
-            fs::create_dir_all(&folder).unwrap();
-            made.iter().for_each(|(name, bytes)| fs::write(folder.join(name), bytes).unwrap());
+            fs::write(&path, &encoded[size_of::<u32>()..]).unwrap();
         }
-        let kept = files(&folder);
-        let differs = made.iter().find(|(name, bytes)| kept.get(name) != Some(bytes)).map(|(name, _)| name);
-        assert!(
-            differs.is_none() && kept.len() == made.len(),
-            "{}: stale seed {differs:?}; regenerate with: {BLESS}",
-            target.name
-        );
+        let body = fs::read(&path).expect(REMEDY);
+        let golden = [&(body.len() as u32).to_le_bytes(), &body[..]].concat();
+        assert_eq!(encoded, golden, "{message:?}: {REMEDY}");
+        let mut decoder = Decoder::new(golden.len());
+        decoder.room().put_slice(&golden);
+        assert_eq!(&decoder.next_message().unwrap().unwrap().0, message);
+    }
+    assert_eq!(files(&folder).len(), messages.len(), "a golden frame has no message");
+}
+
+/// The seeds of these targets are encoded by Dunlin, so their checksums reveal an accidental format change.
+#[test]
+fn encodings_of_the_seeds_are_unchanged() {
+    let checksums = [
+        (hostile::GOSSIP, 0x22e6_fce2),
+        (hostile::LAYOUTS, 0x271b_37e3),
+        (hostile::POLICIES, 0x33ce_b767),
+        (hostile::RECORDS, 0x3116_4d9d),
+        (hostile::TOKEN, 0x6858_cb98),
+        (hostile::VALUES, 0xef5c_51d3),
+    ];
+    for (target, expected) in checksums {
+        let bytes: Vec<u8> = BTreeMap::from_iter((target.seeds)()).into_values().flatten().collect();
+        let checksum = crc32c::crc32c(&bytes);
+        assert_eq!(checksum, expected, "{}: if the change is intended, expect {checksum:#x}", target.name);
     }
 }

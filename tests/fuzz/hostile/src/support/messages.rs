@@ -121,7 +121,7 @@ pub(crate) fn documents() -> [Policies; 2] {
 }
 
 /// Returns one peer message of each kind.
-pub(crate) fn messages() -> Vec<Message> {
+pub fn messages() -> Vec<Message> {
     let [first, second] = documents();
     let mut messages = [request_messages(), replica_messages(), anti_entropy_messages()].concat();
     messages.extend(layout_messages().into_iter().map(Message::Layout));
