@@ -9,8 +9,6 @@ mod report;
 mod scaling;
 mod shrink;
 mod simulation;
-#[cfg(test)]
-mod toy;
 
 pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
 pub use coverage::missing_coverage;

@@ -11,3 +11,4 @@ mod placement;
 mod scaling;
 mod scenarios;
 mod simulation;
+mod toy;

@@ -3,8 +3,6 @@
 //! Every key stores its full context, and every node periodically pushes all keys to all primaries. That is too
 //! expensive for production but easy to verify, so the expected result of each checker is known.
 
-use crate::checkers::ReplicaState;
-use crate::machine::{AppendResult, BootOptions, DiskFaults, Machine, Process};
 use dunlin_core::base::{HybridTime, Key, NodeId, Now, Random, Time};
 use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, WriteMode, entry_hash};
 use dunlin_core::control::View;
@@ -15,6 +13,8 @@ use dunlin_core::replication::{
 };
 use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Body, Record, RecordLocation, Sequence};
+use dunlin_sim::checkers::ReplicaState;
+use dunlin_sim::{AppendResult, BootOptions, DiskFaults, Machine, Process};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -25,7 +25,7 @@ const PUSH: Duration = Duration::from_secs(1);
 
 /// A bug that can be enabled in the toy store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Flaw {
+enum Flaw {
     None,
     /// Writes are acknowledged before they are durable.
     RespondsEarly,
@@ -47,7 +47,7 @@ pub(super) enum Flaw {
     AppliesTwice,
 }
 
-pub(super) struct ToyMachine {
+struct ToyMachine {
     log: Rc<RefCell<Vec<Record>>>,
     flaw: Flaw,
 }
@@ -93,7 +93,7 @@ enum Then {
 }
 
 impl ToyMachine {
-    pub(super) fn new(flaw: Flaw) -> Self {
+    fn new(flaw: Flaw) -> Self {
         Self { log: Rc::default(), flaw }
     }
 }
@@ -492,8 +492,8 @@ fn finish(origin: Origin, outcome: Outcome, effects: &mut Vec<Effect>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::{Property, Violation};
-    use crate::{Fault, Part, Reduction, Report, Verbosity, run_reduced, shrink};
+    use dunlin_sim::checkers::{Property, Violation};
+    use dunlin_sim::{Fault, Part, Reduction, Report, Verbosity, run_reduced, shrink};
 
     /// Runs a seed without the features that the toy store lacks: listings, layout changes, actor GC and disk loss.
     fn toy_run(seed: u64, flaw: Flaw) -> Report {
