@@ -72,14 +72,6 @@ porcupine scenario="register" duration="60s" seed="1":
 bench *args:
     cargo run --profile dist -- bench --local --knee --json target/bench.json --html target/bench.html {{args}}
 
-# Inject failed syncs and SIGKILL into the system calls of a real node (needs strace)
-inject points="200" seed="1":
-    cargo build --release --workspace && target/release/chaos inject --points {{points}} --seed {{seed}}
-
-# Fill and free the disk of a real node (needs root)
-disk-full:
-    cargo build --release --workspace && target/release/chaos inject --disk-full
-
 # Run the commands in the guides (needs root or unprivileged network namespaces)
 walkthrough:
     cargo build && PATH="$PWD/target/debug:$PATH" tests/walkthrough.sh

@@ -6,7 +6,7 @@ mod mutants;
 mod sim;
 
 #[cfg(feature = "live")]
-use chaos::live::{ClockedNode, Inject, Live, Scenario};
+use chaos::live::{ClockedNode, Live, Scenario};
 use clap::{Parser, Subcommand};
 use dunlin_core::ring::Partitioning;
 use dunlin_sim::checkers::Property;
@@ -70,8 +70,6 @@ enum Command {
     #[cfg(feature = "live")]
     Live(Box<Live>),
     #[cfg(feature = "live")]
-    Inject(Inject),
-    #[cfg(feature = "live")]
     #[command(hide = true)]
     Node(ClockedNode),
     /// List the live scenarios, simulator features and faults, scenario steps and checked properties
@@ -94,8 +92,6 @@ fn main() -> ExitCode {
         },
         #[cfg(feature = "live")]
         Command::Live(live) => live.run(),
-        #[cfg(feature = "live")]
-        Command::Inject(inject) => inject.run(),
         #[cfg(feature = "live")]
         Command::Node(node) => node.run(),
         Command::List => list(),

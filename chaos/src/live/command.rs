@@ -89,7 +89,8 @@ impl Live {
         eprintln!("chaos: {}", report.summary());
         if report.passed() && report.inconclusive {
             return RunError::Skipped(
-                "too few operations for a meaningful result; raise --records, --duration or --register-clients".into(),
+                "too few operations to be meaningful; raise --records, --duration, --register-clients or --points"
+                    .into(),
             )
             .report();
         }

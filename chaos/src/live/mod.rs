@@ -12,8 +12,6 @@
 //! - `checkers` compares replicas and reads all records back.
 //! - `workload` runs the clients and records their results.
 //! - `cluster` starts and queries the node processes.
-//!
-//! `inject` implements `chaos inject`, which injects faults into the system calls of a single node.
 
 mod checkers;
 mod cluster;
@@ -21,7 +19,6 @@ mod command;
 mod config;
 mod faults;
 mod harness;
-mod inject;
 mod report;
 mod scenario;
 mod workload;
@@ -29,5 +26,4 @@ mod workload;
 pub use cluster::clock::ClockedNode;
 pub use command::Live;
 pub use config::scenario::Scenario;
-pub use inject::Inject;
 pub use report::summary::Report;

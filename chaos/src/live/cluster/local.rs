@@ -19,9 +19,6 @@ use std::process::{Command, Stdio};
 /// Replication factor. A cluster with fewer nodes stores every key on all of them.
 const REPLICAS: usize = 3;
 
-/// Size of the small disk: enough for a few hundred thousand generated records.
-const SMALL_DISK_MEBIBYTES: u32 = 256;
-
 /// A node on the small disk refuses puts when less than this is free.
 pub(crate) const SMALL_DISK_RESERVE_BYTES: u64 = 16 << 20;
 
@@ -39,7 +36,7 @@ pub(crate) struct Cluster {
     http: Vec<SocketAddr>,
     binary: PathBuf,
     /// The small file system of one node. Declared after `nodes` so that it is unmounted after they exit.
-    pub(crate) small_disk: Option<SmallDisk>,
+    small_disk: Option<SmallDisk>,
     /// Declared last so that it is removed last.
     directory: RunDirectory,
 }
@@ -101,14 +98,19 @@ impl Cluster {
     }
 
     /// Moves the data directory of a node that has not started yet to a small file system.
-    pub(crate) fn use_small_disk(&mut self, node: usize) -> Result<(), RunError> {
-        let disk = SmallDisk::mount(&self.directory.path().join("disk"), SMALL_DISK_MEBIBYTES)?;
+    pub(crate) fn use_small_disk(&mut self, node: usize, mebibytes: u32) -> Result<(), RunError> {
+        let disk = SmallDisk::mount(&self.directory.path().join("disk"), mebibytes)?;
         let node = &mut self.nodes[node];
         node.set("DUNLIN_NODE_DATA_DIR", &disk.path().join("data").display().to_string());
         node.set("DUNLIN_STORAGE_SEGMENT_BYTES", "1MiB");
         node.set("DUNLIN_STORAGE_RESERVE_BYTES", &SMALL_DISK_RESERVE_BYTES.to_string());
         self.small_disk = Some(disk);
         Ok(())
+    }
+
+    /// Returns the file system that [`Cluster::use_small_disk`] mounted.
+    pub(crate) fn small_disk(&self) -> Result<&SmallDisk, String> {
+        self.small_disk.as_ref().ok_or_else(|| "this scenario has no small disk".into())
     }
 
     /// Reads the secret that signs the cluster's context tokens.
@@ -169,7 +171,7 @@ pub(crate) fn find_binary(named: Option<&Path>) -> Result<PathBuf, String> {
     Err(format!("{} does not exist; build it with: cargo build{release} --bin dunlin", binary.display()))
 }
 
-pub(crate) fn init_cluster(
+fn init_cluster(
     binary: &Path,
     home: &Path,
     names: &[String],
@@ -194,7 +196,7 @@ pub(crate) fn init_cluster(
 }
 
 /// Returns free TCP addresses. The kernel does not assign them to another socket for the next minute.
-pub(crate) fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
+fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
     (0..count).map(|_| ReservedPort::at(0).map(|port| port.address()).map_err(|error| no_port(&error))).collect()
 }
 

@@ -9,7 +9,7 @@ use std::fs::OpenOptions;
 use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -17,7 +17,10 @@ use tokio::time::sleep;
 const LOG_TAIL_LINES: usize = 10;
 
 /// The signal number of SIGKILL.
-const SIGKILL: i32 = 9;
+pub(crate) const SIGKILL: i32 = 9;
+
+/// Exit status of a node that failed to make a write durable.
+pub(crate) const STORE_POISONED: i32 = 10;
 
 /// Time allowed for a node to exit. A graceful shutdown normally takes two to three seconds.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,6 +40,8 @@ pub(crate) struct NodeProcess {
     /// The node's clock fault. `None` means the system clock.
     clock: Option<WrongClock>,
     child: Option<Child>,
+    /// Length of the log in bytes when the node last started.
+    log_offset: usize,
     memory: MemoryMonitor,
 }
 
@@ -61,6 +66,7 @@ impl NodeProcess {
             environment: Vec::new(),
             clock: None,
             child: None,
+            log_offset: 0,
             memory: MemoryMonitor::default(),
         }
     }
@@ -98,12 +104,23 @@ impl NodeProcess {
 
     /// Starts the node. It exits when its standard input closes, so it never outlives the harness.
     pub(crate) fn start(&mut self) -> Result<(), String> {
+        self.spawn(self.program().map_err(|error| format!("cannot locate this executable: {error}"))?)
+    }
+
+    /// Starts the node under strace with these arguments.
+    pub(crate) fn start_traced(&mut self, arguments: &[String]) -> Result<(), String> {
+        let mut strace = Command::new("strace");
+        // With -D, the node is the child of this process and strace runs beside it.
+        strace.arg("-D").args(arguments).arg(&self.binary);
+        self.spawn(strace)
+    }
+
+    fn spawn(&mut self, mut program: Command) -> Result<(), String> {
         let log = self.log();
         let to_message = |error: std::io::Error| format!("cannot start {}: {error}", self.name);
         let log = OpenOptions::new().create(true).append(true).open(log).map_err(to_message)?;
-        let child = self
-            .program()
-            .map_err(to_message)?
+        self.log_offset = log.metadata().map_err(to_message)?.len() as usize;
+        let child = program
             .args(["serve", "--exit-with-parent", "--node-http-address", &self.http.to_string()])
             .args(self.join_arguments())
             // The default assumes that a node has the machine to itself.
@@ -146,7 +163,7 @@ impl NodeProcess {
     pub(crate) fn reap(&mut self) -> Result<(), String> {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         let status = child.wait().map_err(|error| format!("{}: {error}", self.name))?;
-        if status.signal() == Some(SIGKILL) { Ok(()) } else { Err(self.exit_message(&status.to_string())) }
+        if status.signal() == Some(SIGKILL) { Ok(()) } else { Err(self.exit_message(status)) }
     }
 
     /// Returns whether the node has a process, running or paused.
@@ -178,7 +195,7 @@ impl NodeProcess {
             if let Some(status) = child.try_wait().map_err(|error| format!("{}: {error}", self.name))? {
                 self.child = None;
                 let is_right = status.code() == Some(expected);
-                return if is_right { Ok(()) } else { Err(self.exit_message(&status.to_string())) };
+                return if is_right { Ok(()) } else { Err(self.exit_message(status)) };
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -192,9 +209,14 @@ impl NodeProcess {
 
     /// Returns the exit status and the end of the log if the process has exited unexpectedly.
     pub(crate) fn unexpected_exit(&mut self) -> Option<String> {
+        self.exit_status().map(|status| self.exit_message(status))
+    }
+
+    /// Returns the exit status if the process has exited since the last call.
+    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
-        Some(self.exit_message(&status.to_string()))
+        Some(status)
     }
 
     /// Returns the panic messages in the node's log.
@@ -223,11 +245,17 @@ impl NodeProcess {
         }
     }
 
-    fn log(&self) -> PathBuf {
+    /// Returns the output of the node since its last start.
+    pub(crate) fn log_since_start(&self) -> String {
+        let log = std::fs::read(self.log()).unwrap_or_default();
+        String::from_utf8_lossy(log.get(self.log_offset..).unwrap_or_default()).into_owned()
+    }
+
+    pub(crate) fn log(&self) -> PathBuf {
         self.directory.join("log")
     }
 
-    fn exit_message(&self, status: &str) -> String {
+    pub(crate) fn exit_message(&self, status: ExitStatus) -> String {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");

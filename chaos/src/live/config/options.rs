@@ -57,6 +57,9 @@ pub(crate) struct Options {
     /// Duration of the fault, in scenarios that use it [default: a third of --duration, or 30s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) cut: Option<Duration>,
+    /// Number of injection points in the scenario `syscalls` [default: 200]
+    #[arg(long)]
+    pub(crate) points: Option<usize>,
     /// Number of concurrent clients that write records
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub(crate) connections: u64,
@@ -88,8 +91,8 @@ pub(crate) struct Options {
 
 /// Flags that conflict with `--url`. They configure a local cluster or its faults, except for `--input`, whose keys
 /// could overwrite existing data.
-const SCENARIO_FLAGS: [&str; 8] =
-    ["scenario", "nodes", "partitions", "input", "cut", "binary", "strong_history", "strict"];
+const SCENARIO_FLAGS: [&str; 9] =
+    ["scenario", "nodes", "partitions", "input", "cut", "points", "binary", "strong_history", "strict"];
 
 /// The credentials that `dunlin` commands read from the environment.
 #[derive(Debug, Parser)]
@@ -157,6 +160,7 @@ impl Options {
         }
         words.push(format!("--connections {} --register-clients {}", self.connections, self.register_clients));
         words.extend(self.partitions.map(|partitions| format!("--partitions {partitions}")));
+        words.extend(self.points.map(|points| format!("--points {points}")));
         words.extend(self.rate.map(|rate| format!("--rate {rate}")));
         words.extend(self.seed.map(|seed| format!("--seed {seed}")));
         words.extend(self.duration.map(|duration| format!("--duration {}ms", duration.as_millis())));

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use std::fmt;
 
 /// The smallest allowed segment size, so that segments are sealed early in a run.
-const SEGMENT_BYTES: &str = "1MiB";
+pub(crate) const SEGMENT_BYTES: &str = "1MiB";
 
 /// A hint limit of a few hundred records at most, so that a returning node depends on anti-entropy.
 const FEW_HINT_BYTES: &str = "64KiB";
@@ -79,6 +79,12 @@ pub enum Scenario {
     Wipe,
     /// Fill one node's disk for --cut (needs root): other nodes accept its writes, and it recovers when space is freed
     DiskFull,
+    /// Fill the disk of a single node to its reserve, then completely (needs root): puts get 507, deletes can use the
+    /// reserve, and the node recovers when space is freed
+    DiskReserve,
+    /// Fail a sync of a single node or kill it inside a system call, --points times (needs strace): it exits and
+    /// recovers as the fault requires
+    Syscalls,
     /// Add two nodes, remove two and replace one while records are rewritten: p99 put latency grows by at most half
     LayoutChanges,
     /// Remove and re-add a node repeatedly while a minority is killed or partitioned: every layout change finishes
@@ -169,7 +175,7 @@ impl Scenario {
             Scenario::Outage | Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
-            Scenario::Watch => Strictness::AnyFailures,
+            Scenario::Watch | Scenario::DiskReserve | Scenario::Syscalls => Strictness::AnyFailures,
             Scenario::Overload => Strictness::Refusals,
             // The availability guarantee does not cover partial partitions.
             Scenario::Bridge | Scenario::Ring => Strictness::AnyFailures,

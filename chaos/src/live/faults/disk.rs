@@ -28,7 +28,7 @@ pub(crate) fn wipe(harness: &mut Harness, node: usize) -> Result<(), String> {
 
 /// Fills the small disk with a ballast file and waits until its node reports the lack of space.
 pub(crate) async fn fill(harness: &mut Harness) -> Result<(), String> {
-    let disk = harness.cluster.small_disk.as_ref().ok_or("this scenario has no small disk")?;
+    let disk = harness.cluster.small_disk()?;
     let taken = disk.fill(usize::MAX)?;
     let begun = Instant::now();
     while harness.probe().metric(SMALL_DISK_NODE, "dunlin_disk_free_bytes").await? >= SMALL_DISK_RESERVE_BYTES {
@@ -49,7 +49,7 @@ pub(crate) async fn fail_layout_persist(harness: &mut Harness) -> Result<(), Str
     let begun = Instant::now();
     while begun.elapsed() < CONVERGENCE_LIMIT {
         // Fill the disk again: the node deletes unfinished files, which frees enough space for the layouts.
-        harness.cluster.small_disk.as_ref().ok_or("this scenario has no small disk")?.fill(usize::MAX)?;
+        harness.cluster.small_disk()?.fill(usize::MAX)?;
         admin::pause_and_resume(harness, (SMALL_DISK_NODE + 1) % harness.cluster.nodes.len()).await?;
         sleep(LAYOUT_GOSSIP_DELAY).await;
         if harness.probe().ready(SMALL_DISK_NODE).await.is_err_and(|why| why.contains(LAYOUT_PERSIST_FAILED)) {
@@ -62,7 +62,7 @@ pub(crate) async fn fail_layout_persist(harness: &mut Harness) -> Result<(), Str
 
 /// Deletes the ballast file from the small disk. Returns the run time in milliseconds.
 pub(crate) fn free(harness: &mut Harness) -> Result<u64, String> {
-    harness.cluster.small_disk.as_ref().ok_or("this scenario has no small disk")?.free()?;
+    harness.cluster.small_disk()?.free()?;
     harness.load.note_fault();
     let at_ms = harness.log_event("freed the disk");
     harness.report.faults.end(&[FaultKind::DiskFull], at_ms, None);

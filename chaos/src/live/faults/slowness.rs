@@ -2,15 +2,13 @@
 
 use super::sync_injector::{SyncFault, SyncInjector};
 use super::throttle::Throttle;
+use crate::live::cluster::process::STORE_POISONED;
 use crate::live::harness::Harness;
 use crate::live::report::faults::FaultKind;
 use std::time::Duration;
 
 /// Delay added to each fsync, similar to a busy hard disk.
 const SYNC_DELAY: Duration = Duration::from_millis(50);
-
-/// Exit status of a node that failed to make a write durable.
-const STORE_POISONED: i32 = 10;
 
 /// Limits a node to a fifth of the CPU time until the returned value is dropped.
 pub(crate) fn throttle(harness: &mut Harness, node: usize) -> Result<Throttle, String> {

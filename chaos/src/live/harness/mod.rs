@@ -1,6 +1,7 @@
 //! [`Harness`]: a local cluster, its clients, and the phases and checks that all scenarios share.
 
 pub(crate) mod external;
+pub(crate) mod single_node;
 
 use crate::live::checkers::convergence::{CONVERGENCE_LIMIT, wait_for_convergence};
 use crate::live::checkers::read_back::{Agreement, ReadQuorum, read_back};
@@ -12,7 +13,7 @@ use crate::live::cluster::run_error::RunError;
 use crate::live::config::options::Options;
 use crate::live::config::scenario::Scenario;
 use crate::live::report::faults::FaultKind;
-use crate::live::report::summary::{DisturbanceReport, Latencies, Report};
+use crate::live::report::summary::{BuildReport, DisturbanceReport, Latencies, Report};
 use crate::live::report::timeline::Timeline;
 use crate::live::report::verdict;
 use crate::live::workload::hint_monitor::HintMonitor;
@@ -28,7 +29,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Time allowed for all nodes to recover, become ready and report each other alive.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -64,6 +64,9 @@ pub(crate) struct Harness {
 
 /// Index of the node on the small disk in the disk-full scenario.
 pub(crate) const SMALL_DISK_NODE: usize = 0;
+
+/// Size of the small disk: enough for a few hundred thousand generated records.
+const SMALL_DISK_MEBIBYTES: u32 = 256;
 
 /// The end of the fault-free phase at the start of a run.
 #[derive(Debug, Clone, Copy)]
@@ -102,8 +105,7 @@ impl Harness {
         let load = Arc::new(load.with_extra_retry_time(options.fault_duration()).with_rate_limit(options.rate));
         let probe = Arc::new(Probe::new(cluster.client()?));
         let mut report = options.report(nodes, cluster.replicas, &load.records);
-        let program = std::fs::read(&binary).map_err(|error| format!("{}: {error}", binary.display()))?;
-        report.build.binary = Some(format!("{:016x}", xxh3_64(&program)));
+        report.build = BuildReport::of(&binary)?;
         let monitor = HintMonitor::start(Arc::clone(&load), Some(Arc::clone(&probe)));
         let timeline = Timeline::start(Arc::clone(&load), monitor.subscribe());
         let mut harness = Harness {
@@ -130,7 +132,7 @@ impl Harness {
         }
         harness.set_wrong_clocks(scenario.wrong_clocks(nodes));
         if scenario == Scenario::DiskFull {
-            harness.cluster.use_small_disk(SMALL_DISK_NODE)?;
+            harness.cluster.use_small_disk(SMALL_DISK_NODE, SMALL_DISK_MEBIBYTES)?;
         }
         harness.cluster.start_all()?;
         if let Err(why) = harness.wait_until_ready().await {

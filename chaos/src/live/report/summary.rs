@@ -14,7 +14,9 @@ use crate::live::workload::strong::StrongReport;
 use crate::live::workload::tally::Tally;
 use serde::Serialize;
 use std::fmt;
+use std::path::Path;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A run with fewer successful operations of any kind is too short to be meaningful, and is reported as inconclusive.
 const MIN_OPERATIONS: u64 = 1_000;
@@ -347,6 +349,8 @@ impl Report {
         self.inconclusive = match &self.strong {
             // The load on eventual keys is only a disturbance in these scenarios.
             Some(strong) => !strong.conclusive,
+            // The single-node scenarios write no records.
+            None if self.connections == 0 => self.faults.0.is_empty() || self.registers.puts < MIN_OPERATIONS,
             None => few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS),
         };
         self.verdict = match self.passed() {
@@ -354,6 +358,13 @@ impl Report {
             true if self.inconclusive => "inconclusive",
             true => "passed",
         };
+    }
+}
+
+impl BuildReport {
+    pub(crate) fn of(binary: &Path) -> Result<BuildReport, String> {
+        let program = std::fs::read(binary).map_err(|error| format!("{}: {error}", binary.display()))?;
+        Ok(BuildReport { binary: Some(format!("{:016x}", xxh3_64(&program))) })
     }
 }
 

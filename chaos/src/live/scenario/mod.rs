@@ -4,6 +4,7 @@
 
 mod clients;
 mod clocks;
+mod disk_reserve;
 mod disks;
 mod everything;
 mod layouts;
@@ -12,6 +13,7 @@ mod overload;
 mod processes;
 mod soak;
 mod strong;
+mod syscalls;
 mod watch;
 
 use crate::live::cluster::run_error::RunError;
@@ -29,6 +31,11 @@ const OTHER_FILES: u64 = 256;
 
 /// Runs a scenario. Violated guarantees are listed in the report; an error means that the harness itself failed.
 pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report, RunError> {
+    match scenario {
+        Scenario::DiskReserve => return disk_reserve::run(options).await,
+        Scenario::Syscalls => return syscalls::run(options).await,
+        _ => {}
+    }
     // Each client may keep a connection to every node. A failure to open one would count against the cluster.
     let files = (options.connections + options.register_clients) * options.nodes + OTHER_FILES;
     if let Some(limit) = OpenFiles::current().soft.filter(|limit| *limit < files) {
@@ -88,5 +95,6 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
         Scenario::Bank => strong::strong(harness, StrongWorkload::Bank, &history).await,
         Scenario::Soak => soak::soak(harness).await,
         Scenario::Everything => everything::everything(harness).await,
+        Scenario::DiskReserve | Scenario::Syscalls => unreachable!("single-node scenarios start their own nodes"),
     }
 }

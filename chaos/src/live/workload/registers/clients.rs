@@ -50,7 +50,7 @@ const ALL_TIMEOUT: &str = "10s";
 /// Pause after a failed request and while no node is up.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Maximum number of padding bytes in a value.
+/// Default maximum number of padding bytes in a value.
 const MAX_PADDING: u64 = 500;
 
 /// Attempts per final read, so that one slow replica response does not fail the run.
@@ -69,6 +69,7 @@ pub(crate) struct Registers {
     prefix: String,
     /// The secret for decoding context tokens, if the harness has access to it.
     secret: Option<TokenSecret>,
+    max_padding: u64,
     halted: AtomicBool,
     inner: Mutex<Inner>,
 }
@@ -127,25 +128,27 @@ impl Registers {
         prefix: String,
         random: Random,
     ) -> Registers {
-        let (registers, additions_drawn, sets, gets, report, wrong) = Default::default();
-        let inner = Mutex::new(Inner {
-            random,
-            now: 0,
-            drawn: 0,
-            registers,
-            additions_drawn,
-            sets,
-            gets,
-            report,
-            violations: wrong,
-        });
-        let client = client.with_timeout(RESPONSE_TIMEOUT);
-        Registers { client, tracker, history, prefix, secret: None, halted: AtomicBool::new(false), inner }
+        let (registers, additions_drawn, sets, gets, report, violations) = Default::default();
+        let inner = Inner { random, now: 0, drawn: 0, registers, additions_drawn, sets, gets, report, violations };
+        let (client, inner) = (client.with_timeout(RESPONSE_TIMEOUT), Mutex::new(inner));
+        let halted = AtomicBool::new(false);
+        Registers { client, tracker, history, prefix, secret: None, max_padding: MAX_PADDING, halted, inner }
     }
 
     /// Enables decoding of context tokens, which the dot checker needs.
     pub(crate) fn with_token_secret(self, secret: TokenSecret) -> Registers {
         Registers { secret: Some(secret), ..self }
+    }
+
+    /// Sets the maximum number of padding bytes in a value.
+    pub(crate) fn with_max_padding(self, max_padding: u64) -> Registers {
+        Registers { max_padding, ..self }
+    }
+
+    /// Sends one write without a context. The error is the result of a write that was not acknowledged.
+    pub(crate) async fn write_plain(&self, register: usize, kind: Kind) -> Result<(), Observed> {
+        let attempt = self.tracker.choose(&mut self.inner().random).ok_or(Observed::Unreachable)?;
+        self.write(register, attempt, Quorum::Strict, kind, None).await.map(drop)
     }
 
     /// Starts clients that run until [`Registers::halt`] is called.
@@ -224,7 +227,7 @@ impl Registers {
         let Task { attempt, register, quorum, action } = task;
         match action {
             Action::Read => self.read_timed(register, attempt, quorum).await,
-            Action::Write(kind, context) => self.write(register, attempt, quorum, kind, context).await,
+            Action::Write(kind, context) => self.write(register, attempt, quorum, kind, context).await.ok(),
         }
     }
 
@@ -235,7 +238,7 @@ impl Registers {
         quorum: Quorum,
         kind: Kind,
         context: Option<Context>,
-    ) -> Option<Context> {
+    ) -> Result<Context, Observed> {
         let over = context.as_ref().map_or(Supersedes::Anything, |context| Supersedes::Exactly(context.shown.clone()));
         let (id, padding) = self.begin(register, kind, over, quorum);
         let key = self.key(register);
@@ -255,7 +258,7 @@ impl Registers {
         let sent = context.and_then(|context| self.open(register, &context.token));
         let opened = answered.and_then(|token| self.open(register, token));
         self.inner().register(register).lineage.written(id, sent, opened);
-        Some(Context { token: answered?.to_owned(), shown: vec![id] })
+        Ok(Context { token: answered.ok_or(Observed::of(&result))?.to_owned(), shown: vec![id] })
     }
 
     /// Decodes a register's context token. Returns `None` without the secret, and records a violation if the token is
@@ -290,7 +293,7 @@ impl Registers {
         let writes = &mut inner.register(register).writes;
         let id = WriteId(writes.len() as u32);
         writes.push(Write { kind, supersedes: over, quorum, began, status: WriteStatus::Unknown });
-        (id, inner.random.below(MAX_PADDING) as usize)
+        (id, inner.random.below(self.max_padding) as usize)
     }
 
     fn end(&self, register: usize, id: WriteId, outcome: Outcome, result: &Result<Response, ClientError>) {

@@ -36,6 +36,19 @@ pub(crate) struct RegisterReport {
 }
 
 impl RegisterReport {
+    /// Adds the numbers of registers, requests and violations of another workload.
+    pub(crate) fn add(&mut self, other: &RegisterReport) {
+        self.registers += other.registers;
+        self.puts += other.puts;
+        self.deletes += other.deletes;
+        self.additions += other.additions;
+        self.reads += other.reads;
+        self.refused += other.refused;
+        self.in_doubt += other.in_doubt;
+        self.unread += other.unread;
+        self.wrong += other.wrong;
+    }
+
     /// Returns the smallest of the counts of successful puts, deletes, reads and additions.
     pub(crate) fn fewest(&self) -> u64 {
         self.puts.min(self.deletes).min(self.reads).min(self.additions)

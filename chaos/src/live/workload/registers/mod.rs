@@ -20,4 +20,5 @@ mod view;
 
 pub(crate) use clients::Registers;
 pub(crate) use counts::RegisterReport;
+pub(crate) use register::Kind;
 pub(crate) use value_checker::Disks;

@@ -27,7 +27,7 @@ pub(super) struct Write {
 
 /// The kind of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// Stores a value that identifies the write.
     Put,
     /// Deletes the key.

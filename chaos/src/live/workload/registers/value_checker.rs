@@ -26,6 +26,8 @@ pub(crate) enum Disks {
     Intact,
     /// Data was lost or corrupted, or may have been.
     Corrupted,
+    /// The cluster has one intact disk, so a plain write supersedes every write that was acknowledged before it.
+    Single,
 }
 
 impl fmt::Display for Violation {
@@ -114,11 +116,15 @@ fn is_superseded(register: &Register, id: WriteId, at: u64, read: &Read) -> bool
 /// Returns the values in `read` that were superseded by a write it must see or by one of their siblings.
 fn resurrected(register: &Register, pasts: &[WriteSet], read: &Read, disks: Disks) -> Vec<Violation> {
     let mut dead = WriteSet::default();
-    let beside = read.shown.iter().copied().filter(|_| disks == Disks::Intact);
+    let beside = read.shown.iter().copied().filter(|_| disks != Disks::Corrupted);
     for id in visible_writes(register, read).chain(beside) {
         dead.union(&pasts[id.0 as usize]);
     }
-    let back = read.shown.iter().filter(|id| dead.contains(**id));
+    let writes = visible_writes(register, read).map(|id| register.write(id));
+    let plain = writes.filter(|write| write.supersedes == Supersedes::Anything);
+    let last_plain = if disks == Disks::Single { plain.last().map_or(0, |write| write.began) } else { 0 };
+    let precedes_plain = |id| matches!(register.write(id).status, WriteStatus::Acknowledged(at) if at < last_plain);
+    let back = read.shown.iter().filter(|id| dead.contains(**id) || precedes_plain(**id));
     back.map(|id| Violation::Resurrected(*id, read.shown.clone())).collect()
 }
 
@@ -264,6 +270,17 @@ mod tests {
             [],
             "a plain delete may have missed the value"
         );
+    }
+
+    #[test]
+    fn acknowledged_plain_delete_on_a_single_disk_removes_earlier_values() {
+        let violations = |status| {
+            let mut register = register(&[put(Supersedes::Anything), (Kind::Delete, Supersedes::Anything, status)]);
+            register.reads.push(Read { quorum: Quorum::All, began: 99, ended: 100, shown: vec![WriteId(0)] });
+            check(&register, Disks::Single)
+        };
+        assert!(matches!(violations(DONE)[..], [Violation::Resurrected(WriteId(0), _)]));
+        assert_eq!(violations(WriteStatus::Unknown), []);
     }
 
     #[test]
