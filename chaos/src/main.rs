@@ -101,32 +101,35 @@ fn main() -> ExitCode {
 /// Checks crash states until the first violation.
 fn crash(seed: u64, states: u64) -> ExitCode {
     let begun = std::time::Instant::now();
-    let (judged, broken) = enumerate(seed, states);
-    println!("{judged}");
-    let (states, scripts, seconds) = (judged.total(), judged.scripts, begun.elapsed().as_secs_f64());
-    let bad = u64::from(broken.is_some());
+    let (checked, violation) = enumerate(seed, states);
+    println!("{checked}");
+    let (states, scripts, seconds) = (checked.total(), checked.scripts, begun.elapsed().as_secs_f64());
+    let bad = u64::from(violation.is_some());
     println!("{states} distinct states of {scripts} scripts, {bad} failed, {seconds:.1} s, from seed {seed}");
-    if let Some(broken) = &broken {
-        println!("script {}, after {} calls, in {}: {}", broken.seed, broken.calls, broken.step, broken.what);
+    if let Some(violation) = &violation {
+        println!(
+            "script {}, after {} calls, in {}: {}",
+            violation.seed, violation.calls, violation.step, violation.what
+        );
     }
-    if broken.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// Corrupts each byte of a crashed store and of a cleanly closed store, each with and without encryption.
 fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
     let mut exit = ExitCode::SUCCESS;
     let coverage = Coverage { every: 1, all_bits_every: all_bits_every.max(1) };
-    let leavings = [ShutdownKind::Crash, ShutdownKind::Close];
-    for (leaving, secrecy) in
-        leavings.into_iter().flat_map(|leaving| EncryptionMode::ALL.map(|secrecy| (leaving, secrecy)))
+    let shutdowns = [ShutdownKind::Crash, ShutdownKind::Close];
+    for (shutdown, encryption) in
+        shutdowns.into_iter().flat_map(|shutdown| EncryptionMode::ALL.map(|encryption| (shutdown, encryption)))
     {
         let begun = std::time::Instant::now();
-        let (flips, broken) = flip(seed, leaving, secrecy, coverage);
-        let bad = u64::from(broken.is_some());
+        let (flips, violation) = flip(seed, shutdown, encryption, coverage);
+        let bad = u64::from(violation.is_some());
         let (bits, seconds) = (flips.bits(), begun.elapsed().as_secs_f64());
-        println!("{flips}\n{leaving:?}, {secrecy:?}: {bits} flips, {bad} failed, {seconds:.1} s");
-        if let Some(broken) = broken {
-            println!("{broken}");
+        println!("{flips}\n{shutdown:?}, {encryption:?}: {bits} flips, {bad} failed, {seconds:.1} s");
+        if let Some(violation) = violation {
+            println!("{violation}");
             exit = ExitCode::FAILURE;
         }
     }

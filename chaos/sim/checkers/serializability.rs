@@ -142,20 +142,20 @@ impl<'a> Search<'a> {
     fn apply(&self, state: &State, index: usize) -> Option<State> {
         let ((transaction, end), mut next) = (self.required[index], state.clone());
         for (key, expected) in &transaction.reads {
-            let held = next.keys.entry(*key).or_default();
-            if let Some(value) = held.value.take_if(|_| expected.is_none())
+            let current = next.keys.entry(*key).or_default();
+            if let Some(value) = current.value.take_if(|_| expected.is_none())
                 && !self.expiring.contains(&value)
             {
-                held.unknown_deletes += 1;
+                current.unknown_deletes += 1;
                 let possible = self.unknown_deletes.iter().filter(|(other, start)| other == key && *start <= end);
-                (held.unknown_deletes <= possible.count()).then_some(())?;
+                (current.unknown_deletes <= possible.count()).then_some(())?;
             }
-            (held.value == *expected).then_some(())?;
+            (current.value == *expected).then_some(())?;
         }
         for (key, value, revision) in &transaction.writes {
-            let held = next.keys.entry(*key).or_default();
-            revision.is_none_or(|revision| revision > held.revision).then_some(())?;
-            (held.value, held.revision) = (*value, revision.unwrap_or(held.revision));
+            let current = next.keys.entry(*key).or_default();
+            revision.is_none_or(|revision| revision > current.revision).then_some(())?;
+            (current.value, current.revision) = (*value, revision.unwrap_or(current.revision));
         }
         next.skipped.extend(next.next..index);
         next.skipped.retain(|other| *other != index);

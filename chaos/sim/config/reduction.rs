@@ -172,12 +172,12 @@ impl Reduction {
     pub fn draw(&self, random: &mut Random) -> RunConfig {
         let mut config = RunConfig::draw(random);
         self.without.iter().for_each(|part| part.disable(&mut config));
-        let at_most = |drawn: usize, most: Option<usize>| most.map_or(drawn, |most| drawn.min(most));
-        config.nodes = at_most(config.nodes, self.nodes).max(config.max_replicas);
+        let capped = |drawn: usize, limit: Option<usize>| limit.map_or(drawn, |limit| drawn.min(limit));
+        config.nodes = capped(config.nodes, self.nodes).max(config.max_replicas);
         config.initial_nodes = config.initial_nodes.min(config.nodes);
-        config.clients = at_most(config.clients, self.clients);
-        config.keys = at_most(config.keys, self.keys);
-        config.operations = at_most(config.operations, self.operations);
+        config.clients = capped(config.clients, self.clients);
+        config.keys = capped(config.keys, self.keys);
+        config.operations = capped(config.operations, self.operations);
         if let Some(longest) = self.duration_ms {
             config.max_safety_phase = config.max_safety_phase.min(Duration::from_millis(longest as u64));
         }

@@ -86,9 +86,9 @@ impl Enumeration {
             self.state(&crashed, &history, target, &mut random).map_err(violation)?;
         }
         if random.below(CUT_RECOVERIES) == 0 {
-            for fate in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(random.u64())] {
-                let fates = vec![fate; disk.unsynced()];
-                self.recoveries(&crashed(&disk, &fates), &history, &mut random).map_err(violation)?;
+            for outcome in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(random.u64())] {
+                let outcomes = vec![outcome; disk.unsynced()];
+                self.recoveries(&crashed(&disk, &outcomes), &history, &mut random).map_err(violation)?;
             }
         }
         Ok(if refused.is_some() { Progress::More } else { Progress::ScriptEnded })
@@ -188,7 +188,7 @@ fn begun(history: &History) -> History {
 /// Returns the combinations of outcomes to try for the unsynced changes: all dropped, all kept, each one alone dropped
 /// or kept, random subsets, and torn writes.
 fn crashes(random: &mut Random, unsynced: usize) -> Vec<Vec<CrashOutcome>> {
-    let all = |fate: &mut dyn FnMut(usize) -> CrashOutcome| (0..unsynced).map(fate).collect::<Vec<_>>();
+    let all = |outcome: &mut dyn FnMut(usize) -> CrashOutcome| (0..unsynced).map(outcome).collect::<Vec<_>>();
     let mut crashes = vec![all(&mut |_| CrashOutcome::Dropped), all(&mut |_| CrashOutcome::Kept)];
     for one in 0..unsynced {
         crashes.push(all(&mut |at| if at == one { CrashOutcome::Dropped } else { CrashOutcome::Kept }));
@@ -205,11 +205,11 @@ fn crashes(random: &mut Random, unsynced: usize) -> Vec<Vec<CrashOutcome>> {
     crashes
 }
 
-fn crashed(disk: &SimDisk, fates: &[CrashOutcome]) -> SimDisk {
+fn crashed(disk: &SimDisk, outcomes: &[CrashOutcome]) -> SimDisk {
     let crashed = disk.snapshot();
     // Injected faults do not outlive the crash.
     crashed.clear_pending_faults();
-    crashed.crash_with(|at| fates.get(at).copied().unwrap_or(CrashOutcome::Kept));
+    crashed.crash_with(|at| outcomes.get(at).copied().unwrap_or(CrashOutcome::Kept));
     crashed
 }
 

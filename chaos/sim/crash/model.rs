@@ -299,8 +299,8 @@ impl Model {
 type DurableState<'a> = (BTreeSet<Dot>, u64, bool, u64, Vec<(u64, RecordLocation)>, &'a BTreeMap<Key, ResidualContext>);
 
 fn durable_state(table: &PartitionTable) -> DurableState<'_> {
-    let PartitionTable { clock, allocated, complete, hash, index, residuals: leftovers, .. } = table;
-    (clock.dots().collect(), *allocated, *complete, *hash, index.from(0).collect(), leftovers)
+    let PartitionTable { clock, allocated, complete, hash, index, residuals, .. } = table;
+    (clock.dots().collect(), *allocated, *complete, *hash, index.from(0).collect(), residuals)
 }
 
 /// Asserts that two recoveries produced the same tables and hints.

@@ -292,8 +292,11 @@ impl ScriptRunner {
             }
             11 if self.random.chance(0.4) => ("drop", model::plain(partition, Body::Drop)),
             _ => {
-                let held = harness.is_indexed(partition, &key);
-                (if held { "overwrite" } else { "put" }, with_counter(model::put(partition, &key, allocate(), bytes)))
+                let is_indexed = harness.is_indexed(partition, &key);
+                (
+                    if is_indexed { "overwrite" } else { "put" },
+                    with_counter(model::put(partition, &key, allocate(), bytes)),
+                )
             }
         }
     }

@@ -41,11 +41,11 @@ impl<D: Disk> CompactionState<D> {
                 JobStep::Progress("compaction: started")
             }
             CompactionState::Copying(mut compaction) => {
-                let mut ask = |asked: &[RecordRef]| {
+                let mut query = |candidates: &[RecordRef]| {
                     let is_current = |q: &RecordRef| node.is_current(q.partition, &q.owner, q.location);
-                    asked.iter().map(is_current).collect()
+                    candidates.iter().map(is_current).collect()
                 };
-                match compaction.step(BUDGET_BYTES, &mut ask) {
+                match compaction.step(BUDGET_BYTES, &mut query) {
                     Ok(Progress::More) => {
                         let copies = compaction.is_copying();
                         *self = CompactionState::Copying(compaction);

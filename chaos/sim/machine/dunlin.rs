@@ -102,8 +102,8 @@ impl DunlinMachine {
             ("keys", true) => (half, half),
             _ => (0, length),
         };
-        let place = |random: &mut Random| from + random.below(length as u64) as usize;
-        (0..random.between(1, 20)).map(|_| (place(random), random.below(8) as u8)).collect()
+        let offset = |random: &mut Random| from + random.below(length as u64) as usize;
+        (0..random.between(1, 20)).map(|_| (offset(random), random.below(8) as u8)).collect()
     }
 
     fn flip(&self, name: &str, flips: &[(usize, u8)]) -> bool {
@@ -352,7 +352,7 @@ impl Process for DunlinProcess {
     fn append(&mut self, records: &[Record]) -> AppendResult {
         self.log_job.catch_up(&mut self.log);
         match self.log.append(records) {
-            Ok(places) => AppendResult::Durable(places),
+            Ok(locations) => AppendResult::Durable(locations),
             Err(AppendError::Full) => AppendResult::Full,
             Err(AppendError::Poisoned(_)) => AppendResult::Poisoned,
         }
@@ -446,8 +446,8 @@ impl Process for DunlinProcess {
     }
 
     fn hints(&mut self, targets: &BTreeSet<NodeId>) -> usize {
-        let held = self.node.status().hints;
-        held.iter().filter(|(target, _)| targets.contains(target)).map(|(_, (hints, _))| *hints as usize).sum()
+        let hints = self.node.status().hints;
+        hints.iter().filter(|(target, _)| targets.contains(target)).map(|(_, (hints, _))| *hints as usize).sum()
     }
 
     fn replica_state(&self, partition: PartitionId) -> Option<ReplicaState> {

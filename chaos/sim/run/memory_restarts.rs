@@ -19,7 +19,7 @@ const LOAD_TIME: Duration = Duration::from_secs(12);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartReport {
     /// The highest number of actors in any clock after a single restart.
-    pub most_actors: usize,
+    pub max_actors: usize,
     /// The violations that the checkers found.
     pub violations: Vec<Violation>,
 }
@@ -43,16 +43,16 @@ pub fn memory_restarts(seed: u64, nodes: usize, restarts: usize) -> RestartRepor
     let mut simulation = Simulation::new(config, random, &DunlinMachine::build, Verbosity::Quiet);
     simulation.start();
     simulation.run_for(LOAD_TIME);
-    let mut most_actors = 0;
+    let mut max_actors = 0;
     for restart in 0..restarts {
         restart_in_memory(&mut simulation.world, restart % nodes);
         wait_until_stable(&mut simulation);
         simulation.run_for(LOAD_TIME);
-        most_actors = most_actors.max(largest_clock(&simulation.world.nodes).entries);
+        max_actors = max_actors.max(largest_clock(&simulation.world.nodes).entries);
     }
     restart_all_in_memory(&mut simulation.world);
     wait_until_stable(&mut simulation);
     simulation.run_for(LOAD_TIME);
     simulation.run_liveness_phase();
-    RestartReport { most_actors, violations: simulation.world.cx.violations().to_vec() }
+    RestartReport { max_actors, violations: simulation.world.cx.violations().to_vec() }
 }

@@ -7,7 +7,7 @@ fn clocks_stay_small_over_many_restarts() {
     let report = memory_restarts(1, 3, 30);
     assert_eq!(report.violations, []);
     // Actor GC starts at 19 entries. Without it, the clocks would have more than 30.
-    assert!((10..=24).contains(&report.most_actors), "{report:?}");
+    assert!((10..=24).contains(&report.max_actors), "{report:?}");
 }
 
 #[test]

@@ -182,14 +182,14 @@ impl Process for Toy {
                 }
             }
         }
-        let place = |at| (RecordLocation { segment: 1, offset: at as u32, length: 1 }, Sequence(at as u64));
-        AppendResult::Durable((log.len() - records.len()..log.len()).map(place).collect())
+        let location = |at| (RecordLocation { segment: 1, offset: at as u32, length: 1 }, Sequence(at as u64));
+        AppendResult::Durable((log.len() - records.len()..log.len()).map(location).collect())
     }
     fn last_sequence(&self) -> u64 {
         self.log.borrow().len().saturating_sub(1) as u64
     }
-    fn read(&mut self, place: RecordLocation) -> Option<Record> {
-        self.log.borrow().get(place.offset as usize).cloned()
+    fn read(&mut self, location: RecordLocation) -> Option<Record> {
+        self.log.borrow().get(location.offset as usize).cloned()
     }
     fn hints(&mut self, _: &BTreeSet<NodeId>) -> usize {
         0

@@ -212,23 +212,23 @@ mod tests {
         let dots = |counters: &[u64]| counters.iter().copied().map(dot).collect::<DotSet>();
         let state =
             |live, seen| Outline { versions: [Version { dot: dot(live), content: () }].into(), context: dots(seen) };
-        let (itself_alone, behind, knowing) = (state(2, &[2]), state(1, &[1]), state(3, &[1, 3]));
+        let (itself_alone, behind, covering) = (state(2, &[2]), state(1, &[1]), state(3, &[1, 3]));
         let mut claims = CausalHistory::default();
         let [victim, unobserved] = [1, 2].map(WriteId);
         let (known, forgotten) = ([Link::Known(victim)], [Link::Forgotten(victim)]);
         claims.learn(0, victim, dot(1));
         claims.replicated(0, unobserved, dot(2), Replicated { live: dots(&[2]), context: dots(&[1, 2]) });
         let links = |claims: &CausalHistory, seen, states| claims.superseded_by_unobserved(0, &dots(seen), || states);
-        let ignorant = vec![itself_alone.clone(), behind];
+        let not_covering = vec![itself_alone.clone(), behind];
 
         claims.mark_orphans(|_, _| false);
-        assert_eq!(links(&claims, &[2], Some(ignorant.clone())), known, "no holder was reset");
+        assert_eq!(links(&claims, &[2], Some(not_covering.clone())), known, "no holder was reset");
         claims.mark_orphans(|_, _| true);
-        assert_eq!(links(&claims, &[2], Some(ignorant.clone())), forgotten);
-        assert_eq!(links(&claims, &[2], Some(vec![itself_alone, knowing])), known, "another disk records the link");
+        assert_eq!(links(&claims, &[2], Some(not_covering.clone())), forgotten);
+        assert_eq!(links(&claims, &[2], Some(vec![itself_alone, covering])), known, "another disk records the link");
         assert_eq!(links(&claims, &[2], None), known, "an unreadable disk may record the link");
         assert_eq!(
-            links(&claims, &[1, 2], Some(ignorant)),
+            links(&claims, &[1, 2], Some(not_covering)),
             known,
             "the response's context covers the superseded write"
         );

@@ -226,11 +226,11 @@ impl Workload {
     /// If N changes, `Majority` and `All` count as a majority of the largest N, because they overlap every majority
     /// write. An explicit count does so only if it is such a majority, and otherwise counts as 1.
     fn count(&self, quorum: Quorum) -> usize {
-        let most = self.config.max_replicas;
-        let count = quorum.of(most).unwrap_or(most);
+        let max_replicas = self.config.max_replicas;
+        let count = quorum.of(max_replicas).unwrap_or(max_replicas);
         match quorum {
-            Quorum::Count(_) if self.config.changes_replicas() && count <= most / 2 => 1,
-            _ if self.config.changes_replicas() => most / 2 + 1,
+            Quorum::Count(_) if self.config.changes_replicas() && count <= max_replicas / 2 => 1,
+            _ if self.config.changes_replicas() => max_replicas / 2 + 1,
             _ => quorum.of(self.replicas).unwrap_or(self.replicas),
         }
     }
@@ -391,9 +391,9 @@ impl Workload {
         Some(pending.client)
     }
 
-    fn end(&mut self, pending: &PendingRequest, fate: WriteStatus, now: Time) {
+    fn end(&mut self, pending: &PendingRequest, status: WriteStatus, now: Time) {
         if let Some(write) = pending.write {
-            self.oracle.end(write, fate, now);
+            self.oracle.end(write, status, now);
         }
     }
 

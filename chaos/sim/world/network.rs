@@ -88,8 +88,8 @@ impl Network {
     fn delay(&mut self, now: Time, link: (usize, usize)) -> Duration {
         let usual = Duration::from_micros(20) + self.up_to(self.faults.delay);
         let tail = if self.random.chance(self.faults.tail) { self.up_to(MAX_DELAY) } else { Duration::ZERO };
-        let held = self.slow_links.get(&link).map_or(Duration::ZERO, |until| until.since(now));
-        usual + tail + held
+        let link_delay = self.slow_links.get(&link).map_or(Duration::ZERO, |until| until.since(now));
+        usual + tail + link_delay
     }
 
     fn up_to(&mut self, longest: Duration) -> Duration {
@@ -168,8 +168,8 @@ impl Network {
 
 /// Returns whether `a` and `b` are connected in a ring partition, where every node sees a different majority.
 fn are_neighbors(order: &[usize], a: usize, b: usize) -> bool {
-    let place = |node| order.iter().position(|other| *other == node).unwrap_or_default();
-    let steps = place(a).abs_diff(place(b));
+    let position = |node| order.iter().position(|other| *other == node).unwrap_or_default();
+    let steps = position(a).abs_diff(position(b));
     steps.min(order.len() - steps) <= (order.len() / 2).div_ceil(2)
 }
 

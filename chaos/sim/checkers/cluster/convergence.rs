@@ -52,8 +52,8 @@ pub fn check_converged(
             );
         }
     }
-    let held = hints.iter().enumerate().filter(|(_, hints)| **hints > 0);
-    violations.extend(held.map(|(node, hints)| violation(format!("node {node} still has {hints} hints"))));
+    let pending = hints.iter().enumerate().filter(|(_, hints)| **hints > 0);
+    violations.extend(pending.map(|(node, hints)| violation(format!("node {node} still has {hints} hints"))));
     violations
 }
 

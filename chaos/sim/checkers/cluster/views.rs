@@ -27,9 +27,9 @@ mod tests {
     fn wrong_view_is_reported() {
         let mut random = Random::from_seed(1);
         let layout = full_layout(&RunConfig { nodes: 3, ..RunConfig::draw(&mut Random::from_seed(1)) }, &mut random);
-        let (whole, lonely) =
+        let (whole, isolated) =
             (view_of(&layout, 0, &[None, Some(1), Some(4)]), view_of(&layout, 1, &[Some(1), None, None]));
-        let check = |missing: &BTreeSet<NodeId>| check_views([(0, &*whole), (1, &*lonely)].into_iter(), missing);
+        let check = |missing: &BTreeSet<NodeId>| check_views([(0, &*whole), (1, &*isolated)].into_iter(), missing);
         let violations = check(&BTreeSet::new());
         assert_eq!(violations.len(), 1);
         assert!(violations[0].detail.starts_with("node 1 "), "{}", violations[0].detail);

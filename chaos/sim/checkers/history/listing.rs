@@ -44,7 +44,7 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
         let write = oracle.write(*id);
         write.kind == WriteKind::Put && write.status != WriteStatus::NotWritten && write.invoked <= ended
     };
-    let sought = query.filter.as_ref().and_then(|filter| write_of(filter.value.as_ref()?));
+    let filter_write = query.filter.as_ref().and_then(|filter| write_of(filter.value.as_ref()?));
     for (number, key) in keys.iter().enumerate() {
         if page.keys.contains(key) {
             if !oracle.of_key(number).iter().any(may_be) {
@@ -54,7 +54,7 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
                 ));
             }
         } else if in_query(key) && reached(key) {
-            let is_other = |id: &WriteId| sought.is_some_and(|sought| sought != *id) && may_be(id);
+            let is_other = |id: &WriteId| filter_write.is_some_and(|filter_write| filter_write != *id) && may_be(id);
             let writes: WriteSet = oracle.of_key(number).iter().copied().filter(is_other).collect();
             let observed = ObservedRead { key: number, writes, reads, strict: true, begun, ended };
             violations.extend(check_stale(oracle, &observed));
@@ -98,8 +98,8 @@ mod tests {
         let mut oracle = Oracle::new(1, 3);
         let old = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
         let new = acknowledged(&mut oracle, 2, WriteKind::Put, Seen::Exactly(set(&[old])));
-        let violations = |sought| {
-            let filter = Filter { value: Some(value_of(sought, 0)), conditions: Vec::new() };
+        let violations = |filter_write| {
+            let filter = Filter { value: Some(value_of(filter_write, 0)), conditions: Vec::new() };
             let query = KeyQuery { limit: 1, filter: Some(filter.into()), ..KeyQuery::default() };
             let page = KeyPage { keys: Vec::new(), reach: PageEnd::End, entry_hashes: Vec::new() };
             let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(9), ended: Time(10) };

@@ -23,13 +23,13 @@ pub fn check_resurrected_at_end(oracle: &Oracle, key: usize, live: &WriteSet) ->
     resurrected(live, &oracle.superseded_by(survivors), key, "the final read")
 }
 
-fn resurrected(live: &WriteSet, dead: &WriteSet, key: usize, place: &str) -> Vec<Violation> {
+fn resurrected(live: &WriteSet, dead: &WriteSet, key: usize, source: &str) -> Vec<Violation> {
     live.iter()
         .filter(|id| dead.contains(*id))
         .map(|id| {
             Violation::new(
                 Property::NoResurrection,
-                format!("{id:?} of key {key} is superseded, but {place} returned {live:?}"),
+                format!("{id:?} of key {key} is superseded, but {source} returned {live:?}"),
             )
         })
         .collect()

@@ -38,9 +38,9 @@ fn interrupted_backup_is_refused_or_complete_and_leaves_the_source_unchanged() {
     for calls in 0.. {
         let (target, done) = back_up(&source, calls);
         assert_eq!(source.digest(), before);
-        for fate in crashes(target.unsynced()) {
+        for outcome in crashes(target.unsynced()) {
             let target = Arc::new(target.snapshot());
-            target.crash_with(&fate);
+            target.crash_with(&outcome);
             match open(target.clone(), options(9)) {
                 Err(OpenError::UnfinishedBackup) if !done => refused += 1,
                 Err(error) => panic!("{calls}: {error}"),
@@ -78,9 +78,9 @@ fn interrupted_restore_can_be_repeated() {
         let disk = Arc::new(target.copied());
         disk.cut_power_after(calls);
         let cut_short = open(disk.clone(), options(9)).is_err();
-        for fate in crashes(disk.unsynced().min(12)) {
+        for outcome in crashes(disk.unsynced().min(12)) {
             let disk = Arc::new(disk.snapshot());
-            disk.crash_with(&fate);
+            disk.crash_with(&outcome);
             let store = open(disk, options(10)).unwrap();
             assert!(
                 store.recovered.tables.values().all(|table| !table.complete),
@@ -113,9 +113,9 @@ fn backup_holds_only_durable_records() {
             if done {
                 backups += 1;
                 let restored = open(Arc::new(backup), options(9)).unwrap();
-                crashes(run.disk.unsynced()).iter().for_each(|fate| {
+                crashes(run.disk.unsynced()).iter().for_each(|outcome| {
                     let crashed = Arc::new(run.disk.snapshot());
-                    crashed.crash_with(fate);
+                    crashed.crash_with(outcome);
                     assert_has_all_of(&open(crashed, options(8)).unwrap(), &restored, calls);
                 });
             }

@@ -109,9 +109,9 @@ fn crash_during_recovery_of_a_compacted_log_keeps_acknowledged_writes() {
             let again = Arc::new(disk.snapshot());
             again.cut_power_after(inside);
             let opened = open(again.clone(), options(8)).is_ok();
-            for fate in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(inside)] {
+            for outcome in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(inside)] {
                 let last = Arc::new(again.snapshot());
-                last.crash_with(|_| fate);
+                last.crash_with(|_| outcome);
                 check(&last, &records, &run, 9);
             }
             if opened {

@@ -301,7 +301,7 @@ fn failed_sync_or_write_makes_recovery_reset_the_clocks() {
 #[test]
 fn failed_directory_operation_keeps_acknowledged_writes() {
     let mut poisoned = 0;
-    for (nth, fate) in (0..40).flat_map(|nth| [(nth, CrashOutcome::Kept), (nth, CrashOutcome::Dropped)]) {
+    for (nth, outcome) in (0..40).flat_map(|nth| [(nth, CrashOutcome::Kept), (nth, CrashOutcome::Dropped)]) {
         let disk = Arc::new(SimDisk::default());
         let mut store = open(disk.clone(), options(ACTOR)).unwrap();
         disk.fail_directory_call(nth);
@@ -315,7 +315,7 @@ fn failed_directory_operation_keeps_acknowledged_writes() {
             failed |= matches!(store.log.run_jobs(), Err(AppendError::Poisoned(_)));
         }
         disk.clear_pending_faults();
-        disk.crash_with(|_| fate);
+        disk.crash_with(|_| outcome);
         let store = open(disk, options(8)).unwrap();
         for (location, record) in acknowledged {
             assert_eq!(store.reader.read(location).as_ref(), Ok(&record), "after failing call {nth}");

@@ -48,8 +48,9 @@ async fn poll_replicas(probe: &Probe, names: &[String]) -> Result<(usize, u64), 
     let rows = probe.ring(0).await?;
     let mut replicas_by_node = BTreeMap::new();
     for (node, name) in names.iter().enumerate() {
-        let held = probe.partitions(node).await.map_err(|error| format!("{name}: {error}"))?;
-        replicas_by_node.insert(name.clone(), held.into_iter().map(|replica| (replica.partition, replica)).collect());
+        let summaries = probe.partitions(node).await.map_err(|error| format!("{name}: {error}"))?;
+        replicas_by_node
+            .insert(name.clone(), summaries.into_iter().map(|replica| (replica.partition, replica)).collect());
     }
     compare(&rows, &replicas_by_node)
 }
@@ -61,11 +62,11 @@ fn compare(
 ) -> Result<(usize, u64), String> {
     let (mut differences, mut keys) = (Vec::new(), 0);
     for (partition, primaries) in rows {
-        let held: Vec<Option<&ReplicaSummary>> =
+        let summaries: Vec<Option<&ReplicaSummary>> =
             primaries.iter().map(|name| replicas_by_node.get(name)?.get(partition)).collect();
-        match held.first().copied().flatten() {
-            Some(one) if held.iter().all(|other| *other == Some(one)) && one.complete => keys += one.keys,
-            _ => differences.push(difference(*partition, primaries, &held)),
+        match summaries.first().copied().flatten() {
+            Some(one) if summaries.iter().all(|other| *other == Some(one)) && one.complete => keys += one.keys,
+            _ => differences.push(difference(*partition, primaries, &summaries)),
         }
     }
     if rows.is_empty() {
@@ -78,15 +79,15 @@ fn compare(
     Err(format!("{} of {} partitions: {message}", differences.len(), rows.len()))
 }
 
-fn difference(partition: u32, primaries: &[String], held: &[Option<&ReplicaSummary>]) -> String {
-    let one = |(name, held): (&String, &Option<&ReplicaSummary>)| match held {
+fn difference(partition: u32, primaries: &[String], summaries: &[Option<&ReplicaSummary>]) -> String {
+    let one = |(name, summaries): (&String, &Option<&ReplicaSummary>)| match summaries {
         None => format!("{name} does not report it"),
-        Some(held) => {
-            let ReplicaSummary { clock, data, keys, complete, .. } = held;
+        Some(summaries) => {
+            let ReplicaSummary { clock, data, keys, complete, .. } = summaries;
             format!("{name} clock {clock} data {data} keys {keys}{}", if *complete { "" } else { " incomplete" })
         }
     };
-    format!("partition {partition}: {}", primaries.iter().zip(held).map(one).collect::<Vec<_>>().join(", "))
+    format!("partition {partition}: {}", primaries.iter().zip(summaries).map(one).collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]
@@ -99,8 +100,8 @@ mod tests {
 
     fn compared(one: Option<ReplicaSummary>, other: Option<ReplicaSummary>) -> Result<(usize, u64), String> {
         let rows = BTreeMap::from([(4, vec!["a".to_string(), "b".to_string()])]);
-        let held = |replica: Option<ReplicaSummary>| replica.into_iter().map(|replica| (4, replica)).collect();
-        compare(&rows, &BTreeMap::from([("a".into(), held(one)), ("b".into(), held(other))]))
+        let summaries = |replica: Option<ReplicaSummary>| replica.into_iter().map(|replica| (4, replica)).collect();
+        compare(&rows, &BTreeMap::from([("a".into(), summaries(one)), ("b".into(), summaries(other))]))
     }
 
     #[test]

@@ -82,7 +82,7 @@ struct Readers {
 #[derive(Default)]
 struct Inner {
     next: usize,
-    reading: ReadBack,
+    results: ReadBack,
     /// For each record in doubt, whether the first read found it.
     in_doubt: BTreeMap<usize, bool>,
     logged_at: Option<Instant>,
@@ -110,9 +110,9 @@ pub(crate) async fn read_back(
         });
     }
     running.join_all().await;
-    let mut reading = std::mem::take(&mut readers.inner().reading);
-    reading.seconds = begun.elapsed().as_secs_f64();
-    reading
+    let mut results = std::mem::take(&mut readers.inner().results);
+    results.seconds = begun.elapsed().as_secs_f64();
+    results
 }
 
 impl Readers {
@@ -127,7 +127,7 @@ impl Readers {
         inner.next += 1;
         if inner.logged_at.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
             inner.logged_at = Some(Instant::now());
-            let (reads, violations) = (inner.reading.reads, inner.reading.violations);
+            let (reads, violations) = (inner.results.reads, inner.results.violations);
             let all = self.attempted.len() * self.tracker.count();
             let seconds = self.tracker.now_ms() as f64 / 1e3;
             eprintln!("chaos: {seconds:6.1} s  {reads} of {all} reads, {violations} wrong");
@@ -150,18 +150,18 @@ impl Readers {
             tokio::time::sleep(RETRY_PAUSE).await;
         };
         let mut inner = self.inner();
-        inner.reading.reads += 1;
-        inner.reading.retried += u64::from(tries > 1);
+        inner.results.reads += 1;
+        inner.results.retried += u64::from(tries > 1);
         let wrong = check_read(state, &found, self.quorum).err().or_else(|| {
-            let demanded = self.quorum.agreement == Agreement::Required;
-            inner.disagreement(number, state, &found).filter(|_| demanded)
+            let must_agree = self.quorum.agreement == Agreement::Required;
+            inner.disagreement(number, state, &found).filter(|_| must_agree)
         });
         if let Some(wrong) = wrong {
-            inner.reading.violations += 1;
-            if inner.reading.first_violations.len() < MAX_REPORTED_VIOLATIONS {
+            inner.results.violations += 1;
+            if inner.results.first_violations.len() < MAX_REPORTED_VIOLATIONS {
                 let key = String::from_utf8_lossy(&record.key);
                 inner
-                    .reading
+                    .results
                     .first_violations
                     .push(format!("{key} (record {number}) through {}: {wrong}", self.tracker.name(node)));
             }

@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(range(WrongClock::Behind), (-(SKEW_MS as i64), -(SKEW_MS as i64)));
         assert_eq!(range(WrongClock::Strobing), (0, SKEW_MS as i64));
         assert_eq!(range(WrongClock::Stuck), (-59_990, 0));
-        let (least, most) = range(WrongClock::Jumping);
-        assert!(least < -100_000 && most > 100_000 && most <= SKEW_MS as i64, "{least} to {most}");
+        let (min, max) = range(WrongClock::Jumping);
+        assert!(min < -100_000 && max > 100_000 && max <= SKEW_MS as i64, "{min} to {max}");
     }
 }

@@ -202,7 +202,7 @@ fn free_tcp(count: usize) -> Result<Vec<SocketAddr>, String> {
 
 /// Returns free UDP addresses whose next port, used for membership, is also free.
 pub(crate) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
-    let mut held = Vec::new();
+    let mut sockets = Vec::new();
     let mut chosen = Vec::new();
     for _ in 0..PORT_ATTEMPTS * count {
         if chosen.len() == count {
@@ -212,7 +212,7 @@ pub(crate) fn free_udp_pairs(count: usize) -> Result<Vec<SocketAddr>, String> {
         let Ok(first) = UdpSocket::bind(address) else { continue };
         let next = address.port().checked_add(1);
         if let Some(second) = next.and_then(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()) {
-            held.push((first, second));
+            sockets.push((first, second));
             chosen.push(address);
         }
     }

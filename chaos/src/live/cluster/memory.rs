@@ -52,7 +52,7 @@ pub(crate) struct MemoryReport {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Usage {
     /// The peak.
-    pub(crate) most_bytes: u64,
+    pub(crate) peak_bytes: u64,
     /// The value at the last poll.
     pub(crate) last_bytes: u64,
 }
@@ -73,7 +73,7 @@ impl MemoryMonitor {
             while let Some(now) = Usage::of(process) {
                 {
                     let mut usage = usage.lock().unwrap_or_else(PoisonError::into_inner);
-                    *usage = Usage { most_bytes: usage.most_bytes.max(now.most_bytes), ..now };
+                    *usage = Usage { peak_bytes: usage.peak_bytes.max(now.peak_bytes), ..now };
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -92,8 +92,8 @@ impl Usage {
         let process = platform().process(process)?;
         // The code of a debug binary is several times larger than that of a release binary, so it is not counted.
         let code_bytes = process.resident_bytes.saturating_sub(process.anonymous_bytes);
-        let most_bytes = process.peak_resident_bytes.saturating_sub(code_bytes);
-        Some(Usage { most_bytes, last_bytes: process.anonymous_bytes })
+        let peak_bytes = process.peak_resident_bytes.saturating_sub(code_bytes);
+        Some(Usage { peak_bytes, last_bytes: process.anonymous_bytes })
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn usage_is_in_bytes_and_absent_after_exit() {
         let usage = Usage::of(std::process::id()).unwrap();
-        assert!(usage.most_bytes >= usage.last_bytes && usage.last_bytes > 1 << 16, "{usage:?}");
+        assert!(usage.peak_bytes >= usage.last_bytes && usage.last_bytes > 1 << 16, "{usage:?}");
 
         let mut child = std::process::Command::new("true").spawn().unwrap();
         // The child stays a zombie until `wait`, so this loop ends only if a zombie has no usage.
@@ -117,11 +117,11 @@ mod tests {
     #[tokio::test]
     async fn monitor_polls_process_and_keeps_peak() {
         let mut watch = MemoryMonitor::default();
-        watch.usage.lock().unwrap().most_bytes = u64::MAX;
+        watch.usage.lock().unwrap().peak_bytes = u64::MAX;
         watch.follow(std::process::id());
         while watch.usage().last_bytes == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert_eq!(watch.usage().most_bytes, u64::MAX);
+        assert_eq!(watch.usage().peak_bytes, u64::MAX);
     }
 }

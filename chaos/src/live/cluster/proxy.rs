@@ -119,13 +119,13 @@ impl Proxy {
             let Some(sender) = senders.get(&from).copied() else { continue };
             let route = match backs.entry(from) {
                 Entry::Occupied(route) => route.into_mut(),
-                Entry::Vacant(place) => {
+                Entry::Vacant(entry) => {
                     let Ok(socket) = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.map(Arc::new) else { continue };
                     let back = Arc::clone(&socket);
                     let route =
                         |from, to, socket, address| Route { from, to, socket, address, links: Arc::clone(&links) };
                     tokio::spawn(route(self.node, sender, Arc::clone(&self.socket), from).relay_responses(back));
-                    place.insert(route(sender, self.node, socket, self.node_address))
+                    entry.insert(route(sender, self.node, socket, self.node_address))
                 }
             };
             route.relay(&datagram[..length]).await;
@@ -165,12 +165,12 @@ impl Route {
             let _ = self.socket.send_to(datagram, self.address).await;
             return;
         }
-        let Ok(place) = Arc::clone(&self.links.in_flight).try_acquire_owned() else { return };
+        let Ok(entry) = Arc::clone(&self.links.in_flight).try_acquire_owned() else { return };
         let (socket, address, datagram) = (Arc::clone(&self.socket), self.address, datagram.to_vec());
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             let _ = socket.send_to(&datagram, address).await;
-            drop(place);
+            drop(entry);
         });
     }
 }
@@ -221,8 +221,8 @@ mod tests {
         let nodes = [&one, &two].map(|socket| socket.local_addr().unwrap());
         let network = Network::start(&nodes, Random::from_seed(1)).unwrap();
         one.send_to(b"question", network.proxy_addresses()[1]).unwrap();
-        let (question, from) = received(&two);
-        assert_eq!(question, b"question");
+        let (request, from) = received(&two);
+        assert_eq!(request, b"question");
         two.send_to(b"answer", from).unwrap();
         assert_eq!(received(&one), (b"answer".to_vec(), network.proxy_addresses()[1]));
 

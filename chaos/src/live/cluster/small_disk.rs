@@ -37,12 +37,12 @@ impl SmallDisk {
         &self.0
     }
 
-    /// Appends about `most` bytes to the ballast file, or fewer if the disk fills up. Returns the number written.
-    pub(crate) fn fill(&self, most: usize) -> Result<usize, String> {
+    /// Appends about `max_bytes` bytes to the ballast file, or fewer if the disk fills up. Returns the number written.
+    pub(crate) fn fill(&self, max_bytes: usize) -> Result<usize, String> {
         let to_message = |error: std::io::Error| format!("{}: {error}", self.ballast().display());
         let mut file = std::fs::File::options().create(true).append(true).open(self.ballast()).map_err(to_message)?;
         let (block, mut written) = (vec![b'b'; BLOCK_BYTES], 0);
-        while written < most {
+        while written < max_bytes {
             match file.write(&block) {
                 Ok(0) => break,
                 Ok(bytes) => written += bytes,

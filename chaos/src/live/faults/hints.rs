@@ -12,20 +12,20 @@ const REFUSED_HINTS: &str = "dunlin_events_total{event=\"hint_refused\"}";
 
 /// Waits until `holder` has delivered some of its hints, but not all.
 pub(crate) async fn wait_for_partial_handoff(harness: &mut Harness, holder: usize) -> Result<(), String> {
-    let (begun, mut most) = (Instant::now(), 0);
+    let (begun, mut peak) = (Instant::now(), 0);
     loop {
         let now = hints_of(harness, holder).await?;
-        if 0 < now && now < most {
+        if 0 < now && now < peak {
             harness.log_event(&format!(
-                "{} has delivered {} of {most} hints",
+                "{} has delivered {} of {peak} hints",
                 harness.names(&[holder]).join(""),
-                most - now
+                peak - now
             ));
             return Ok(());
         }
-        most = most.max(now);
-        if (now == 0 && most > 0) || begun.elapsed() >= CONVERGENCE_LIMIT {
-            return Err(format!("cannot interrupt hinted handoff: {now} of {most} hints are left; use more records"));
+        peak = peak.max(now);
+        if (now == 0 && peak > 0) || begun.elapsed() >= CONVERGENCE_LIMIT {
+            return Err(format!("cannot interrupt hinted handoff: {now} of {peak} hints are left; use more records"));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -33,11 +33,11 @@ pub(crate) async fn wait_for_partial_handoff(harness: &mut Harness, holder: usiz
 
 /// Returns the node that holds the most hints.
 pub(crate) async fn largest_holder(harness: &mut Harness) -> Result<usize, String> {
-    let mut most = (0, 0);
+    let mut peak = (0, 0);
     for node in harness.load.tracker.up() {
-        most = most.max((hints_of(harness, node).await?, node));
+        peak = peak.max((hints_of(harness, node).await?, node));
     }
-    if most.0 > 0 { Ok(most.1) } else { Err("no node holds a hint for the killed node".into()) }
+    if peak.0 > 0 { Ok(peak.1) } else { Err("no node holds a hint for the killed node".into()) }
 }
 
 /// Fails unless some node has refused a hint, which shows that the outage exceeded the hint limit.

@@ -66,15 +66,15 @@ pub(crate) fn cut_to_bridge(harness: &mut Harness) -> Result<(), String> {
 /// Arranges the nodes in a ring in which each reaches only its neighbors, so that each reaches a different majority.
 pub(crate) fn cut_to_ring(harness: &mut Harness) -> Result<(), String> {
     let count = harness.cluster.nodes.len();
-    let mut places: Vec<usize> = (0..count).collect();
-    harness.random.shuffle(&mut places);
+    let mut positions: Vec<usize> = (0..count).collect();
+    harness.random.shuffle(&mut positions);
     // The smallest number of neighbors on each side that gives a node a majority.
     let reach = (count / 2).div_ceil(2);
     if count < 2 * reach + 2 {
         return Err(format!("the ring scenario needs at least 4 nodes, not {count}"));
     }
     cut_where(harness, "cut links so that each node reaches a different majority", |a, b| {
-        let distance = places[a].abs_diff(places[b]);
+        let distance = positions[a].abs_diff(positions[b]);
         distance.min(count - distance) > reach
     })
 }

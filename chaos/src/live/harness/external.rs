@@ -124,10 +124,10 @@ impl ExternalRun<'_> {
         self.wait_for_convergence().await?;
         self.registers.read_back(self.options.connections as usize).await;
         let replicas = self.report.replicas;
-        let reading = self.read(replicas).await?;
-        self.log_event(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
+        let results = self.read(replicas).await?;
+        self.log_event(&format!("{} reads in {:.1} s, {} wrong", results.reads, results.seconds, results.violations));
         let expected = self.load.with_stats(|stats| stats.attempted().len() * self.options.url.len());
-        self.report.add_read_back(reading, expected as u64);
+        self.report.add_read_back(results, expected as u64);
         Ok(())
     }
 
@@ -149,16 +149,16 @@ impl ExternalRun<'_> {
         let begun = Instant::now();
         loop {
             let after = begun.elapsed();
-            let reading = self.read(1).await?;
-            if reading.violations > 0 && after < CONVERGENCE_LIMIT {
+            let results = self.read(1).await?;
+            if results.violations > 0 && after < CONVERGENCE_LIMIT {
                 sleep(POLL_INTERVAL).await;
                 continue;
             }
-            let found = if reading.violations == 0 {
-                let keys = reading.reads / self.options.url.len() as u64;
+            let found = if results.violations == 0 {
+                let keys = results.reads / self.options.url.len() as u64;
                 Ok(Converged { ms: after.as_millis() as u64, partitions: 0, keys })
             } else {
-                let message = reading.first_violations.join("; ");
+                let message = results.first_violations.join("; ");
                 Err(format!("nodes still differ after {} s: {message}", after.as_secs()))
             };
             match &found {

@@ -388,10 +388,10 @@ impl Harness {
         let expected = (attempted.len() * self.cluster.nodes.len()) as u64;
         let (tracker, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
         let clients = self.options.connections as usize;
-        let reading = read_back(self.cluster.client()?, tracker, records, attempted, quorum, clients).await;
+        let results = read_back(self.cluster.client()?, tracker, records, attempted, quorum, clients).await;
         self.idle_since_ms = self
-            .log_event(&format!("{} reads in {:.1} s, {} wrong", reading.reads, reading.seconds, reading.violations));
-        self.report.add_read_back(reading, expected);
+            .log_event(&format!("{} reads in {:.1} s, {} wrong", results.reads, results.seconds, results.violations));
+        self.report.add_read_back(results, expected);
         Ok(())
     }
 

@@ -62,10 +62,10 @@ fn figures(report: &Report) -> String {
 }
 
 fn memory(report: &Report) -> String {
-    let most = report.memory.nodes.iter().max_by_key(|(_, usage)| usage.most_bytes);
-    most.map_or("unknown".into(), |(name, usage)| {
+    let peak = report.memory.nodes.iter().max_by_key(|(_, usage)| usage.peak_bytes);
+    peak.map_or("unknown".into(), |(name, usage)| {
         let allowed = report.memory.allowed_bytes >> 20;
-        format!("{} MiB ({}); the limit is {allowed} MiB", usage.most_bytes >> 20, escape(name))
+        format!("{} MiB ({}); the limit is {allowed} MiB", usage.peak_bytes >> 20, escape(name))
     })
 }
 

@@ -299,16 +299,16 @@ impl Report {
         self.violations.extend(found.err());
     }
 
-    pub(crate) fn add_read_back(&mut self, reading: ReadBack, expected: u64) {
+    pub(crate) fn add_read_back(&mut self, results: ReadBack, expected: u64) {
         let reads = &mut self.reads;
-        reads.reads += reading.reads;
+        reads.reads += results.reads;
         reads.expected += expected;
-        reads.retried += reading.retried;
-        reads.wrong += reading.violations;
-        reads.seconds += reading.seconds;
+        reads.retried += results.retried;
+        reads.wrong += results.violations;
+        reads.seconds += results.seconds;
         reads.per_second = rate(reads.reads, reads.seconds);
-        let omitted = reading.violations.saturating_sub(reading.first_violations.len() as u64);
-        self.violations.extend(reading.first_violations);
+        let omitted = results.violations.saturating_sub(results.first_violations.len() as u64);
+        self.violations.extend(results.first_violations);
         if omitted > 0 {
             self.violations.push(format!("and {omitted} more reads returned a wrong result"));
         }
@@ -351,7 +351,7 @@ impl Report {
             Some(strong) => !strong.conclusive,
             // The single-node scenarios write no records.
             None if self.connections == 0 => self.faults.0.is_empty() || self.registers.puts < MIN_OPERATIONS,
-            None => few || (self.register_clients > 0 && self.registers.fewest() < MIN_OPERATIONS),
+            None => few || (self.register_clients > 0 && self.registers.min_operations() < MIN_OPERATIONS),
         };
         self.verdict = match self.passed() {
             false => "failed",

@@ -22,7 +22,7 @@ const MIN_GOODPUT: f64 = 0.8;
 
 /// Fraction of all requests that may time out with an unknown outcome under overload. A node should instead refuse
 /// requests that it cannot finish in time.
-const MAX_IMPATIENT_SHARE: f64 = 0.01;
+const MAX_TIMEOUT_SHARE: f64 = 0.01;
 
 /// The availability that a scenario requires of running nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,7 +105,7 @@ fn overload(report: &Report) -> Vec<String> {
         violations.push("no request was refused, so the cluster was not overloaded".into());
     }
     let in_doubt = report.failures.short_timeout;
-    if in_doubt as f64 > MAX_IMPATIENT_SHARE * report.puts.requests as f64 {
+    if in_doubt as f64 > MAX_TIMEOUT_SHARE * report.puts.requests as f64 {
         violations.push(format!(
             "bounded resources: {in_doubt} of {} requests timed out instead of being refused",
             report.puts.requests
@@ -136,11 +136,11 @@ fn changes(report: &Report) -> Vec<String> {
 
 fn memory(report: &Report) -> Vec<String> {
     let allowed = report.memory.allowed_bytes;
-    let excess = |(name, usage): (&String, &Usage)| match usage.most_bytes {
+    let excess = |(name, usage): (&String, &Usage)| match usage.peak_bytes {
         0 => Some(format!("the memory usage of {name} was not measured")),
-        most if most > allowed => Some(format!(
+        peak if peak > allowed => Some(format!(
             "bounded resources: {name} used {} MiB of memory; the limit is {} MiB",
-            most >> 20,
+            peak >> 20,
             allowed >> 20
         )),
         _ => None,
@@ -233,11 +233,12 @@ fn records(report: &Report) -> Vec<String> {
     }
     // The last convergence check ran after all writes, so it must count every key.
     let last = report.convergence.last().filter(|last| last.ms.is_some());
-    let least = puts.acknowledged + report.registers.held + report.strong.as_ref().map_or(0, |strong| strong.held);
+    let min_keys =
+        puts.acknowledged + report.registers.live_keys + report.strong.as_ref().map_or(0, |strong| strong.live_keys);
     if let Some(last) = last
-        && !(least..=least + puts.in_doubt).contains(&last.keys)
+        && !(min_keys..=min_keys + puts.in_doubt).contains(&last.keys)
     {
-        violations.push(format!("the cluster holds {} keys; expected {least}", last.keys));
+        violations.push(format!("the cluster holds {} keys; expected {min_keys}", last.keys));
     }
     violations
 }
@@ -401,8 +402,8 @@ mod tests {
 
     #[test]
     fn excessive_or_unmeasured_memory_is_a_violation() {
-        let checked = |most_bytes| {
-            let nodes = [("node1".into(), Usage { most_bytes, last_bytes: 1 })].into();
+        let checked = |peak_bytes| {
+            let nodes = [("node1".into(), Usage { peak_bytes, last_bytes: 1 })].into();
             check(&Report { memory: MemoryReport { allowed_bytes: 100, nodes }, ..good() }, Strictness::ShortWindow)
                 .len()
         };

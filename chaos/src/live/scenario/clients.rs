@@ -17,9 +17,9 @@ const IDLE_CONNECTIONS: usize = 10_000;
 pub(super) async fn hot_key(harness: &mut Harness) -> Result<(), String> {
     harness.run_baseline().await;
     harness.log_event(&format!("started {HOT_CLIENTS} more clients that write one key"));
-    let crowd = harness.load.start_hot_key(HOT_RECORD, HOT_CLIENTS);
+    let hot_clients = harness.load.start_hot_key(HOT_RECORD, HOT_CLIENTS);
     sleep(harness.fault_duration()).await;
-    drop(crowd);
+    drop(hot_clients);
     let ended_ms = harness.log_event("stopped the hot-key clients");
     harness.note_disturbance();
     harness.finish_load().await;

@@ -24,16 +24,16 @@ pub(super) async fn overload(harness: &mut Harness) -> Result<(), String> {
     let before = harness.measure(PHASE_DURATION).await;
     harness.log_event(&format!("before overload: {before}"));
     let refused = |harness: &Harness| harness.load.with_stats(|stats| stats.failures(FailureClass::NotWritten));
-    let mut crowd = Vec::new();
-    while crowd.len() * CONNECT_BATCH.0 < clients {
-        crowd.push(harness.load.start_with_timeout(CONNECT_BATCH.0, Some(REQUEST_TIMEOUT)));
+    let mut extra_clients = Vec::new();
+    while extra_clients.len() * CONNECT_BATCH.0 < clients {
+        extra_clients.push(harness.load.start_with_timeout(CONNECT_BATCH.0, Some(REQUEST_TIMEOUT)));
         sleep(CONNECT_BATCH.1).await;
     }
     let refused_before = refused(harness);
     let during = harness.measure(PHASE_DURATION).await;
     let refused = refused(harness) - refused_before;
     harness.log_event(&format!("with {clients} more clients: {during}, {refused} requests refused"));
-    drop(crowd);
+    drop(extra_clients);
     let after = harness.measure(PHASE_DURATION).await;
     harness.log_event(&format!("after overload: {after}"));
     harness.report.overload = Some(OverloadReport { clients, refused, before, during, after });

@@ -41,10 +41,10 @@ pub(super) async fn strong(harness: &mut Harness, workload: StrongWorkload, hist
     let mut clients = StrongClients::start(workload, harness.cluster.client()?, harness.random.fork());
     let finished = run_and_read_back(harness, &mut clients).await;
     clients.save(history)?;
-    let (healed_ms, held) = finished?;
+    let (healed_ms, live_keys) = finished?;
     let (report, violations) = clients.check();
     harness.log_event(&format!("checked {} groups of strong keys, {} violations", report.groups, violations.len()));
-    harness.report.strong = Some(StrongReport { held, ..report });
+    harness.report.strong = Some(StrongReport { live_keys, ..report });
     harness.report.violations.extend(violations);
     harness.finish_and_verify(healed_ms).await
 }
@@ -57,8 +57,8 @@ async fn run_and_read_back(harness: &mut Harness, clients: &mut StrongClients) -
     clients.stop().await?;
     // The final audits would release abandoned locks, so the nodes must do that on their own first.
     wait_for_cleanup(harness).await?;
-    let held = clients.read_back().await.map_err(|why| harness.fail_cluster(why))?;
-    Ok((healed_ms, held))
+    let live_keys = clients.read_back().await.map_err(|why| harness.fail_cluster(why))?;
+    Ok((healed_ms, live_keys))
 }
 
 /// Each round has a kill, a pause and a partition in random order, and every second round also kills a majority or all
@@ -119,7 +119,7 @@ async fn inject_and_heal(harness: &mut Harness, fault: Fault) -> Result<u64, Str
 
 /// Waits until no node has a pending write, a lock, a transaction record or an open transaction.
 async fn wait_for_cleanup(harness: &mut Harness) -> Result<(), String> {
-    let (begun, mut most) = (Instant::now(), 0);
+    let (begun, mut peak) = (Instant::now(), 0);
     loop {
         sleep(POLL_INTERVAL).await;
         let mut left = 0;
@@ -127,10 +127,10 @@ async fn wait_for_cleanup(harness: &mut Harness) -> Result<(), String> {
             left += harness.probe().metric(node, ENTRIES).await?;
         }
         let open = harness.probe().open_transactions().await?;
-        most = most.max(left);
+        peak = peak.max(left);
         if left == 0 && open == 0 {
             let ms = begun.elapsed().as_millis();
-            harness.log_event(&format!("{most} pending writes, locks and records disappeared within {ms} ms"));
+            harness.log_event(&format!("{peak} pending writes, locks and records disappeared within {ms} ms"));
             return Ok(());
         }
         if begun.elapsed() >= CLEANUP_TIMEOUT {

@@ -29,8 +29,8 @@ fn check(bytes: &[u8]) {
 }
 
 fn check_stream(stream: &[u8]) {
-    let most = MEMORY_BYTES + MEMORY_PER_BYTE * stream.len();
-    let (messages, error) = within(most, || read(stream.chunks(READ_BYTES)));
+    let max_bytes = MEMORY_BYTES + MEMORY_PER_BYTE * stream.len();
+    let (messages, error) = within(max_bytes, || read(stream.chunks(READ_BYTES)));
     assert_eq!(
         read(stream.chunks(stream.len() / 3 + 1)),
         (messages.clone(), error),

@@ -119,13 +119,13 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     let mut hosts: Vec<Host> = (1..=4).map(Host::new).collect();
     let mut received: Vec<Vec<u8>> = Vec::new();
     for round in 0..60 {
-        let mut flying = VecDeque::new();
+        let mut in_flight = VecDeque::new();
         for host in &mut hosts {
             host.time = host.time + Duration::from_millis(250);
             let sent = host.handle(DetectorInput::Tick);
-            flying.extend(sent.into_iter().map(|effect| (host.node, effect)));
+            in_flight.extend(sent.into_iter().map(|effect| (host.node, effect)));
         }
-        while let Some((sender, effect)) = flying.pop_front() {
+        while let Some((sender, effect)) = in_flight.pop_front() {
             let (to, input, stream) = match effect {
                 DetectorEffect::SendDatagram { to, bytes } => (to, datagram(NodeId(sender), bytes), 0),
                 DetectorEffect::SendFullSync { to, bytes } => (to, full_sync(NodeId(sender), bytes), STREAM),
@@ -139,7 +139,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
                 received.push([&[stream | sender as u8], &bytes[..]].concat());
             }
             let node = host.node;
-            flying.extend(host.handle(input).into_iter().map(|effect| (node, effect)));
+            in_flight.extend(host.handle(input).into_iter().map(|effect| (node, effect)));
         }
     }
     let sequences = received.chunks(MAX_MESSAGES).step_by(received.len() / MAX_MESSAGES / 12 + 1);

@@ -102,8 +102,8 @@ fn declared(method: &str, path: &str) -> Vec<u16> {
     };
     // A fixed segment takes precedence over a parameter.
     let parameters = |template: &str| template.matches('{').count();
-    let fewest = paths.keys().filter(|template| fits(template)).map(|template| parameters(template)).min();
-    let routes = paths.iter().filter(|(template, _)| fits(template) && Some(parameters(template)) == fewest);
+    let min_parameters = paths.keys().filter(|template| fits(template)).map(|template| parameters(template)).min();
+    let routes = paths.iter().filter(|(template, _)| fits(template) && Some(parameters(template)) == min_parameters);
     let routes: Vec<&Value> = routes.map(|(_, route)| route).collect();
     // A cross-site write gets a 403 even if no route matches.
     let forbidden = 403;

@@ -14,11 +14,11 @@ pub const KEY_PATH: Target = Target { name: "key_path", check, seeds };
 fn check(bytes: &[u8]) {
     let requested = requested(key_path(bytes).as_bytes());
     assert_eq!(requested, Key::new(bytes).ok(), "escaped");
-    judge_raw(bytes);
+    check_raw(bytes);
 }
 
 /// Sends the bytes unescaped.
-fn judge_raw(path: &[u8]) {
+fn check_raw(path: &[u8]) {
     // These bytes would end the path or the request line.
     if path.iter().any(|byte| b"?#".contains(byte) || byte.is_ascii_whitespace() || byte.is_ascii_control()) {
         return;

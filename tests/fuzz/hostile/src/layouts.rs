@@ -33,22 +33,22 @@ fn check(bytes: &[u8]) {
 
 /// Delivers only the trackers from `messages`, as if from peers with the same layouts, in different orders.
 fn check_trackers(messages: &[LayoutMessage]) {
-    let digest = news_of(&Node::new());
-    let news = |message: &LayoutMessage| match message {
-        LayoutMessage::Update(news) => {
-            Some(LayoutMessage::Update(LayoutUpdate { trackers: news.trackers.clone(), ..digest.clone() }))
+    let digest = gossip_of(&Node::new());
+    let update = |message: &LayoutMessage| match message {
+        LayoutMessage::Update(update) => {
+            Some(LayoutMessage::Update(LayoutUpdate { trackers: update.trackers.clone(), ..digest.clone() }))
         }
         _ => None,
     };
-    let news: Vec<LayoutMessage> = messages.iter().filter_map(news).collect();
+    let updates: Vec<LayoutMessage> = messages.iter().filter_map(update).collect();
     let received = |order: &mut dyn Iterator<Item = &LayoutMessage>| {
         let mut node = Node::new();
         order.for_each(|message| node.receive(message));
         node.known()
     };
-    let once = received(&mut news.iter());
-    assert_eq!(received(&mut news.iter().rev()), once, "the result depends on the message order");
-    assert_eq!(received(&mut news.iter().chain(&news)), once, "duplicate messages changed the result");
+    let once = received(&mut updates.iter());
+    assert_eq!(received(&mut updates.iter().rev()), once, "the result depends on the message order");
+    assert_eq!(received(&mut updates.iter().chain(&updates)), once, "duplicate messages changed the result");
 }
 
 /// The layout state machine of one node. Its disk writes complete immediately.
@@ -60,8 +60,8 @@ struct Node {
 impl Node {
     fn new() -> Node {
         let state = LayoutState::new(layouts()[0].clone());
-        let keeper = LayoutReplicator::new(ME, LayoutTimings::default(), state, Random::from_seed(1));
-        let mut node = Node { controller: keeper, time: Time(1) };
+        let controller = LayoutReplicator::new(ME, LayoutTimings::default(), state, Random::from_seed(1));
+        let mut node = Node { controller, time: Time(1) };
         node.handle(LayoutInput::Peers([2, 3, 4].map(NodeId).into()));
         node
     }
@@ -112,11 +112,11 @@ impl Node {
 }
 
 /// Returns the layout gossip that `node` would send, without the layouts themselves.
-fn news_of(node: &Node) -> LayoutUpdate {
-    let mut news = crate::support::messages::news(&node.controller.live().versions, 1);
-    news.digest.transfer_stamp = 0;
-    news.versions.clear();
-    news
+fn gossip_of(node: &Node) -> LayoutUpdate {
+    let mut update = crate::support::messages::layout_update(&node.controller.live().versions, 1);
+    update.digest.transfer_stamp = 0;
+    update.versions.clear();
+    update
 }
 
 /// Returns each kind of message alone, and one sequence with consecutive layout changes.

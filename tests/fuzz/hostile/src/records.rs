@@ -92,8 +92,8 @@ fn with_checksums(frames: &[u8]) -> Vec<u8> {
 }
 
 fn checksum(offset: usize, frame: &[u8]) -> u32 {
-    let place = [&SEGMENT.to_le_bytes()[..], &GENERATION.to_le_bytes(), &(offset as u32).to_le_bytes()].concat();
-    crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(&place), &frame[..4]), &frame[8..])
+    let location = [&SEGMENT.to_le_bytes()[..], &GENERATION.to_le_bytes(), &(offset as u32).to_le_bytes()].concat();
+    crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(&location), &frame[..4]), &frame[8..])
 }
 
 /// Returns the segments of a real store, with every kind of record, compressed and uncompressed.

@@ -35,10 +35,10 @@ pub const RECOVERY: Target = Target { name: "recovery", check, seeds };
 fn written() -> Vec<WrittenStore> {
     let ways = EncryptionMode::ALL
         .into_iter()
-        .flat_map(|secrecy| [(ShutdownKind::Crash, secrecy), (ShutdownKind::Close, secrecy)]);
+        .flat_map(|encryption| [(ShutdownKind::Crash, encryption), (ShutdownKind::Close, encryption)]);
     (1..)
         .zip(ways)
-        .map(|(seed, (leaving, secrecy))| WrittenStore::new(&mut Random::from_seed(seed), leaving, secrecy))
+        .map(|(seed, (leaving, encryption))| WrittenStore::new(&mut Random::from_seed(seed), leaving, encryption))
         .collect()
 }
 

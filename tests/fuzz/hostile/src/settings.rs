@@ -52,16 +52,16 @@ fn from_file(text: &str) -> Sources {
 
 /// Checks that the line number in an error message exists in the file.
 fn check_line_number(text: &str, problem: &str) {
-    let Some(place) = problem.strip_prefix("node.toml:") else { return };
-    let line: usize = place.split(':').next().unwrap().parse().unwrap();
+    let Some(location) = problem.strip_prefix("node.toml:") else { return };
+    let line: usize = location.split(':').next().unwrap().parse().unwrap();
     assert!((1..=text.matches('\n').count() + 1).contains(&line), "{problem}");
 }
 
-fn check_value(knob: usize, value: &str) {
-    let knob = &SETTING_SPECS[knob];
-    let flags = vec![(knob.flag(), value.to_owned())];
+fn check_value(setting: usize, value: &str) {
+    let setting = &SETTING_SPECS[setting];
+    let flags = vec![(setting.flag(), value.to_owned())];
     let Ok(by_flag) = (Sources { flags, ..from_file("") }).read() else { return };
-    let file = file_with("", &[(knob.name().as_str(), value.to_owned())]);
+    let file = file_with("", &[(setting.name().as_str(), value.to_owned())]);
     assert_eq!(from_file(&file).read(), Ok(by_flag), "{file}");
 }
 
@@ -70,8 +70,8 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         example_file().lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect();
     let sound = "[node]\nname = \"a\"\n[cluster]\nid = \"00000000000000000000000000000007\"\n[storage]\ncompression = { \"\" = \"lz4\", \"logs/\" = \"zstd\" }\n";
     let letter = |at: usize| char::from_u32(at as u32 + SETTING_SPECS.len() as u32 * 2).unwrap();
-    let value = |(at, knob): (usize, &dunlin::runtime::settings::SettingSpec)| {
-        (format!("value-{}", knob.flag()), format!("{}{}", letter(at), knob.default).into_bytes())
+    let value = |(at, setting): (usize, &dunlin::runtime::settings::SettingSpec)| {
+        (format!("value-{}", setting.flag()), format!("{}{}", letter(at), setting.default).into_bytes())
     };
     let shard = |name, index| {
         format!("[[shard]]\nname = \"{name}\"\nidx = {index}\naddress = \"{name}:1\"\nreplicas = [\"[::{index}]:2\"]\n")
@@ -84,6 +84,6 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     ];
     files
         .into_iter()
-        .chain(SETTING_SPECS.iter().enumerate().filter(|(_, knob)| !knob.default.is_empty()).map(value))
+        .chain(SETTING_SPECS.iter().enumerate().filter(|(_, setting)| !setting.default.is_empty()).map(value))
         .collect()
 }

@@ -36,19 +36,19 @@ enum Change {
 
 impl Change {
     fn apply(&self, bytes: &mut Vec<u8>) {
-        let places = bytes.len() + 1;
-        let place = |at: &Index| at.index(places);
+        let offsets = bytes.len() + 1;
+        let offset = |at: &Index| at.index(offsets);
         match self {
-            Change::Byte(at, byte) => bytes.iter_mut().skip(place(at)).take(1).for_each(|old| *old = *byte),
-            Change::Bit(at, bit) => bytes.iter_mut().skip(place(at)).take(1).for_each(|old| *old ^= 1 << (bit % 8)),
+            Change::Byte(at, byte) => bytes.iter_mut().skip(offset(at)).take(1).for_each(|old| *old = *byte),
+            Change::Bit(at, bit) => bytes.iter_mut().skip(offset(at)).take(1).for_each(|old| *old ^= 1 << (bit % 8)),
             Change::Number(at, number) => {
-                let at = place(at);
+                let at = offset(at);
                 bytes.iter_mut().skip(at).zip(number.to_be_bytes()).for_each(|(old, new)| *old = new);
             }
-            Change::Insert(at, new) => drop(bytes.splice(place(at)..place(at), new.iter().copied())),
-            Change::Remove(at, length) => drop(bytes.drain(place(at)..bytes.len().min(place(at) + length))),
-            Change::Repeat(at, length) => bytes.extend_from_within(place(at)..bytes.len().min(place(at) + length)),
-            Change::Cut(at) => bytes.truncate(place(at)),
+            Change::Insert(at, new) => drop(bytes.splice(offset(at)..offset(at), new.iter().copied())),
+            Change::Remove(at, length) => drop(bytes.drain(offset(at)..bytes.len().min(offset(at) + length))),
+            Change::Repeat(at, length) => bytes.extend_from_within(offset(at)..bytes.len().min(offset(at) + length)),
+            Change::Cut(at) => bytes.truncate(offset(at)),
         }
     }
 }

@@ -254,11 +254,11 @@ impl Registers {
         let outcome = self.tracker.finish_write(attempt, &result);
         self.end(register, id, outcome, &result);
         self.inner().count(quorum, outcome, self.tracker.since_fault_ms(attempt));
-        let answered = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Response::context);
+        let returned = result.as_ref().ok().filter(|_| outcome == Outcome::Acknowledged).and_then(Response::context);
         let sent = context.and_then(|context| self.open(register, &context.token));
-        let opened = answered.and_then(|token| self.open(register, token));
+        let opened = returned.and_then(|token| self.open(register, token));
         self.inner().register(register).lineage.written(id, sent, opened);
-        Ok(Context { token: answered.ok_or(Observed::of(&result))?.to_owned(), shown: vec![id] })
+        Ok(Context { token: returned.ok_or(Observed::of(&result))?.to_owned(), shown: vec![id] })
     }
 
     /// Decodes a register's context token. Returns `None` without the secret, and records a violation if the token is
@@ -376,7 +376,7 @@ impl Registers {
             inner.violations.push(format!("register {register} through {name}: {wrong}"));
         })?;
         inner.report.reads += u64::from(quorum != Quorum::All);
-        inner.report.most_siblings = inner.report.most_siblings.max(shown.len());
+        inner.report.max_siblings = inner.report.max_siblings.max(shown.len());
         inner.register(register).reads.push(Read { quorum, began, ended, shown: shown.clone() });
         for (id, dot) in shown.iter().zip(view.values).filter_map(|(id, (_, dot))| Some((*id, dot?))) {
             inner.register(register).lineage.shown(id, dot);
@@ -425,14 +425,19 @@ impl Registers {
             wrong.extend(broken.into_iter().map(|broken| format!("{}register/{number}: {broken}", self.prefix)));
         }
         let has_value = |register: &&Register| register.reads.last().is_some_and(|read| !read.shown.is_empty());
-        let held = inner.registers.iter().filter(has_value).count() as u64;
+        let live_keys = inner.registers.iter().filter(has_value).count() as u64;
         let dots = inner.registers.iter().map(|register| register.lineage.dots.len()).sum();
-        if self.secret.is_some() && held > 0 && dots == 0 {
+        if self.secret.is_some() && live_keys > 0 && dots == 0 {
             wrong.push("no response contained a dot, so the dot checker checked nothing".into());
         }
-        let held = held + inner.sets.iter().filter(|set| set.has_value).count() as u64;
-        let report =
-            RegisterReport { registers: inner.registers.len(), held, dots, wrong: wrong.len(), ..inner.report.clone() };
+        let live_keys = live_keys + inner.sets.iter().filter(|set| set.has_value).count() as u64;
+        let report = RegisterReport {
+            registers: inner.registers.len(),
+            live_keys,
+            dots,
+            wrong: wrong.len(),
+            ..inner.report.clone()
+        };
         let omitted = wrong.len().saturating_sub(MAX_REPORTED);
         wrong.truncate(MAX_REPORTED);
         wrong.extend((omitted > 0).then(|| format!("and {omitted} more register violations")));

@@ -28,9 +28,9 @@ pub(crate) struct RegisterReport {
     /// Values whose dots the dot checker examined. Zero without the cluster's secret.
     pub(crate) dots: usize,
     /// The largest number of siblings in one read.
-    pub(crate) most_siblings: usize,
+    pub(crate) max_siblings: usize,
     /// Registers and sets that had a value at the end.
-    pub(crate) held: u64,
+    pub(crate) live_keys: u64,
     /// Number of violations.
     pub(crate) wrong: usize,
 }
@@ -50,7 +50,7 @@ impl RegisterReport {
     }
 
     /// Returns the smallest of the counts of successful puts, deletes, reads and additions.
-    pub(crate) fn fewest(&self) -> u64 {
+    pub(crate) fn min_operations(&self) -> u64 {
         self.puts.min(self.deletes).min(self.reads).min(self.additions)
     }
 }

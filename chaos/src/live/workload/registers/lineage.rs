@@ -17,11 +17,11 @@ pub(super) struct Lineage {
 
 impl Lineage {
     /// Records the tokens in a write's request and in its acknowledgement.
-    pub(super) fn written(&mut self, id: WriteId, sent: Option<Token>, answered: Option<Token>) {
-        if let Some(dot) = answered.as_ref().and_then(own_dot) {
+    pub(super) fn written(&mut self, id: WriteId, sent: Option<Token>, returned: Option<Token>) {
+        if let Some(dot) = returned.as_ref().and_then(own_dot) {
             self.shown(id, dot);
         }
-        self.contexts.extend(sent.or(answered).map(|token| (id, token.context)));
+        self.contexts.extend(sent.or(returned).map(|token| (id, token.context)));
     }
 
     /// Records the dot that a response gave for a value.

@@ -106,8 +106,8 @@ impl Register {
 
     /// Returns the writes sent in the time range `from..before`.
     pub(super) fn sent(&self, from: u64, before: u64) -> impl Iterator<Item = WriteId> + use<> {
-        let place = |time| self.writes.partition_point(|write| write.began < time) as u32;
-        (place(from)..place(before)).map(WriteId)
+        let index_at = |time| self.writes.partition_point(|write| write.began < time) as u32;
+        (index_at(from)..index_at(before)).map(WriteId)
     }
 
     pub(super) fn write(&self, id: WriteId) -> &Write {

@@ -50,8 +50,8 @@ pub(super) async fn audit(session: &Session, group: Group) -> Result<usize, Fail
     let (mut operation, accounts) = (session.begin(group), Vec::from_iter(0..ACCOUNTS));
     let body = execute(session, &Txn { then: gets(group, &accounts), ..Txn::default() }).await?;
     operation.reads = values_in(session, &body, &accounts)?;
-    let held = operation.reads.iter().filter(|(_, value)| value.is_some()).count();
-    session.end(operation, Ok(())).map(|()| held)
+    let live_keys = operation.reads.iter().filter(|(_, value)| value.is_some()).count();
+    session.end(operation, Ok(())).map(|()| live_keys)
 }
 
 /// Checks that every audit found the total that the bank started with.

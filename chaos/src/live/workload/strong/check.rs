@@ -26,7 +26,7 @@ pub(crate) struct StrongReport {
     /// The final count. `None` if the workload has no counter.
     pub(crate) counter: Option<u64>,
     /// Number of keys that have a value at the end.
-    pub(crate) held: u64,
+    pub(crate) live_keys: u64,
     /// Whether the run had enough acknowledged writes to be meaningful.
     pub(crate) conclusive: bool,
 }

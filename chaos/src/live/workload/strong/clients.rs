@@ -104,10 +104,10 @@ impl StrongClients {
     /// Reads every key that the clients have used. Returns how many of them have a value.
     pub(crate) async fn read_back(&mut self) -> Result<u64, String> {
         let groups: Vec<Group> = lock(&self.history).groups.keys().copied().collect();
-        let mut held = 0;
+        let mut live_keys = 0;
         for (index, group) in groups.into_iter().enumerate() {
             let (session, begun) = (self.session(index), Instant::now());
-            held += loop {
+            live_keys += loop {
                 match count_values(&session, group).await {
                     Ok(count) => break count as u64,
                     Err(failure) if begun.elapsed() < FINAL_READ_TIMEOUT => sleep(failure.pause()).await,
@@ -115,7 +115,7 @@ impl StrongClients {
                 }
             };
         }
-        Ok(held)
+        Ok(live_keys)
     }
 
     /// Writes the history to `path`, one JSON object per operation.

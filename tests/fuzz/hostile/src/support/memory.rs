@@ -1,11 +1,11 @@
 //! Limits the memory that processing an input may allocate.
 
-/// Runs `work` and returns its result. Panics if its peak allocation on this thread exceeds `most_bytes`.
-pub(crate) fn within<T>(most_bytes: usize, work: impl FnOnce() -> T) -> T {
-    let mut given = None;
-    let allocated = allocation_counter::measure(|| given = Some(work()));
-    assert!(allocated.bytes_max <= most_bytes as u64, "{} bytes allocated, {most_bytes} allowed", allocated.bytes_max);
-    given.expect("the closure has run")
+/// Runs `work` and returns its result. Panics if its peak allocation on this thread exceeds `max_bytes`.
+pub(crate) fn within<T>(max_bytes: usize, work: impl FnOnce() -> T) -> T {
+    let mut result = None;
+    let allocated = allocation_counter::measure(|| result = Some(work()));
+    assert!(allocated.bytes_max <= max_bytes as u64, "{} bytes allocated, {max_bytes} allowed", allocated.bytes_max);
+    result.expect("the closure has run")
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(crate) fn layouts() -> Vec<Arc<Layout>> {
 }
 
 /// Returns the layout gossip of a node that has `versions`, with every node's progress at version `reached`.
-pub(crate) fn news(versions: &[Arc<Layout>], reached: u64) -> LayoutUpdate {
+pub(crate) fn layout_update(versions: &[Arc<Layout>], reached: u64) -> LayoutUpdate {
     let (oldest, newest) = (versions.first().unwrap(), versions.last().unwrap());
     let tracker = LayoutTracker { acknowledged: reached, synced: reached, sync_acknowledged: reached, closed: 1 };
     let digest = LayoutDigest {
@@ -102,10 +102,10 @@ pub(crate) fn layout_messages() -> Vec<LayoutMessage> {
         LayoutMessage::Accepted { version, ballot, read_version: 1 },
         LayoutMessage::Rejected { version, ballot, promised: Ballot { round: 4, proposer: NodeId(3) } },
         LayoutMessage::VotesLost { version, ballot },
-        LayoutMessage::Digest(news(&layouts[..2], 2).digest),
-        LayoutMessage::Update(news(&layouts[..2], 2)),
-        LayoutMessage::Update(news(&layouts[1..3], 3)),
-        LayoutMessage::Update(news(&layouts[3..], 4)),
+        LayoutMessage::Digest(layout_update(&layouts[..2], 2).digest),
+        LayoutMessage::Update(layout_update(&layouts[..2], 2)),
+        LayoutMessage::Update(layout_update(&layouts[1..3], 3)),
+        LayoutMessage::Update(layout_update(&layouts[3..], 4)),
     ]
 }
 
@@ -150,8 +150,8 @@ pub fn messages() -> Vec<Message> {
 pub(crate) fn strong_key() -> (Key, PartitionId) {
     let layout = &layouts()[0];
     let keys = (0..).map(|number| key(&format!("{STRONG_PREFIX}{number}")));
-    let mut placed = keys.map(|key| (key.clone(), layout.partitioning.of(&key)));
-    placed.find(|(_, partition)| layout.primaries(*partition).first() == Some(&NodeId(1))).unwrap()
+    let mut partitioned = keys.map(|key| (key.clone(), layout.partitioning.of(&key)));
+    partitioned.find(|(_, partition)| layout.primaries(*partition).first() == Some(&NodeId(1))).unwrap()
 }
 
 /// Returns a vote whose register has every kind of entry.
@@ -258,8 +258,8 @@ fn request_messages() -> Vec<Message> {
         expires_at: None,
     };
     let read = Outcome::Read(ReadResult { state: state(), responses: 2, replicas: 3, hinted: 0 });
-    let said = CallResult::Versions(vec![dot(1, 5)]);
-    let part = ReplicaCall { node: NodeId(2), kind: CallKind::State, sent_us: 1, responded_us: Some(2), result: said };
+    let result = CallResult::Versions(vec![dot(1, 5)]);
+    let part = ReplicaCall { node: NodeId(2), kind: CallKind::State, sent_us: 1, responded_us: Some(2), result };
     let explanation = Explanation { coordinator: NodeId(2), took_us: 3, calls: vec![part] };
     let outcomes = [
         Outcome::Explained(Box::new(read.clone()), explanation),
