@@ -5,8 +5,8 @@ use super::protocol::socket::Connector;
 use super::protocol::{Endpoint, Protocol, Request};
 use super::workload::operation::Operation;
 use super::workload::{Load, Plan, Route};
-use crate::client::{self, FetchError, Client, Placement, Security, Uri};
-use serde::Deserialize;
+use crate::api::{ClusterStatus, MemberState, header};
+use crate::client::{self, Client, FetchError, Placement, Security, Uri};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -41,29 +41,6 @@ pub(super) struct Node {
     pub(super) endpoint: Endpoint,
 }
 
-/// The fields of `GET /cluster` that the benchmark needs.
-#[derive(Deserialize)]
-struct Cluster {
-    node: NodeName,
-    members: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-struct NodeName {
-    name: String,
-}
-
-#[derive(Deserialize)]
-struct Member {
-    state: String,
-    addresses: Addresses,
-}
-
-#[derive(Deserialize)]
-struct Addresses {
-    http: String,
-}
-
 impl Target {
     /// Resolves `urls` and checks that at least one node is reachable.
     pub(super) async fn find(urls: &[String], plan: &Plan, security: &Security) -> Result<Target, BenchError> {
@@ -90,7 +67,7 @@ impl Target {
 
     /// Reads the members and the placement of a Dunlin cluster, and completes its endpoints.
     async fn discover(&mut self, client: &Client, plan: &Plan) -> Result<(), BenchError> {
-        self.living_addresses = fetch_cluster(client, CLUSTER_TIMEOUT).await.map(Cluster::living);
+        self.living_addresses = fetch_cluster(client, CLUSTER_TIMEOUT).await.map(living);
         if plan.route == Route::Placement {
             self.placement = Some(placement(client).await.map_err(BenchError::Placement)?);
         }
@@ -132,11 +109,11 @@ impl Target {
     }
 }
 
-impl Cluster {
-    fn living(self) -> Vec<String> {
-        let living = self.members.into_iter().filter(|member| matches!(member.state.as_str(), "alive" | "suspect"));
-        living.map(|member| member.addresses.http).collect()
-    }
+/// Returns the HTTP addresses of the members that are up.
+fn living(status: ClusterStatus) -> Vec<String> {
+    let living =
+        status.members.into_iter().filter(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect));
+    living.map(|member| member.addresses.http).collect()
 }
 
 impl Node {
@@ -165,7 +142,7 @@ async fn check_strong(client: &Client, load: &Load) -> Result<(), BenchError> {
     let mut failure = BenchError::NotStrong(prefix);
     for node in 0..client.nodes() {
         failure = match client.send(client::Request::get(load.key(0).as_bytes()).at(node)).await {
-            Ok(response) if response.header("dunlin-consistency") == Some("strong") => return Ok(()),
+            Ok(response) if response.header(header::CONSISTENCY) == Some("strong") => return Ok(()),
             Ok(response) => match response.status.as_u16() {
                 200 | 404 | 409 => return Err(BenchError::NotStrong(prefix)),
                 status => BenchError::Unreadable(prefix, status),
@@ -177,7 +154,7 @@ async fn check_strong(client: &Client, load: &Load) -> Result<(), BenchError> {
 }
 
 /// Fetches `/cluster` from the first node that responds in time. A hung node may still accept connections.
-async fn fetch_cluster(client: &Client, limit: Duration) -> Option<Cluster> {
+async fn fetch_cluster(client: &Client, limit: Duration) -> Option<ClusterStatus> {
     for node in 0..client.nodes() {
         if let Ok(Ok(cluster)) = timeout(limit, client.fetch(node, "/cluster")).await {
             return Some(cluster);
@@ -206,7 +183,7 @@ async fn check_reachable(nodes: &[Node]) -> Result<(), BenchError> {
 async fn placement(client: &Client) -> Result<Placement, FetchError> {
     let mut names = Vec::with_capacity(client.nodes());
     for node in 0..client.nodes() {
-        names.push(client.fetch::<Cluster>(node, "/cluster").await?.node.name);
+        names.push(client.fetch::<ClusterStatus>(node, "/cluster").await?.node.name);
     }
     Placement::fetch(client, 0, &names).await
 }
@@ -260,10 +237,15 @@ mod tests {
 
     #[test]
     fn other_members_are_measured_only_in_a_local_cluster() {
-        let member = |state, http| serde_json::json!({"state": state, "addresses": {"http": http}});
+        let member = |state, http| {
+            serde_json::from_value(
+                serde_json::json!({"id": "0000000000000001", "name": "a", "state": state, "incarnation": 0,
+                "zone": "", "capacity": 1, "version": "", "addresses": {"http": http, "peer": "", "membership": ""}}),
+            )
+            .unwrap()
+        };
         let members = [member("suspect", "127.0.0.1:2"), member("down", "127.0.0.1:3"), member("alive", "far:4")];
-        let cluster = serde_json::json!({"node": {"name": "a"}, "members": members});
-        let living = serde_json::from_value::<Cluster>(cluster).unwrap().living();
+        let living = living(ClusterStatus { members: members.into(), ..ClusterStatus::default() });
         assert_eq!(living, ["127.0.0.1:2", "far:4"]);
         let ports = |url: &str, living: &[&str]| {
             let target = target(&[url], Some(living.iter().map(|address| (*address).into()).collect()));

@@ -147,8 +147,7 @@ impl Bench {
     async fn measure(&self, plan: &Plan) -> Result<Report> {
         let Some(nodes) = self.local else { return self.measure_at(&self.url, plan).await };
         let cluster = LocalCluster::start(nodes as usize).await?;
-        let mut signals =
-            Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
+        let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let urls = cluster.urls();
         let measuring = async {
             if let Some(prefix) = plan.load.strong_prefix {
@@ -265,8 +264,7 @@ impl Output {
     }
 
     fn write(&self, report: &Report) -> Result<()> {
-        let path_error =
-            |path: &std::path::Path, error: std::io::Error| anyhow!("{}: {error}", path.display());
+        let path_error = |path: &std::path::Path, error: std::io::Error| anyhow!("{}: {error}", path.display());
         if let Some(path) = &self.json {
             let json = serde_json::to_vec_pretty(report).map_err(|error| path_error(path, error.into()))?;
             std::fs::write(path, json).map_err(|error| path_error(path, error))?;
@@ -317,8 +315,7 @@ mod tests {
 
     fn planned(line: &str) -> Result<Vec<String>> {
         let line = format!("bench {line}");
-        let bench =
-            Line::try_parse_from(line.split_whitespace()).map_err(|error| usage(error.to_string()))?.bench;
+        let bench = Line::try_parse_from(line.split_whitespace()).map_err(|error| usage(error.to_string()))?.bench;
         Ok(bench.plan()?.stages.into_iter().map(|stage| stage.name).collect())
     }
 

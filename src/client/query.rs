@@ -2,7 +2,7 @@
 
 use super::request::{InvalidResponse, Request, Response};
 use super::request_error::RequestError;
-use crate::api::{Item, Page, QueryCondition, self};
+use crate::api::{self, Item, Page, QueryCondition};
 use crate::filter::{OperandError, Operator, Pointer, PointerError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -2,6 +2,7 @@
 
 use super::socket::Socket;
 use super::{Endpoint, Outcome, Request, Response, Version};
+use crate::api::TxnResults;
 use crate::bench::error::RequestError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,11 +20,6 @@ struct Head {
     /// Position of the body in the response.
     body: Range<usize>,
     closes: bool,
-}
-
-#[derive(serde::Deserialize)]
-struct TransactionResponse {
-    succeeded: bool,
 }
 
 pub(super) async fn send(
@@ -44,9 +40,7 @@ pub(super) async fn send(
     let body = socket.take(head.body.end).await?.get(head.body).unwrap_or_default();
     let outcome = match (request, head.status) {
         (Request::Transaction { .. }, 200) => match serde_json::from_slice(body) {
-            Ok(TransactionResponse { succeeded }) => {
-                succeeded.then_some(Outcome::Done).ok_or(RequestError::Comparison)?
-            }
+            Ok(TxnResults { succeeded, .. }) => succeeded.then_some(Outcome::Done).ok_or(RequestError::Comparison)?,
             Err(_) => return Err(RequestError::InvalidResponse),
         },
         (_, 200 | 201 | 204) => Outcome::Done,

@@ -48,19 +48,19 @@ impl TransferEstimate {
 mod tests {
     use super::*;
 
-    fn local_count(partition: u32, keys: usize, bytes: u64) -> PartitionStatus {
+    fn status(partition: u32, keys: usize, bytes: u64) -> PartitionStatus {
         PartitionStatus { partition, keys, bytes, ..PartitionStatus::default() }
     }
 
     #[test]
     fn remote_partitions_are_assumed_to_have_the_mean_size() {
-        let estimate = TransferEstimate::of(&[local_count(0, 1, 100), local_count(2, 1, 300)], 4, None).unwrap();
+        let estimate = TransferEstimate::of(&[status(0, 1, 100), status(2, 1, 300)], 4, None).unwrap();
         assert_eq!(estimate.bytes, [100, 200, 300, 200]);
     }
 
     #[test]
     fn small_objects_lower_the_effective_rate() {
-        let pace = |keys, bytes| TransferEstimate::of(&[local_count(0, keys, bytes)], 1, Some(8 << 20)).unwrap().pace;
+        let pace = |keys, bytes| TransferEstimate::of(&[status(0, keys, bytes)], 1, Some(8 << 20)).unwrap().pace;
         assert_eq!(pace(0, 0), None);
         let (small, large) = (pace(10_000, 1 << 20).unwrap(), pace(1, 1 << 20).unwrap());
         assert!(small * 10 < large && large < 8 << 20, "{small} {large}");

@@ -35,7 +35,7 @@ mod uploads;
 mod watch;
 
 pub use kv::{MAX_BATCH_VALUE_BYTES, MAX_CONFLICT_BYTES};
-pub use limits::{HttpLimits, MAX_BATCH_BYTES,  MAX_HEADER_BYTES, MAX_HEADERS};
+pub use limits::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
 #[cfg(feature = "otlp")]
 pub use middleware::traces::Traces;
 pub use protocol::body_budget::BodyBudget;

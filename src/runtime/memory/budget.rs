@@ -3,11 +3,11 @@
 //! The *data* is what a full compaction would leave, and `storage.max_memory_bytes` limits it by refusing puts. The
 //! *garbage* is the rest of the log. It starts compaction and then delays appends, so overwrites are not refused.
 
-use crate::api::{MemoryStatus};
+use crate::api::MemoryStatus;
 use crate::node::{DiskSpace, NodeConfig};
 use crate::runtime::process::log_throttle::LogThrottle;
 use crate::runtime::settings::{Durability, Settings};
-use crate::store::{MemoryDisk};
+use crate::store::MemoryDisk;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};

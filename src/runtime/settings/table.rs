@@ -3,7 +3,7 @@
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
-use crate::api::{Consistency, };
+use crate::api::Consistency;
 use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
 use crate::base::{ClusterId, NodeId};
 use crate::membership::{DetectorConfig, MAX_NAME_BYTES, MAX_ZONE_BYTES};

@@ -92,7 +92,7 @@ mod tests {
     use crate::ring::PartitionId;
     use futures_util::FutureExt;
 
-    fn backlog(partition: u32) -> PartitionStatus {
+    fn partition_status(partition: u32) -> PartitionStatus {
         PartitionStatus { partition, ..PartitionStatus::default() }
     }
 
@@ -106,9 +106,9 @@ mod tests {
             keys,
             ..NodeStatus::default()
         };
-        state.put(1, part(3, 1), Some(vec![backlog(1), backlog(3)]));
+        state.put(1, part(3, 1), Some(vec![partition_status(1), partition_status(3)]));
         assert_eq!(state.merged(), None);
-        state.put(0, part(4, 0), Some(vec![backlog(0), backlog(2)]));
+        state.put(0, part(4, 0), Some(vec![partition_status(0), partition_status(2)]));
         let (node, partitions) = state.merged().unwrap();
         assert_eq!((node.keys, node.residual_contexts, node.hints[&NodeId(7)]), (7, 2, (2, 20)));
         assert_eq!(node.bootstrapping, [PartitionId(0), PartitionId(1)]);
@@ -127,6 +127,6 @@ mod tests {
         };
         let (empty, one) = (NodeStatus::default(), NodeStatus { keys: 1, ..NodeStatus::default() });
         assert_eq!([&empty, &empty, &one, &one].map(|node| wakes(node, None)), [true, false, true, false]);
-        assert!(wakes(&one, Some(vec![backlog(1)])));
+        assert!(wakes(&one, Some(vec![partition_status(1)])));
     }
 }

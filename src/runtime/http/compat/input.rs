@@ -4,7 +4,7 @@ use crate::api::header::TRANSACTION;
 use crate::api::{Code, Role};
 use crate::base::Key;
 use crate::runtime::auth::{Caller, Credentials};
-use crate::runtime::http::limits::{MAX_BATCH_BYTES};
+use crate::runtime::http::limits::MAX_BATCH_BYTES;
 use crate::runtime::http::protocol::body::Received;
 use crate::runtime::http::protocol::endpoint::Endpoint;
 use crate::runtime::http::protocol::path::{parse_key, percent_decoded};

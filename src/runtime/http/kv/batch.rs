@@ -1,12 +1,12 @@
 //! `POST /batch`: several operations in one request, each with the result that it would have on its own.
 
-use crate::api::MAX_BATCH_OPERATIONS;
 use super::key_response::{KeyResponse, Payload};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
+use crate::api::MAX_BATCH_OPERATIONS;
 use crate::api::{Batch, BatchOperation, BatchResult, BatchResults, Code, TimeToLive};
-use crate::runtime::http::limits::{MAX_BATCH_BYTES, };
+use crate::runtime::http::limits::MAX_BATCH_BYTES;
 use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::path;
 use crate::runtime::http::protocol::problem::Problem;

@@ -1,16 +1,16 @@
 //! `POST /txn`: a one-shot transaction.
 
-use crate::api::MAX_BATCH_OPERATIONS;
 use super::batch::{self, KeyFields, decode};
 use super::key_response::KeyResponse;
 use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
+use crate::api::MAX_BATCH_OPERATIONS;
 use crate::api::header::TRANSACTION;
-use crate::api::{BatchOperation, BatchResult, Code,  Txn, TxnComparison, TxnResults};
+use crate::api::{BatchOperation, BatchResult, Code, Txn, TxnComparison, TxnResults};
 use crate::base::Key;
 use crate::replication::Comparison;
-use crate::runtime::http::limits::{MAX_BATCH_BYTES, };
+use crate::runtime::http::limits::MAX_BATCH_BYTES;
 use crate::runtime::http::protocol::accept::Accept;
 use crate::runtime::http::protocol::path;
 use crate::runtime::http::protocol::problem::Problem;

@@ -170,7 +170,7 @@ fn messages_encode_to_and_decode_from_the_golden_frames() {
         let golden = [&(body.len() as u32).to_le_bytes(), &body[..]].concat();
         assert_eq!(encoded, golden, "{message:?}: {REMEDY}");
         let mut decoder = Decoder::new(golden.len());
-        decoder.room().put_slice(&golden);
+        decoder.read_buffer().put_slice(&golden);
         assert_eq!(&decoder.next_message().unwrap().unwrap().0, message);
     }
     assert_eq!(files(&folder).len(), messages.len(), "a golden frame has no message");

@@ -1,12 +1,12 @@
 //! `POST /batch`.
 
-use dunlin::api::MAX_BATCH_OPERATIONS;
 use super::fixture::*;
 use crate::support::requests::status_and_code;
+use dunlin::api::MAX_BATCH_OPERATIONS;
 use dunlin::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin::client::{Method, Request};
 use dunlin::replication::Quorum;
-use dunlin::runtime::http::{HttpLimits,  MAX_BATCH_VALUE_BYTES};
+use dunlin::runtime::http::{HttpLimits, MAX_BATCH_VALUE_BYTES};
 use serde_json::json;
 use std::collections::BTreeMap;
 
