@@ -1,4 +1,4 @@
-//! The `dunlin` binary. All commands are implemented in `dunlin::cli`.
+//! The `dunlin` binary. All commands are implemented in `dunlin_cli`.
 
 use mimalloc::MiMalloc;
 use std::process::ExitCode;
@@ -8,5 +8,5 @@ use std::process::ExitCode;
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
-    dunlin::cli::main()
+    dunlin_cli::main()
 }

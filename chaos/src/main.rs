@@ -8,7 +8,7 @@ mod sim;
 #[cfg(feature = "live")]
 use chaos::live::{ClockedNode, Live, Scenario};
 use clap::{Parser, Subcommand};
-use dunlin_core::ring::Partitioning;
+use dunlin_model::ring::Partitioning;
 use dunlin_sim::checkers::Property;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
 use dunlin_sim::{Part, ScalingReport, example_steps, scaling};

@@ -4,7 +4,7 @@
 
 use super::role::Grant;
 use super::timestamp::Timestamp;
-use crate::policy::{KeyPrefix, Namespace};
+use dunlin_model::policy::{KeyPrefix, Namespace};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};

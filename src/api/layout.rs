@@ -1,7 +1,7 @@
 //! Requests and responses of `/admin/layout`.
 
 use super::admin::field;
-use crate::ring::{ChangePlan, Layout, StagedChanges, TransferMode};
+use dunlin_model::ring::{ChangePlan, Layout, StagedChanges, TransferMode};
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::schema::SchemaType;
 use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};

@@ -1,6 +1,6 @@
 //! Roles and grants.
 
-use crate::policy::{KeyPrefix, PrefixError};
+use dunlin_model::policy::{KeyPrefix, PrefixError};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,7 @@
 //! The status that a node reports about itself and the cluster.
 
-use crate::base::{Key, NodeId};
-use crate::causal::Actor;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::Actor;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -320,7 +320,7 @@ mod as_hex {
 
 /// An id as a string, because many JSON parsers cannot represent 64-bit integers.
 mod as_text {
-    use crate::base::NodeId;
+    use dunlin_model::base::NodeId;
     use serde::{Deserialize, Deserializer, Serializer};
 
     pub(super) fn serialize<S: Serializer>(value: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,6 +1,6 @@
 //! Formatting of wall-clock times.
 
-use crate::base::WallTime;
+use dunlin_model::base::WallTime;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;

@@ -14,16 +14,17 @@ mod platform;
 pub mod plot;
 mod progress;
 mod protocol;
-pub(crate) mod report;
+pub mod report;
 mod run;
 mod scheduler;
 mod target;
-pub(crate) mod workload;
+pub mod workload;
 
-use crate::client::Security;
-pub(crate) use error::BenchError;
+use dunlin_client::Security;
+pub use error::BenchError;
 use report::{FORMAT, LoadReport, Machine, Report};
 use run::Run;
+use std::pin::Pin;
 use std::time::Duration;
 use target::Target;
 use tokio::task::LocalSet;
@@ -35,35 +36,38 @@ const TURN_PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs `plan` against the nodes at `urls` and, in alternating turns, against those at `peer_urls` if there are any.
 /// `command` is copied into the report.
-pub(crate) async fn measure(
-    plan: &Plan,
-    urls: &[String],
-    peer_urls: &[String],
-    security: &Security,
+pub fn measure<'a>(
+    plan: &'a Plan,
+    urls: &'a [String],
+    peer_urls: &'a [String],
+    security: &'a Security,
     command: Vec<String>,
-) -> Result<Report, BenchError> {
-    let target = Target::find(urls, plan, security).await?;
-    let living_nodes = target.living_addresses.as_ref().map(Vec::len);
-    let mut run = Run::new(plan, target);
-    let mut peer = match peer_urls {
-        [] => None,
-        urls => Some(Run::new(plan, Target::find(urls, plan, security).await?)),
-    };
-    LocalSet::new().run_until(run_stages(plan, std::iter::once(&mut run).chain(&mut peer).collect())).await?;
-    let load = LoadReport {
-        nodes: urls.to_vec(),
-        living_nodes,
-        watched_nodes: run.servers(),
-        connections: plan.load.connections,
-        keys: plan.load.keys,
-        value_size: plan.load.sizes.text(),
-        knobs: plan.load.query.clone(),
-        route: format!("{:?}", plan.route).to_lowercase(),
-        seed: plan.load.seed,
-    };
-    let version = env!("CARGO_PKG_VERSION").into();
-    let (stages, peer_stages) = (run.into_reports(), peer.map(Run::into_reports).unwrap_or_default());
-    Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages, peer_stages })
+) -> Pin<Box<dyn Future<Output = Result<Report, BenchError>> + 'a>> {
+    // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
+    Box::pin(async move {
+        let target = Target::find(urls, plan, security).await?;
+        let living_nodes = target.living_addresses.as_ref().map(Vec::len);
+        let mut run = Run::new(plan, target);
+        let mut peer = match peer_urls {
+            [] => None,
+            urls => Some(Run::new(plan, Target::find(urls, plan, security).await?)),
+        };
+        LocalSet::new().run_until(run_stages(plan, std::iter::once(&mut run).chain(&mut peer).collect())).await?;
+        let load = LoadReport {
+            nodes: urls.to_vec(),
+            living_nodes,
+            watched_nodes: run.servers(),
+            connections: plan.load.connections,
+            keys: plan.load.keys,
+            value_size: plan.load.sizes.text(),
+            knobs: plan.load.query.clone(),
+            route: format!("{:?}", plan.route).to_lowercase(),
+            seed: plan.load.seed,
+        };
+        let version = env!("CARGO_PKG_VERSION").into();
+        let (stages, peer_stages) = (run.into_reports(), peer.map(Run::into_reports).unwrap_or_default());
+        Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages, peer_stages })
+    })
 }
 
 async fn run_stages(plan: &Plan, mut runs: Vec<&mut Run>) -> Result<(), BenchError> {

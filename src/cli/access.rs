@@ -1,18 +1,18 @@
 //! `dunlin namespace`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
 
-use crate::api::{Consistency, Grant, NewToken, TokenRequest, UserRequest};
-use crate::cli::process::consistency::consistency_parser;
-use crate::cli::process::password::read_password;
-use crate::cli::process::table::columns;
-use crate::cli::remote::admin::AdminArgs;
-use crate::cli::remote::login::Secret;
-use crate::client::{Method, escaped};
-use crate::policy::{BlindWrites, Conflicts, KeyPrefix};
-use crate::runtime::auth::BearerToken;
-use crate::runtime::settings::parse_duration;
-use crate::store::Compression;
+use crate::process::consistency::consistency_parser;
+use crate::process::password::read_password;
+use crate::process::table::columns;
+use crate::remote::admin::AdminArgs;
+use crate::remote::login::Secret;
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
+use dunlin_api::{Consistency, Grant, NewToken, TokenRequest, UserRequest};
+use dunlin_client::{Method, escaped};
+use dunlin_core::store::Compression;
+use dunlin_host::settings::parse_duration;
+use dunlin_model::policy::{BlindWrites, Conflicts, KeyPrefix};
+use dunlin_runtime::auth::BearerToken;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 

@@ -1,21 +1,21 @@
 //! `dunlin bench`: command-line options and output of the benchmark.
 
 use super::dev::{DEFAULT_STRONG_PREFIX, LocalCluster};
-use crate::bench::report::{Report, compare, html};
-use crate::bench::workload::keys::Distribution;
-use crate::bench::workload::operation::{Mix, Operation};
-use crate::bench::workload::value::Sizes;
-use crate::bench::workload::{
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::exit::usage;
+use crate::process::shutdown::Signals;
+use crate::process::stdout::print;
+use crate::remote::login::LoginArgs;
+use anyhow::{Result, anyhow};
+use dunlin_bench::report::{Report, compare, html};
+use dunlin_bench::workload::keys::Distribution;
+use dunlin_bench::workload::operation::{Mix, Operation};
+use dunlin_bench::workload::value::Sizes;
+use dunlin_bench::workload::{
     Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, TransactionShape, Workload,
 };
-use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::usage;
-use crate::cli::process::shutdown::Signals;
-use crate::cli::process::stdout::print;
-use crate::cli::remote::login::LoginArgs;
-use crate::runtime::process::open_files::OpenFiles;
-use crate::runtime::settings::parse_duration;
-use anyhow::{Result, anyhow};
+use dunlin_host::process::open_files::OpenFiles;
+use dunlin_host::settings::parse_duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -165,7 +165,7 @@ impl Bench {
 
     async fn measure_at(&self, urls: &[String], plan: &Plan) -> Result<Report> {
         let client = self.login.client(urls)?;
-        let report = crate::bench::measure(plan, urls, &self.peer, client.security(), redacted(std::env::args())).await;
+        let report = dunlin_bench::measure(plan, urls, &self.peer, client.security(), redacted(std::env::args())).await;
         Ok(report?)
     }
 

@@ -4,18 +4,18 @@ use super::cluster::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE, KEY_FILE, LAYOUT_FILE,
     NODE_FILE, member_id, replace_file,
 };
-use crate::api::LayoutReport;
-use crate::base::{ClusterId, NodeId};
-use crate::cli::process::exit::usage;
-use crate::cli::process::stdout::OutputFormat;
-use crate::cli::remote::admin::AdminArgs;
-use crate::cli::remote::login::LoginArgs;
-use crate::client::Method;
-use crate::ring::Layout;
-use crate::runtime::settings::{NAME_RULE, is_name};
-use crate::runtime::tls::certificates::{Authority, IssuedCertificate};
+use crate::process::exit::usage;
+use crate::process::stdout::OutputFormat;
+use crate::remote::admin::AdminArgs;
+use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
 use clap::Subcommand;
+use dunlin_api::LayoutReport;
+use dunlin_client::Method;
+use dunlin_host::settings::{NAME_RULE, is_name};
+use dunlin_host::tls::certificates::{Authority, IssuedCertificate};
+use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::ring::Layout;
 use serde_json::{Value, json};
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;

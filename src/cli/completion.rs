@@ -1,7 +1,7 @@
 //! `dunlin completion`: generates shell completion scripts.
 
 use super::CommandLine;
-use crate::cli::process::stdout;
+use crate::process::stdout;
 use anyhow::Result;
 use clap::CommandFactory;
 use clap_complete::{Shell, generate};

@@ -24,8 +24,8 @@ pub use cluster::ShardingFile;
 pub use data::kv;
 pub use remote::login;
 
-use crate::runtime::process::wall_clock::{WallClock, system_wall_clock};
 use clap::{Parser, Subcommand};
+use dunlin_host::process::wall_clock::{WallClock, system_wall_clock};
 use process::exit::ExitStatus;
 use std::ffi::OsString;
 use std::io::Write;

@@ -3,10 +3,10 @@
 use super::process::block_on::{block_on, cannot_start};
 use super::process::shutdown::Signals;
 use super::strong::ConnectionArgs;
-use crate::client::{RequestError, Watch, WatchEvent, WatchOptions};
 use anyhow::{Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dunlin_client::{RequestError, Watch, WatchEvent, WatchOptions};
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};

@@ -4,8 +4,8 @@ use super::connection::{Client, ClientError};
 use super::placement::Placement;
 use super::request::Request;
 use super::security::Security;
-use crate::api::{ClusterStatus, MemberState, MemberStatus};
-use crate::base::NodeId;
+use dunlin_api::{ClusterStatus, MemberState, MemberStatus};
+use dunlin_model::base::NodeId;
 use futures_util::future::join_all;
 use rand::seq::SliceRandom;
 use std::sync::Arc;
@@ -180,7 +180,7 @@ fn others(members: Vec<MemberStatus>, nodes: &[Node], seeds: &[String], security
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{MemberAddresses, NodeStatus};
+    use dunlin_api::{MemberAddresses, NodeStatus};
     use serde_json::{Value, json};
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;

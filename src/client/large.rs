@@ -5,10 +5,10 @@ use super::connection::ResponseBody;
 use super::request::{Request, Response, escaped};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
-use crate::api::{UploadBegun, UploadInfo, UploadRequest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dunlin_api::{UploadBegun, UploadInfo, UploadRequest};
 use hyper::header::{IF_RANGE, RANGE};
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -38,8 +38,8 @@ pub struct UploadOptions {
 /// fail over to other nodes. The cluster discards an upload that has been idle for 24 hours.
 ///
 /// ```no_run
-/// # async fn example(cluster: dunlin::client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
-/// use dunlin::client::{Download, Request, Upload, UploadOptions};
+/// # async fn example(cluster: crate::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+/// use crate::{Download, Request, Upload, UploadOptions};
 ///
 /// let upload = Upload::begin(&cluster, b"film", &UploadOptions::default()).await?;
 /// upload.put_part(1, "first half, ").await?;

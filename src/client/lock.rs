@@ -4,7 +4,7 @@ use super::cluster::{Cluster, RetryPolicy};
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
-use crate::api::header;
+use dunlin_api::header;
 use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
 use std::time::Duration;

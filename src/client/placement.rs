@@ -2,9 +2,9 @@
 
 use super::connection::{Client, FetchError};
 use super::request::InvalidResponse;
-use crate::api::Ring;
-use crate::base::Key;
-use crate::ring::Partitioning;
+use dunlin_api::Ring;
+use dunlin_model::base::Key;
+use dunlin_model::ring::Partitioning;
 use smallvec::SmallVec;
 
 /// A snapshot of the ring that maps each key to node indexes of a [`Client`].

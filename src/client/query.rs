@@ -2,11 +2,11 @@
 
 use super::request::{InvalidResponse, Request, Response};
 use super::request_error::RequestError;
-use crate::api::{self, Item, Page, QueryCondition};
-use crate::filter::{OperandError, Operator, Pointer, PointerError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dunlin_api::{self as api, Item, Page, QueryCondition};
+use dunlin_model::filter::{OperandError, Operator, Pointer, PointerError};
 use hyper::Method;
 use serde_json::Value;
 use std::str::FromStr;
@@ -31,8 +31,8 @@ const SYMBOLS: [(&str, Operator); 10] = [
 /// Selects keys by their values. Without a value or a condition, it selects all keys in its range.
 ///
 /// ```no_run
-/// # async fn example(cluster: dunlin::client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
-/// use dunlin::client::{Condition, Operator, Query};
+/// # async fn example(cluster: crate::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+/// use crate::{Condition, Operator, Query};
 ///
 /// let query = Query::default()
 ///     .prefix(b"user/")

@@ -1,8 +1,8 @@
 //! The parsed result of reading a key.
 
 use super::request::{InvalidResponse, Response};
-use crate::api::{Siblings, header};
 use bytes::Bytes;
+use dunlin_api::{Siblings, header};
 use hyper::StatusCode;
 use hyper::header::CONTENT_TYPE;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Request and response types.
 
-use crate::api::{ProblemDetails, header};
 use bytes::Bytes;
+use dunlin_api::{ProblemDetails, header};
 use hyper::header::{AsHeaderName, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
@@ -103,7 +103,7 @@ impl Request {
         self
     }
 
-    /// Sets the body to the JSON form of a type from [`crate::api`].
+    /// Sets the body to the JSON form of a type from [`dunlin_api`].
     ///
     /// # Panics
     ///
@@ -164,7 +164,7 @@ impl Response {
         serde_json::from_slice(&self.body).ok()
     }
 
-    /// Parses the body as a type from [`crate::api`].
+    /// Parses the body as a type from [`dunlin_api`].
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, InvalidResponse> {
         Ok(serde_json::from_slice(&self.body)?)
     }

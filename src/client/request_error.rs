@@ -1,7 +1,7 @@
 //! Errors returned by [`Cluster`](super::Cluster) once it has stopped retrying.
 
 use super::request::{InvalidResponse, Response};
-use crate::api::ProblemDetails;
+use dunlin_api::ProblemDetails;
 use hyper::StatusCode;
 
 /// A failed request, classified by whether a write may have been applied and whether a retry can help.

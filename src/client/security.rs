@@ -88,7 +88,7 @@ impl Security {
     }
 
     /// Builds a connector that supports both `http` and `https` URLs.
-    pub(crate) fn connector(&self, urls: &[String]) -> Result<HttpsConnector<HttpConnector>, ClientError> {
+    pub fn connector(&self, urls: &[String]) -> Result<HttpsConnector<HttpConnector>, ClientError> {
         let mut plain = HttpConnector::new();
         plain.set_nodelay(true);
         plain.set_connect_timeout(Some(CONNECT_TIMEOUT));

@@ -6,10 +6,10 @@ use super::read_result::ReadResult;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
 use super::retry::InDoubt;
-use crate::api::{BeginRequest, Begun, Depth, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dunlin_api::{BeginRequest, Begun, Depth, header};
 use hyper::{Method, StatusCode};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -36,8 +36,8 @@ pub struct TransactionOptions {
 /// An open transaction. If it is dropped without [`commit`](Self::commit) or [`abort`](Self::abort), it expires.
 ///
 /// ```no_run
-/// # async fn example(cluster: dunlin::client::Cluster) -> Result<(), dunlin::client::RequestError> {
-/// use dunlin::client::{Transaction, TransactionOptions};
+/// # async fn example(cluster: crate::Cluster) -> Result<(), crate::RequestError> {
+/// use crate::{Transaction, TransactionOptions};
 ///
 /// // Moves a value to another key. After a conflict, the closure runs again.
 /// Transaction::run(&cluster, &TransactionOptions::default(), async |transaction| {

@@ -4,8 +4,8 @@ use super::cluster::Cluster;
 use super::connection::{ClientError, MAX_RESPONSE_BYTES, ResponseBody};
 use super::request::Request;
 use super::request_error::{Problem, RequestError};
-use crate::api::{DeletedKey, Item, bytes_of};
 use bytes::{Bytes, BytesMut};
+use dunlin_api::{DeletedKey, Item, bytes_of};
 use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
 use std::time::Duration;
@@ -57,8 +57,8 @@ pub enum WatchEvent {
 /// events may repeat.
 ///
 /// ```no_run
-/// # async fn example(cluster: dunlin::client::Cluster) -> Result<(), dunlin::client::RequestError> {
-/// use dunlin::client::{Watch, WatchEvent, WatchOptions};
+/// # async fn example(cluster: crate::Cluster) -> Result<(), crate::RequestError> {
+/// use crate::{Watch, WatchEvent, WatchOptions};
 ///
 /// let options = WatchOptions { values: true, initial: true, after: None };
 /// let mut watch = Watch::start(&cluster, b"config/", options).await?;

@@ -3,8 +3,8 @@
 use super::peer::Peer;
 use super::protocol::path::percent_decoded;
 use super::protocol::response::Response;
-use crate::runtime::auth::{BearerToken, Caller};
-use crate::runtime::settings::Durability;
+use dunlin_host::settings::Durability;
+use dunlin_runtime::auth::{BearerToken, Caller};
 use hyper::{Method, StatusCode};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -33,7 +33,7 @@ pub(super) struct AuditLog {
 pub(super) struct Change(Value);
 
 /// Attaches a description of the change for the audit log. `change` must not contain secrets.
-pub(super) fn with_change(mut response: Response, change: Value) -> Response {
+pub fn with_change(mut response: Response, change: Value) -> Response {
     response.extensions_mut().insert(Change(change));
     response
 }

@@ -15,18 +15,15 @@
 //!
 //! Status codes are exact about writes: 503 means that nothing was written, and 504 means that the outcome is unknown.
 
-mod admin;
-mod audit;
+pub mod audit;
 mod compat;
 mod connections;
-mod console;
-mod docs;
 mod kv;
 mod limits;
 mod middleware;
 mod peer;
-mod protocol;
-mod routing;
+pub mod protocol;
+pub mod routing;
 mod server;
 mod state;
 mod streaming;
@@ -39,9 +36,6 @@ pub use limits::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
 #[cfg(feature = "otlp")]
 pub use middleware::traces::Traces;
 pub use protocol::body_budget::BodyBudget;
-pub use server::{
-    AssignedConnection, MAX_ASSIGNED_CONNECTIONS, listen, permissions, serve, serve_assigned, serve_shared,
-    serve_stream,
-};
+pub use server::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, routes, serve, serve_assigned, serve_stream};
 pub use state::HttpState;
 pub use tls::{HttpTls, HttpTlsFiles};

@@ -1,7 +1,7 @@
 //! Limits on the resources that clients can use.
 
-use crate::base::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_INLINE_VALUE_BYTES};
-use crate::runtime::settings::{Limits, Size};
+use dunlin_host::settings::{Limits, Size};
+use dunlin_model::base::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_INLINE_VALUE_BYTES};
 use std::time::Duration;
 
 /// Maximum number of header fields in a request.

@@ -7,16 +7,14 @@ use super::protocol::body::{self, BodyLimits, Received};
 use super::protocol::body_budget::BodyBudget;
 use super::protocol::problem::Problem;
 use super::tls::HttpTls;
-use crate::runtime::cluster::layout_service::LayoutService;
-use crate::runtime::cluster::reports::ReportExchange;
-use crate::runtime::join::JoinServer;
-use crate::runtime::large::LargeValues;
-use crate::runtime::service::{AccessAdmin, KeyValueService};
-use crate::runtime::settings::{Durability, HostPattern};
-use crate::runtime::strong::StrongAdmin;
-use crate::runtime::watch::NodeIo;
+use dunlin_api::Code;
+use dunlin_host::settings::{Durability, HostPattern};
+use dunlin_runtime::large::LargeValues;
+use dunlin_runtime::service::KeyValueService;
+use dunlin_runtime::watch::NodeIo;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
+use hyper::http::Extensions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, Semaphore};
@@ -34,16 +32,8 @@ pub struct HttpState {
     pub limits: HttpLimits,
     /// Bounds the memory for request bodies.
     pub bodies: BodyBudget,
-    /// Serves `/admin/layout`. Without it, those endpoints respond with 503.
-    pub layouts: Option<LayoutService>,
-    /// Creates strong namespaces and forces recoveries. Without it, those requests get a 503.
-    pub strong: Option<StrongAdmin>,
-    /// Changes users, tokens and namespaces. Without it, those requests get a 503.
-    pub access: Option<AccessAdmin>,
-    /// Creates join tickets, if this node has the CA key.
-    pub(crate) issuer: Option<Arc<JoinServer>>,
-    /// Serves `/cluster/nodes`. Without it, that endpoint responds with 503.
-    pub(crate) reports: Option<Arc<ReportExchange>>,
+    /// The services of the routes that other crates define, each in an `Arc`. See [`HttpState::admin_service`].
+    pub admin_services: Extensions,
     /// The server certificate, or `None` for plain HTTP.
     pub tls: Option<Arc<HttpTls>>,
     /// The host names that are accepted without credentials, besides IP addresses and the names in the certificate.
@@ -70,11 +60,7 @@ impl HttpState {
             service,
             limits,
             bodies: BodyBudget::new(body_bytes),
-            layouts: None,
-            strong: None,
-            access: None,
-            issuer: None,
-            reports: None,
+            admin_services: Extensions::new(),
             tls: None,
             batch_values: Semaphore::new(limits.max_buffered_response_bytes.min(Semaphore::MAX_PERMITS)),
             audit: AuditLog::default(),
@@ -83,8 +69,14 @@ impl HttpState {
         }
     }
 
+    /// Returns the service of type `T`. Fails with 503 if it is not in `admin_services`.
+    pub fn admin_service<T: Send + Sync + 'static>(&self) -> Result<&T, Problem> {
+        let service = self.admin_services.get::<Arc<T>>().map(Arc::as_ref);
+        service.ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+    }
+
     /// Keeps keys out of the audit log if `durability` keeps them off the disk.
-    pub(crate) fn set_durability(&mut self, durability: Durability) {
+    pub fn set_durability(&mut self, durability: Durability) {
         self.audit = AuditLog::new(durability);
     }
 
@@ -106,7 +98,8 @@ impl HttpState {
         }
     }
 
-    pub(super) fn is_draining(&self) -> bool {
+    /// Returns whether a graceful shutdown has started.
+    pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
     }
 

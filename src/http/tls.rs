@@ -1,10 +1,10 @@
 //! HTTPS: the server certificate, optional client certificates, and reloading without a restart.
 
-use crate::runtime::process::aligned_timer::next_tick;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{HostPattern, Tls};
-use crate::runtime::tls::certificates::{CertificateError, expires_at, provider};
 use arc_swap::ArcSwap;
+use dunlin_host::process::aligned_timer::next_tick;
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::{HostPattern, Tls};
+use dunlin_host::tls::certificates::{CertificateError, expires_at, provider};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -51,7 +51,7 @@ struct Contents {
 
 impl HttpTls {
     /// Loads the files named in the `[tls]` settings. Returns `None` if HTTPS is not configured.
-    pub(crate) fn from_settings(tls: &Tls) -> Result<Option<Arc<HttpTls>>, ServeError> {
+    pub fn from_settings(tls: &Tls) -> Result<Option<Arc<HttpTls>>, ServeError> {
         let Some((certificate, key)) = tls.http_certificate.clone().zip(tls.http_key.clone()) else { return Ok(None) };
         let loaded = HttpTls::load(HttpTlsFiles { certificate, key, client_ca: tls.http_client_ca.clone() });
         Ok(Some(Arc::new(loaded.map_err(|error| ServeError::Refused(format!("tls.http_certificate: {error}")))?)))
@@ -76,7 +76,7 @@ impl HttpTls {
     }
 
     /// Returns the earliest expiry time in the certificate chain, as Unix time in seconds.
-    pub(super) fn expires_at(&self) -> i64 {
+    pub fn expires_at(&self) -> i64 {
         self.expires_at.load(Ordering::Relaxed)
     }
 

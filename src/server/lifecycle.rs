@@ -1,43 +1,46 @@
 //! Starts all components of a node, runs them, and shuts them down in order.
 
-use super::auth::{ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token};
-use super::cluster::clock::ClusterClock;
-use super::cluster::control_handle::control_channel;
-use super::cluster::layout_service::LayoutService;
-use super::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
-use super::data_dir::identity::NodeIdentity;
-use super::data_dir::runs::start_run;
-use super::http::{self, HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use super::join::JoinServer;
-use super::maintenance::unknown_files;
-use super::memory::fit_settings;
-use super::process::SHUTDOWN_TIMEOUT;
-pub use super::process::error::ServeError;
-use super::process::open_files::OpenFiles;
-use super::process::wall_clock::WallClock;
-use super::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenSecrets};
-use super::settings::Settings;
-use super::shard::builder::{DriverParts, Drivers};
-use super::shard::driver::DriverExit;
-use super::shard::threads::{ShardThreads, ShardWork, Started};
-use super::storage::backend::{open_disk, open_store};
 use super::strong::StrongAdmin;
-use super::telemetry::metrics::Metrics;
-use super::tls::certificates::{Authority, TlsFiles};
-use super::tls::watcher::CertificateWatcher;
-use super::transport::detector::DetectorCertificates;
-use super::transport::limits::max_frame_bytes;
-use super::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
-use crate::api::{Grant, Role, TokenRequest};
-use crate::base::limits::MAX_INLINE_VALUE_BYTES;
-use crate::base::{ClusterId, NodeId};
-use crate::causal::{Actor, TokenSecret};
-use crate::control::{LayoutReplicator, LayoutTimings, View};
-use crate::membership::Identity;
-use crate::node::Sharding;
-use crate::policy::KeyPrefix;
+use crate::layouts::service::LayoutService;
+use crate::routes::api;
+use crate::shard_threads::{ShardThreads, ShardWork, Started};
+use dunlin_api::{Grant, Role, TokenRequest};
+use dunlin_core::control::{LayoutReplicator, LayoutTimings, View};
+use dunlin_core::membership::Identity;
+use dunlin_core::node::Sharding;
+use dunlin_host::data_dir::identity::NodeIdentity;
+use dunlin_host::data_dir::runs::start_run;
+use dunlin_host::process::SHUTDOWN_TIMEOUT;
+use dunlin_host::process::error::ServeError;
+use dunlin_host::process::open_files::OpenFiles;
+use dunlin_host::process::wall_clock::WallClock;
+use dunlin_host::settings::Settings;
+use dunlin_host::tls::certificates::{Authority, TlsFiles};
+use dunlin_host::tls::watcher::CertificateWatcher;
+use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
+use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::causal::{Actor, TokenSecret};
+use dunlin_model::policy::KeyPrefix;
+use dunlin_runtime::auth::{
+    ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token,
+};
+use dunlin_runtime::cluster::clock::ClusterClock;
+use dunlin_runtime::cluster::control_handle::control_channel;
+use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use dunlin_runtime::maintenance::unknown_files;
+use dunlin_runtime::memory::fit_settings;
+use dunlin_runtime::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenSecrets};
+use dunlin_runtime::shard::builder::{DriverParts, Drivers};
+use dunlin_runtime::shard::driver::DriverExit;
+use dunlin_runtime::storage::backend::{open_disk, open_store};
+use dunlin_runtime::telemetry::metrics::Metrics;
+use dunlin_runtime::transport::detector::DetectorCertificates;
+use dunlin_runtime::transport::limits::max_frame_bytes;
+use dunlin_runtime::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -58,10 +61,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let disk = open_disk(&settings)?;
     unknown_files::report(&disk);
     let (authenticator, admin) = create_authenticator(&settings, &identity);
-    let compression = NamespaceCompression {
-        authenticator: Arc::clone(&authenticator),
-        settings: settings.storage.compression.clone(),
-    };
+    let compression = namespace_compression(&settings, &authenticator);
     let store = open_store(&settings, Arc::clone(&disk), Arc::new(compression), &identity)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards.per_node(1));
     let (transport, received) = bind_transport(&settings, &identity, &tls, boot_id, sharding)?;
@@ -113,12 +113,19 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let mut state = http_state(&settings, clock.clone(), drivers.core.clone(), metrics, Arc::clone(&authenticator))?;
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
     secure_remote_access(&settings, &identity, &authenticator, &access, &clock).await?;
-    (state.access, state.issuer) = (Some(access), issuer);
-    state.strong = Some(StrongAdmin::new(control.clone(), cluster.clone(), &settings));
-    state.layouts = Some(LayoutService::new(control, cluster, drivers.status.clone(), &settings));
-    (state.tls, state.reports) = (http_tls, Some(Arc::clone(&drivers.reports)));
+    state.tls = http_tls;
+    let services = &mut state.admin_services;
+    services.insert(Arc::new(access));
+    services.insert(Arc::new(StrongAdmin::new(control.clone(), cluster.clone(), &settings)));
+    services.insert(Arc::new(LayoutService::new(control, cluster, drivers.status.clone(), &settings)));
+    services.insert(Arc::clone(&drivers.reports));
+    issuer.map(|issuer| services.insert(issuer));
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, drivers, http, Arc::new(state), lifecycle, thread).await
+}
+
+fn namespace_compression(settings: &Settings, authenticator: &Arc<Authenticator>) -> NamespaceCompression {
+    NamespaceCompression { authenticator: Arc::clone(authenticator), settings: settings.storage.compression.clone() }
 }
 
 fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
@@ -140,7 +147,7 @@ async fn serve_unless_refused(
     let stop = async {
         tokio::select! {
             () = shutdown => {}
-            Some(error) = async { Some(state.strong.as_ref()?.apply_setting(&state.service).await) } => refusal = Some(error),
+            Some(error) = async { Some(state.admin_service::<StrongAdmin>().ok()?.apply_setting(&state.service).await) } => refusal = Some(error),
         }
     };
     serve_until(stop, drivers, http, Arc::clone(&state), lifecycle, control).await?;
@@ -221,15 +228,21 @@ async fn serve_until(
     let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
     let mut stop = Some(stop);
     let mut served = tokio::spawn(async move {
-        http::serve_shared(http, state, senders, async move {
-            // Dropping the sender is the stop signal.
-            let _ = stopping.await;
-        })
+        dunlin_http::serve(
+            http,
+            api(),
+            state,
+            senders,
+            Box::pin(async move {
+                // Dropping the sender is the stop signal.
+                let _ = stopping.await;
+            }),
+        )
         .await;
         drop(serving);
     });
     let (leaving, peers) = (lifecycle.clone(), Arc::clone(&transport));
-    let mut driven = Box::pin(first.run(async move {
+    let mut driven = first.run(Box::pin(async move {
         let threads = threads.served().await;
         leaving.send_replace(Lifecycle::Leaving);
         tokio::time::sleep(LEAVE_GRACE).await;
@@ -434,7 +447,8 @@ fn token_secret(path: &std::path::Path) -> Result<TokenSecret, ServeError> {
 
 /// Binds the HTTP listener and returns it with its actual address.
 fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), ServeError> {
-    let listener = http::listen(address).map_err(|error| ServeError::cannot_listen("http_address", address, &error))?;
+    let listener = dunlin_host::process::listener::listen(address)
+        .map_err(|error| ServeError::cannot_listen("http_address", address, &error))?;
     let bound = listener.local_addr().map_err(|error| ServeError::Failed(error.to_string()))?;
     Ok((listener, bound))
 }

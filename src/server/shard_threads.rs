@@ -3,10 +3,12 @@
 //! Each thread has its own async runtime with a driver and a share of the client connections. These drivers exit before
 //! the first shard's driver, which closes the log after their last appends.
 
-use super::driver::{DriverExit, ShardDriver};
-use crate::runtime::http::{self, AssignedConnection, HttpState};
-use crate::runtime::process::SHUTDOWN_TIMEOUT;
-use crate::runtime::process::error::ServeError;
+use crate::routes::api;
+use dunlin_host::process::SHUTDOWN_TIMEOUT;
+use dunlin_host::process::error::ServeError;
+use dunlin_http::{AssignedConnection, HttpState};
+use dunlin_runtime::executor::block_on;
+use dunlin_runtime::shard::driver::{DriverExit, ShardDriver};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -83,15 +85,10 @@ impl ShardThreads {
 
 /// The runtime is created on its own thread, because dropping it inside another runtime would panic.
 fn run(driver: ShardDriver, connections: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>, signals: Signals) {
-    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => {
-            runtime.block_on(serve(driver, connections, state, signals));
-            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-        }
-        Err(error) => {
-            // Only the first failure is reported.
-            let _ = signals.failed.try_send(DriverExit::Failed(cannot_start(&error)));
-        }
+    let failed = signals.failed.clone();
+    if let Err(error) = block_on(serve(driver, connections, state, signals)) {
+        // Only the first failure is reported.
+        let _ = failed.try_send(DriverExit::Failed(cannot_start(&error)));
     }
 }
 
@@ -107,13 +104,13 @@ async fn serve(
 ) {
     let Signals { mut stop, running, serving, failed } = signals;
     let mut served = tokio::spawn(async move {
-        http::serve_assigned(connections, state).await;
+        dunlin_http::serve_assigned(connections, api(), state).await;
         drop(serving);
     });
-    let ended = driver.run(async move {
+    let ended = driver.run(Box::pin(async move {
         // Also stop if the main thread has dropped the sender.
         let _ = stop.wait_for(|stop| *stop).await;
-    });
+    }));
     match ended.await {
         DriverExit::Clean => {}
         // Only the first failure is reported.

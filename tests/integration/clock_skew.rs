@@ -2,9 +2,9 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{dunlin, wait_for};
-use dunlin::base::WallTime;
-use dunlin::client::{Method, Request};
-use dunlin::runtime::process::wall_clock::system_wall_clock;
+use dunlin_client::{Method, Request};
+use dunlin_host::process::wall_clock::system_wall_clock;
+use dunlin_model::base::WallTime;
 use std::ffi::OsString;
 use std::process::Command;
 
@@ -48,7 +48,7 @@ fn assert_reported(node: &Node, skew_ms: i64) {
 fn skewed_node_uses_the_cluster_time_and_is_reported() {
     if let Some(config) = std::env::var_os(CONFIG_VARIABLE) {
         let words = ["dunlin", "serve", "--node-http-address", "127.0.0.1:0", "--config"].map(OsString::from);
-        dunlin::cli::run(words.into_iter().chain([config]), skewed_clock);
+        dunlin_cli::run(words.into_iter().chain([config]), skewed_clock);
         return;
     }
     let cluster = Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())));

@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{BlockingClient, wait_for};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Tests of settings, the files generated from them, and `dunlin cluster init`.
 
-use dunlin::ring::Layout;
-use dunlin::runtime::settings::{SETTING_SPECS, Settings, Sources, example_file, reference_page};
+use dunlin_host::settings::{SETTING_SPECS, Settings, Sources, example_file, reference_page};
+use dunlin_model::ring::Layout;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -122,7 +122,7 @@ fn flags_and_variables_parse_lists_numbers_and_booleans() {
 
 #[test]
 fn compression_is_one_name_or_a_table_by_prefix() {
-    use dunlin::store::{Compression, CompressionRules};
+    use dunlin_core::store::{Compression, CompressionRules};
     let set = |text: &str| load(text, &[], &[]).unwrap().storage.compression;
     let for_all = |compression| CompressionRules::new([(b"".to_vec(), compression)]);
     assert_eq!(set(""), for_all(Compression::None));

@@ -1,12 +1,12 @@
 //! Checks that the documentation and deployment files name only metrics and settings that exist.
 
-use dunlin::api::{ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, TransferStatus};
-use dunlin::base::NodeId;
-use dunlin::node::NodeEvent;
-use dunlin::replication::{Failure, Outcome};
-use dunlin::runtime::settings::SETTING_SPECS;
-use dunlin::runtime::telemetry::metrics::Metrics;
-use dunlin::runtime::transport::TransportCounters;
+use dunlin_api::{ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, TransferStatus};
+use dunlin_core::node::NodeEvent;
+use dunlin_core::replication::{Failure, Outcome};
+use dunlin_host::settings::SETTING_SPECS;
+use dunlin_model::base::NodeId;
+use dunlin_runtime::telemetry::metrics::Metrics;
+use dunlin_runtime::transport::TransportCounters;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Integration tests of the `dunlin` crate. They form one binary, so they link once and run in parallel.
 
-#![cfg(feature = "runtime")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
 
 mod clock_skew;
@@ -17,6 +16,7 @@ mod large;
 mod memory;
 mod placement;
 mod procedures;
+mod settings;
 mod static_shards;
 mod strong;
 mod support;

@@ -3,8 +3,8 @@
 //! `DUNLIN_REGENERATE_GOLDEN=1` rewrites the golden file. A change in placement can lose data, so do that only while no
 //! cluster uses the old placement.
 
-use dunlin::base::{ClusterId, NodeId, Random};
-use dunlin::ring::{
+use dunlin_model::base::{ClusterId, NodeId, Random};
+use dunlin_model::ring::{
     Change, Departure, Layout, LayoutError, LayoutNode, MAX_FALLBACKS, PartitionId, Partitioning, StagedChanges, moves,
 };
 use proptest::prelude::*;

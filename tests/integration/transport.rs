@@ -2,13 +2,13 @@
 
 use crate::support::process::runtime;
 use bytes::Bytes;
-use dunlin::base::{ClusterId, HybridTime, Key, NodeId};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
-use dunlin::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};
-use dunlin::runtime::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
-use dunlin::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
-use dunlin::runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
-use dunlin::runtime::transport::{
+use dunlin_core::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};
+use dunlin_host::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
+use dunlin_model::base::{ClusterId, HybridTime, Key, NodeId};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
+use dunlin_runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
+use dunlin_runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
+use dunlin_runtime::transport::{
     Preamble, Received, StreamKind, Transport, TransportConfig, TransportCounters, TransportError,
 };
 use quinn::crypto::rustls::QuicClientConfig;
@@ -540,7 +540,7 @@ async fn detectors_exchange_maximum_size_datagrams_and_full_syncs() {
         within(a.recv()).await,
         Some(DetectorPacket::Datagram { sender: B, from: at_b.clone(), bytes: datagram })
     );
-    let whole = Bytes::from(vec![4; dunlin::membership::MAX_FULL_SYNC_BYTES]);
+    let whole = Bytes::from(vec![4; dunlin_core::membership::MAX_FULL_SYNC_BYTES]);
     a.send_full_sync(at_b, whole.clone());
     assert_eq!(within(b.recv()).await, Some(DetectorPacket::FullSync { sender: A, from: at_a, bytes: whole }));
 }

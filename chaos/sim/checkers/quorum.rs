@@ -41,8 +41,8 @@ pub fn check_durable(acks: usize, durable_on: usize) -> Option<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::causal::Filled;
     use dunlin_core::replication::ReadResult;
+    use dunlin_model::causal::Filled;
 
     #[test]
     fn acknowledgement_without_a_durable_record_is_reported() {

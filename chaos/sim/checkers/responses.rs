@@ -1,7 +1,7 @@
 //! Checks that a running node sends exactly one response to each request, within its timeout.
 
 use super::violation::{Property, Violation};
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::collections::BTreeMap;
 
 /// The requests that are waiting for a response.

@@ -5,7 +5,7 @@
 //! ("Testing for Linearizability", 2017). Every written value is unique.
 
 use super::violation::{Property, Violation};
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The search gives up after this many states, which is reported as a violation.

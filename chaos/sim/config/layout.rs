@@ -1,10 +1,10 @@
 //! Builds the layouts, views and identities of simulated nodes.
 
 use super::run_config::RunConfig;
-use dunlin_core::base::{ClusterId, NodeId, Random};
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use dunlin_core::membership::Identity;
-use dunlin_core::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
+use dunlin_model::base::{ClusterId, NodeId, Random};
+use dunlin_model::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! Restrictions that make the run of a seed smaller, for debugging and shrinking.
 
 use super::run_config::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
-use dunlin_core::base::Random;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
+use dunlin_model::base::Random;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! The configuration that a seed selects: a cluster, a workload, and a subset of faults with their rates.
 
 use crate::oracle::FRAME_BYTES;
-use dunlin_core::base::Random;
-use dunlin_core::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
+use dunlin_model::base::Random;
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,13 +2,13 @@
 
 use super::{JobRunner, JobSchedule};
 use crate::SimDisk;
-use dunlin_core::base::Key;
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
     AppendError, Body, Compaction, CompactionError, CompactionOptions, DiskError, OpenError, OpenOptions, Opened,
     PartitionTable, PreviousEntry, Progress, Record, RecordLocation, RecordOwner, RecordRef, Relocation, Sequence,
     open,
 };
+use dunlin_model::base::Key;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ impl StoreHarness {
                 let Ok(Record { body: Body::Object { key, object, .. }, .. }) = store.reader.read(location) else {
                     continue;
                 };
-                let entry_hash = dunlin_core::causal::entry_hash(&key, &object.versions);
+                let entry_hash = dunlin_model::causal::entry_hash(&key, &object.versions);
                 slots.insert((*id, key), PreviousEntry { location: Some(location), entry_hash });
             }
         }

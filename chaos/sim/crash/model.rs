@@ -1,13 +1,13 @@
 //! A reference model of the store built on plain maps, and builders for test records.
 
 use crate::SimDisk;
-use dunlin_core::base::{HybridTime, Key, NodeId};
-use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
     Body, CodecOptions, Encryption, HintBody, OpenOptions, Opened, PartitionTable, Record, RecordLocation, Recovered,
     RecoveredHint, ResidualContext, SecretKey, Sequence,
 };
+use dunlin_model::base::{HybridTime, Key, NodeId};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The actor of the standard workload.
@@ -268,7 +268,7 @@ impl Model {
                     continue;
                 };
                 let Body::Object { key, object, .. } = record.body else { panic!("the index points to {record:?}") };
-                hash ^= dunlin_core::causal::entry_hash(&key, &object.versions);
+                hash ^= dunlin_model::causal::entry_hash(&key, &object.versions);
                 assert_eq!(record.partition, *id);
                 let missing = object.residual.difference(&table.clock);
                 let residual = table.residuals.get(&key);

@@ -5,10 +5,10 @@ use super::model::{self, Model};
 use super::{CompactionStatus, JobRunner, JobSchedule, StoreHarness};
 use crate::SimDisk;
 use crate::disk::Operation;
-use dunlin_core::base::{NodeId, Random};
-use dunlin_core::causal::Dot;
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{AppendError, Body, CompactionError, Durability, OpenOptions, Record, Sequence};
+use dunlin_model::base::{NodeId, Random};
+use dunlin_model::causal::Dot;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

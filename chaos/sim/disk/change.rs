@@ -1,6 +1,6 @@
 //! Unsynced changes of the simulated disk, and the effect of a crash on them.
 
-use dunlin_core::base::Random;
+use dunlin_model::base::Random;
 use std::collections::BTreeMap;
 
 /// The unit of atomic writes in bytes. A crash keeps or loses each sector as a whole.

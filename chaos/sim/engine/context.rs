@@ -6,7 +6,7 @@ use super::queue::EventQueue;
 use super::trace::{Trace, TraceEntry, Verbosity};
 use crate::checkers::{Property, Violation};
 use crate::config::RunConfig;
-use dunlin_core::base::{Random, Time};
+use dunlin_model::base::{Random, Time};
 use std::time::Duration;
 
 /// A run with more trace entries than this is considered a livelock.

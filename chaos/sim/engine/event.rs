@@ -2,11 +2,11 @@
 
 use super::packet::Packet;
 use bytes::Bytes;
-use dunlin_core::causal::Actor;
 use dunlin_core::control::{ControlInput, LayoutState, RunHistory};
 use dunlin_core::node::{Input, StoreResponse};
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{KeyQuery, RecordLocation};
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 
 /// An entry of the event queue. Nodes and clients are identified by index.
 pub(crate) enum Event {

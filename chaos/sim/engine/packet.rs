@@ -21,7 +21,8 @@ impl Packet {
         if encoding == Encoding::Direct {
             return Ok(Packet::Direct(Rc::new(message)));
         }
-        let bytes = rmp_serde::to_vec(&message).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
         let packet = Packet::Encoded(bytes.into());
         match packet.unpack()? {
             back if back == message => Ok(packet),
@@ -42,7 +43,7 @@ impl Packet {
         match self {
             Packet::Direct(message) => Ok(Message::clone(message)),
             Packet::Encoded(bytes) => {
-                rmp_serde::from_slice(bytes).map_err(|error| format!("cannot decode a message: {error}"))
+                Message::decode(bytes).map_err(|error| format!("cannot decode a message: {error}"))
             }
         }
     }

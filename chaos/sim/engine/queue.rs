@@ -1,7 +1,7 @@
 //! The event queue and the virtual clock.
 
 use super::event::Event;
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::collections::BTreeMap;
 
 /// Pending events, ordered by time. Events with the same time run in the order in which they were scheduled.

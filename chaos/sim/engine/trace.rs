@@ -1,6 +1,6 @@
 //! The trace of a run: a hash of all events, and the most recent events for failure reports.
 
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::collections::VecDeque;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

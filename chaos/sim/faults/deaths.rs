@@ -5,9 +5,9 @@ use crate::engine::{Event, Phase, Stream};
 use crate::machine::Arming;
 use crate::node::{Death, Nodes, SimNode};
 use crate::world::World;
-use dunlin_core::base::NodeId;
 use dunlin_core::control::{LiveLayouts, MAX_LIVE_LAYOUTS, StoreCheck};
-use dunlin_core::ring::{Layout, LayoutNode};
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::{Layout, LayoutNode};
 use std::time::Duration;
 
 /// Share of the layout changes that are preceded by a permanent failure.

@@ -5,7 +5,7 @@ use crate::engine::{Context, Event, Stream};
 use crate::machine::Arming;
 use crate::node::SimNode;
 use crate::world::World;
-use dunlin_core::base::Random;
+use dunlin_model::base::Random;
 use std::time::Duration;
 
 /// The maximum number of disks lost in one run. Each loss takes time to repair.

@@ -5,7 +5,7 @@ use crate::config::{RunConfig, replica_groups};
 use crate::engine::{Event, Phase, Stream};
 use crate::world::World;
 use dunlin_core::control::{ControlInput, TransferMode};
-use dunlin_core::ring::Layout;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
 

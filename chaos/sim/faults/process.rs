@@ -2,7 +2,7 @@
 
 use crate::engine::Event;
 use crate::world::World;
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::time::Duration;
 
 /// Share of the crashes that hit all nodes at once.

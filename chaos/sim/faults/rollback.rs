@@ -7,8 +7,8 @@ use crate::config::Detection;
 use crate::engine::Event;
 use crate::machine::Arming;
 use crate::world::World;
-use dunlin_core::base::Random;
 use dunlin_core::replication::Run;
+use dunlin_model::base::Random;
 
 /// Share of the faults that are preceded by a snapshot.
 const SNAPSHOTS: f64 = 0.2;

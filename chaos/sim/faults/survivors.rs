@@ -4,8 +4,8 @@ use crate::config::Survivors;
 use crate::engine::{Context, Event, Stream};
 use crate::node::Death;
 use crate::world::World;
-use dunlin_core::base::{NodeId, Random};
-use dunlin_core::ring::Layout;
+use dunlin_model::base::{NodeId, Random};
+use dunlin_model::ring::Layout;
 use std::collections::BTreeSet;
 
 /// Chooses the nodes that take part in the liveness phase.

@@ -8,17 +8,17 @@ use super::traits::{
 };
 use crate::checkers::ReplicaState;
 use crate::disk::SimDisk;
-use dunlin_core::base::limits::MAX_EPOCH;
-use dunlin_core::base::{Key, NodeId, Now, Random, Time};
-use dunlin_core::causal::{Actor, DotSet, Outline};
-use dunlin_core::filter::{IndexDefinition, Pointer};
 use dunlin_core::node::{DiskSpace, Effect, Input, Node, NodeOptions};
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
     AppendError, CodecOptions, Compression, Disk, Encryption, FileName, InitialState, InspectDepth, KeyFinder, KeyPage,
     KeyQuery, Linked, Log, OpenOptions, OpenOutcome, Reader, Record, RecordLocation, RotationReason, Search, SecretKey,
     Sequence, back_up, inspect, open,
 };
+use dunlin_model::base::limits::MAX_EPOCH;
+use dunlin_model::base::{Key, NodeId, Now, Random, Time};
+use dunlin_model::causal::{Actor, DotSet, Outline};
+use dunlin_model::filter::{IndexDefinition, Pointer};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -147,7 +147,7 @@ impl DunlinMachine {
                 EmptyDisk::Bootstrapping => InitialState::Bootstrapping,
             },
             codec: CodecOptions {
-                compression: if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }.into(),
+                compression: Arc::new(if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }),
                 encryption: self.encryption(boot),
             },
         }

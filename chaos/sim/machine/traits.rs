@@ -4,12 +4,12 @@
 //! correct store and against stores with known bugs.
 
 use crate::checkers::ReplicaState;
-use dunlin_core::base::{Key, NodeId, Now, Random, Time};
-use dunlin_core::causal::{Actor, DotSet, Outline};
 use dunlin_core::control::View;
 use dunlin_core::node::{DiskSpace, Effect, Input, NodeConfig};
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
+use dunlin_model::base::{Key, NodeId, Now, Random, Time};
+use dunlin_model::causal::{Actor, DotSet, Outline};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

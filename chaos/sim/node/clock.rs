@@ -1,6 +1,6 @@
 //! The monotonic clock and the wall clock of a simulated node.
 
-use dunlin_core::base::{Now, Time, WallTime};
+use dunlin_model::base::{Now, Time, WallTime};
 
 /// The wall-clock time at virtual time zero, in milliseconds since the Unix epoch (September 2026).
 const EPOCH_MS: i64 = 1_790_000_000_000;

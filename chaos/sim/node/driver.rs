@@ -2,10 +2,10 @@
 
 use super::log_queue::{FlushResult, LogQueue};
 use crate::machine::{JOB_COMMITTED, JOB_DONE, JobStep, Process};
-use dunlin_core::base::{NodeId, Now, Random, Time};
 use dunlin_core::control::{Control, ControlEffect, ControlInput};
 use dunlin_core::node::{DiskSpace, Effect, Input};
-use dunlin_core::ring::PartitionId;
+use dunlin_model::base::{NodeId, Now, Random, Time};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A running process with its log queue, timers and control plane. It is dropped when the process exits.

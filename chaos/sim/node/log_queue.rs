@@ -2,10 +2,10 @@
 
 use crate::engine::StoreResponses;
 use crate::machine::{AppendResult, Process, RotationResult};
-use dunlin_core::base::Random;
-use dunlin_core::causal::Actor;
 use dunlin_core::node::StoreResponse;
 use dunlin_core::store::{Body, Record};
+use dunlin_model::base::Random;
+use dunlin_model::causal::Actor;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Appends and actor rotations that have not reached the log, in the order in which the core requested them.

@@ -1,10 +1,10 @@
 //! The state that a node persists outside its store: layouts, policies, runs and the SWIM incarnation.
 
-use dunlin_core::base::WallTime;
 use dunlin_core::control::{DiskLoss, LayoutState, RunHistory};
-use dunlin_core::policy::{Policies, PolicyVersion};
 use dunlin_core::replication::Run;
-use dunlin_core::ring::Layout;
+use dunlin_model::base::WallTime;
+use dunlin_model::policy::{Policies, PolicyVersion};
+use dunlin_model::ring::Layout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The failure detector of runs that do not use the real one.
 
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::collections::BTreeMap;
 
 /// Reports the true state of each peer, except where a fault overrides it.

@@ -2,7 +2,7 @@
 
 use crate::engine::Context;
 use crate::machine::{Arming, DiskFaults, Machine};
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::time::Duration;
 
 /// A node's [`Machine`] and the simulator's record of the faults injected into it.

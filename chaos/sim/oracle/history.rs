@@ -3,7 +3,7 @@
 //! Each write records the explicit set of writes that its client had observed, and that it therefore supersedes.
 
 use super::write_set::{WriteId, WriteSet};
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::collections::BTreeMap;
 
 /// The effect of a write on its key.

@@ -7,9 +7,9 @@ use crate::config::{Encoding, RunConfig};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
 use crate::node::{Nodes, SimNode};
-use dunlin_core::base::{Key, Random};
-use dunlin_core::causal::{DotSet, Token, TokenSecret};
 use dunlin_core::control::{ActorGcMode, ControlInput};
+use dunlin_model::base::{Key, Random};
+use dunlin_model::causal::{DotSet, Token, TokenSecret};
 use std::time::Duration;
 
 /// A bootstrap, a node replacement or a round of actor GC must complete within this time.

@@ -7,7 +7,7 @@ use crate::checkers::{
 use crate::node::{Death, Nodes, SimNode};
 use crate::world::World;
 use dunlin_core::control::StoreCheck;
-use dunlin_core::ring::{Layout, PartitionId};
+use dunlin_model::ring::{Layout, PartitionId};
 
 /// Returns every reason why the cluster has not converged yet.
 pub(super) fn check(world: &mut World) -> Vec<Violation> {

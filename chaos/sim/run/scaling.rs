@@ -5,9 +5,9 @@ use crate::config::{Encoding, NetworkFaults, RunConfig};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
 use crate::oracle::{FRAME_BYTES, WriteKind};
-use dunlin_core::base::Random;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::replication::Options;
+use dunlin_model::base::Random;
 use std::fmt;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use crate::checkers::Property;
 use crate::config::{Part, Reduction, RunConfig};
 use crate::engine::Verbosity;
 use crate::machine::Build;
-use dunlin_core::base::Random;
+use dunlin_model::base::Random;
 
 /// The smallest failing run found so far.
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use crate::node::SimNode;
 use crate::watch::Watchers;
 use crate::workload::Clients;
 use crate::world::World;
-use dunlin_core::base::{Random, Time};
+use dunlin_model::base::{Random, Time};
 use std::time::Duration;
 
 /// The time that failure detectors get to find each other before clients start, like waiting for `/readyz`.

@@ -11,9 +11,9 @@ use crate::node::{Death, SimNode};
 use crate::oracle::{WriteId, WriteKind, write_of};
 use crate::run::{CHECK_INTERVAL, Report, STARTUP_TIME, Simulation};
 use crate::workload::{RESPONSE_MARGIN, Workload};
-use dunlin_core::base::{Key, NodeId, Random, Time};
 use dunlin_core::replication::{Command, Options, Outcome, Quorum, Sloppiness};
-use dunlin_core::ring::{Layout, LayoutNode};
+use dunlin_model::base::{Key, NodeId, Random, Time};
+use dunlin_model::ring::{Layout, LayoutNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Runs a few seeds with every test run. Use `chaos sim --seeds` to run more.
 
-use dunlin_core::base::Random;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
+use dunlin_model::base::Random;
 use dunlin_sim::{Counters, DunlinMachine, Fault, Report, RunConfig, Verbosity, missing_coverage, run};
 
 fn report(seed: u64) -> Report {

@@ -3,16 +3,16 @@
 //! Every key stores its full context, and every node periodically pushes all keys to all primaries. That is too
 //! expensive for production but easy to verify, so the expected result of each checker is known.
 
-use dunlin_core::base::{HybridTime, Key, NodeId, Now, Random, Time};
-use dunlin_core::causal::{Actor, Content, Dot, DotSet, Filled, Object, WriteMode, entry_hash};
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{
     Command, Condition, Eligibility, Failure, Message, Operation, Outcome, ReadId, ReadReply, ReadRequest, ReadResult,
     ReplicateRequest, RequestId, StoreReply, Want, WriteId, WriteResult,
 };
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{Body, Record, RecordLocation, Sequence};
+use dunlin_model::base::{HybridTime, Key, NodeId, Now, Random, Time};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, WriteMode, entry_hash};
+use dunlin_model::ring::PartitionId;
 use dunlin_sim::checkers::ReplicaState;
 use dunlin_sim::{AppendResult, BootOptions, DiskFaults, Machine, Process};
 use std::cell::RefCell;

@@ -1,8 +1,8 @@
 //! A watcher's copy of the store.
 
-use dunlin_core::base::Key;
-use dunlin_core::causal::{Actor, DotSet, Outline};
 use dunlin_core::node::WatchEvent;
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, DotSet, Outline};
 use std::collections::BTreeMap;
 
 /// The result of applying events.
@@ -55,8 +55,8 @@ impl WatchedMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::base::HybridTime;
-    use dunlin_core::causal::{Content, Dot, Filled, Version, WriteMode};
+    use dunlin_model::base::HybridTime;
+    use dunlin_model::causal::{Content, Dot, Filled, Version, WriteMode};
 
     fn changed(live: &[u64], seen: &[u64]) -> WatchEvent {
         changed_by(Actor(1), live, seen)

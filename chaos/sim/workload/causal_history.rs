@@ -5,7 +5,7 @@
 
 use crate::checkers::{Lineage, Superseded, covers};
 use crate::oracle::WriteId;
-use dunlin_core::causal::{Dot, DotSet, Outline};
+use dunlin_model::causal::{Dot, DotSet, Outline};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,7 +174,7 @@ pub(super) enum Learned {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::causal::{Actor, Version};
+    use dunlin_model::causal::{Actor, Version};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }

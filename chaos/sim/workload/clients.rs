@@ -11,13 +11,13 @@ use crate::config::RunConfig;
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
 use crate::oracle::Oracle;
-use dunlin_core::base::{Key, Random, Time};
-use dunlin_core::causal::DotSet;
 use dunlin_core::control::View;
 use dunlin_core::node::Input;
 use dunlin_core::replication::{Command, Outcome};
-use dunlin_core::ring::{PartitionId, Partitioning};
 use dunlin_core::store::Record;
+use dunlin_model::base::{Key, Random, Time};
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::{PartitionId, Partitioning};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -10,13 +10,13 @@ use crate::checkers::{
 };
 use crate::config::{Fault, RunConfig};
 use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus, value_of, write_of};
-use dunlin_core::base::{Key, Random, Time};
-use dunlin_core::causal::{Dot, DotSet, Filled, Outline};
 use dunlin_core::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadRepair, ReadResult,
     Sloppiness, WriteResult,
 };
 use dunlin_core::store::{Body, Record};
+use dunlin_model::base::{Key, Random, Time};
+use dunlin_model::causal::{Dot, DotSet, Filled, Outline};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -534,7 +534,7 @@ impl Workload {
             self.record_claims(pending.key, id, &result.context, on_disks);
         }
         let known = self.oracle.causal_past(&[id].into_iter().collect());
-        let live_hash = dunlin_core::causal::live_hash(result.live.dots());
+        let live_hash = dunlin_model::causal::live_hash(result.live.dots());
         self.remember(pending, Token { context: result.context, live: result.live, live_hash, known });
         let second_winner = self.config.is_fault_free().then(|| check_one_winner(&self.oracle, &self.conditions, id));
         violation.into_iter().chain(second_winner.flatten()).collect()

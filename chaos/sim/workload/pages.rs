@@ -1,10 +1,10 @@
 //! Generates listing requests.
 
 use bytes::Bytes;
-use dunlin_core::base::{Random, Time};
-use dunlin_core::filter::Filter;
 use dunlin_core::replication::{ListCommand, Options};
 use dunlin_core::store::KeyQuery;
+use dunlin_model::base::{Random, Time};
+use dunlin_model::filter::Filter;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

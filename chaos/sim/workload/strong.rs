@@ -4,13 +4,13 @@ use super::generator::ClientRequest;
 use super::strong_keys::{STRONG_PREFIX, StrongKeys, hash_of};
 use crate::checkers::{ObservedTransaction, ValueId, Violation};
 use crate::config::{RunConfig, StrongWorkload};
-use dunlin_core::base::{Key, KeyPrefix, Random, Time};
 use dunlin_core::replication::{
     Command, Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, ListCommand,
     Operation, Options, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError,
     TransactionId,
 };
 use dunlin_core::store::{KeyQuery, PageEnd};
+use dunlin_model::base::{Key, KeyPrefix, Random, Time};
 use std::collections::BTreeMap;
 
 /// The TTL of interactive transactions in milliseconds.

@@ -1,10 +1,10 @@
 //! The strong keys and values that clients use, and the history of their requests.
 
 use crate::checkers::{ObservedTransaction, Property, StrongHistory, ValueId, Violation, check_serializable};
-use dunlin_core::base::{Key, Random, Time};
-use dunlin_core::causal::{Actor, live_hash};
-use dunlin_core::register::revision_dot;
 use dunlin_core::replication::{NewContent, Outcome};
+use dunlin_model::base::{Key, Random, Time};
+use dunlin_model::causal::{Actor, live_hash};
+use dunlin_model::register::revision_dot;
 use std::collections::BTreeMap;
 
 /// The prefix of all strong keys.

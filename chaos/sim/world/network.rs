@@ -1,8 +1,8 @@
 //! The network model: loss, delay, duplication, replay and partitions.
 
 use crate::config::{MAX_DELAY, NetworkFaults};
-use dunlin_core::base::{Random, Time};
 use dunlin_core::replication::{AntiEntropyMessage, ListMessage, Message, StrongMessage};
+use dunlin_model::base::{Random, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

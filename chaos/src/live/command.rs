@@ -6,7 +6,7 @@ use super::harness::external::{self, interrupted};
 use super::report::html;
 use super::report::summary::Report;
 use super::scenario;
-use dunlin::runtime::process::open_files::OpenFiles;
+use dunlin_host::process::open_files::OpenFiles;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 

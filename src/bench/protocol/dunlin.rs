@@ -2,10 +2,10 @@
 
 use super::socket::Socket;
 use super::{Endpoint, Outcome, Request, Response, Version};
-use crate::api::TxnResults;
-use crate::bench::error::RequestError;
+use crate::error::RequestError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dunlin_api::TxnResults;
 use std::io::{self, Write};
 use std::ops::Range;
 

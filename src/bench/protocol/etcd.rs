@@ -4,7 +4,7 @@
 
 use super::socket::Socket;
 use super::{Outcome, Request, Response, Version};
-use crate::bench::error::RequestError;
+use crate::error::RequestError;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;

@@ -2,7 +2,7 @@
 
 use super::socket::Socket;
 use super::{Outcome, Request, Response};
-use crate::bench::error::RequestError;
+use crate::error::RequestError;
 use std::io::Write;
 
 pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Response, RequestError> {

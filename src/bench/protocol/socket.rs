@@ -1,6 +1,6 @@
 //! A buffered TCP or TLS connection.
 
-use crate::client::{ClientError, MAX_RESPONSE_BYTES, Security};
+use dunlin_client::{ClientError, MAX_RESPONSE_BYTES, Security};
 use hyper::Uri;
 use hyper::service::Service;
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};

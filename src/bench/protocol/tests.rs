@@ -1,6 +1,6 @@
 use super::socket::Connector;
 use super::*;
-use crate::client::Security;
+use dunlin_client::Security;
 use std::io;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

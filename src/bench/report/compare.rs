@@ -6,17 +6,20 @@ use std::path::Path;
 
 /// The reason why a baseline cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BaselineError {
+pub enum BaselineError {
+    /// The file cannot be read.
     #[error(transparent)]
     Read(#[from] std::io::Error),
+    /// The file is not a report.
     #[error(transparent)]
     Parse(#[from] serde_json::Error),
+    /// The report has this unsupported format version.
     #[error("unsupported result format {0} (expected {FORMAT})")]
     Format(u32),
 }
 
 /// Reads a result written by `--json`. Fails if its format version differs from the current one.
-pub(crate) fn read(path: &Path) -> Result<Report, BaselineError> {
+pub fn read(path: &Path) -> Result<Report, BaselineError> {
     let report: Report = serde_json::from_slice(&std::fs::read(path)?)?;
     if report.format != FORMAT {
         return Err(BaselineError::Format(report.format));
@@ -25,7 +28,7 @@ pub(crate) fn read(path: &Path) -> Result<Report, BaselineError> {
 }
 
 /// Formats the ratios `now / then` for each stage that appears in both results.
-pub(crate) fn text(now: &Report, then: &Report) -> String {
+pub fn text(now: &Report, then: &Report) -> String {
     let mut text = ratios(&now.stages, &then.stages);
     if now.machine.processor != then.machine.processor || now.machine.cores != then.machine.cores {
         text.push_str("note: the baseline was measured on a different machine\n");
@@ -77,7 +80,7 @@ pub(super) fn quartiles(mut values: Vec<f64>) -> Option<[f64; 3]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::report::tests::report;
+    use crate::report::tests::report;
 
     #[test]
     fn stages_are_compared_by_name() {

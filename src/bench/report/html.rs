@@ -2,10 +2,10 @@
 
 use super::stats::Second;
 use super::{Percentiles, Report, StageReport};
-use crate::bench::plot::{self, Axis, Rgb, Scale, Series, escape};
+use crate::plot::{self, Axis, Rgb, Scale, Series, escape};
 
 /// Renders the report as an HTML page.
-pub(crate) fn page(report: &Report) -> String {
+pub fn page(report: &Report) -> String {
     let Report { machine, load, .. } = report;
     let rows: String = report.stages.iter().map(row).collect();
     let charts: String = report.stages.iter().map(charts).collect();
@@ -80,7 +80,7 @@ fn charts(stage: &StageReport) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::report::tests::report;
+    use crate::report::tests::report;
 
     #[test]
     fn page_is_escaped_and_self_contained() {

@@ -1,7 +1,7 @@
 //! Benchmark results: statistics, resource usage, and their text, JSON and HTML output.
 
-pub(crate) mod compare;
-pub(crate) mod html;
+pub mod compare;
+pub mod html;
 pub(super) mod stats;
 pub(super) mod usage;
 
@@ -16,7 +16,7 @@ use usage::StageUsage;
 
 /// The results of a run. This is the schema of the `--json` file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub struct Report {
     /// Version of the schema; see [`FORMAT`].
     pub(crate) format: u32,
     pub(crate) version: String,
@@ -196,7 +196,7 @@ impl LoadReport {
 
 impl Report {
     /// Formats the results for the terminal.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text: String = compare::by_stage(&self.stages).filter_map(median_line).collect();
         if !self.peer_stages.is_empty() {
             text.push_str("peer:\n");

@@ -1,8 +1,8 @@
 //! Latency histograms and counters for one stage.
 
-use crate::bench::error::RequestError;
-use crate::bench::protocol::Outcome;
-use crate::bench::workload::operation::Operation;
+use crate::error::RequestError;
+use crate::protocol::Outcome;
+use crate::workload::operation::Operation;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 use std::time::Duration;

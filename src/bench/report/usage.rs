@@ -1,6 +1,6 @@
 //! CPU and memory usage of the load generator and of local node processes.
 
-use crate::bench::platform::{Usage, listening_processes, usage};
+use crate::platform::{Usage, listening_processes, usage};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -9,7 +9,8 @@ const ZIPF_SKEW: f64 = 0.99;
 
 /// How requests are distributed over the existing keys.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Distribution {
+pub enum Distribution {
+    /// All keys are equally likely.
     Uniform,
     /// Zipfian, with the hot keys scattered over the key space.
     Zipf,
@@ -19,7 +20,9 @@ pub(crate) enum Distribution {
     Single,
     /// `requests` percent of the requests go to a hot set of `keys` percent of the keys.
     HotSet {
+        /// The percentage of the keys that are hot.
         keys: u32,
+        /// The percentage of the requests that go to hot keys.
         requests: u32,
     },
 }
@@ -58,7 +61,7 @@ impl Distribution {
 /// The text is not a distribution.
 #[derive(Debug, thiserror::Error)]
 #[error("expected uniform, zipf, latest, single or hot:KEYS:REQUESTS (percentages from 1 to 99)")]
-pub(crate) struct InvalidDistribution;
+pub struct InvalidDistribution;
 
 impl FromStr for Distribution {
     type Err = InvalidDistribution;

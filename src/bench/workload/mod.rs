@@ -1,8 +1,8 @@
 //! The description of a benchmark run: its parameters and stages.
 
-pub(crate) mod keys;
-pub(crate) mod operation;
-pub(crate) mod value;
+pub mod keys;
+pub mod operation;
+pub mod value;
 
 use keys::Distribution;
 use operation::{Mix, Operation};
@@ -11,36 +11,43 @@ use value::Sizes;
 
 /// A complete benchmark run.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
-    pub(crate) load: Load,
-    pub(crate) stages: Vec<Stage>,
-    pub(crate) route: Route,
+pub struct Plan {
+    /// The settings that all stages share.
+    pub load: Load,
+    /// The stages in the order in which they run.
+    pub stages: Vec<Stage>,
+    /// The choice of a node for each request.
+    pub route: Route,
     /// Number of times that each measured stage runs on each cluster.
-    pub(crate) turns: u32,
+    pub turns: u32,
 }
 
 /// Parameters shared by all stages.
 #[derive(Debug, Clone)]
-pub(crate) struct Load {
-    pub(crate) connections: usize,
+pub struct Load {
+    /// Number of concurrent connections.
+    pub connections: usize,
     /// A strong namespace that holds all keys, or `None` for keys without a prefix.
-    pub(crate) strong_prefix: Option<&'static str>,
+    pub strong_prefix: Option<&'static str>,
     /// Number of keys after the prepare stage.
-    pub(crate) keys: u64,
-    pub(crate) sizes: Sizes,
+    pub keys: u64,
+    /// The sizes of the values.
+    pub sizes: Sizes,
     /// Maximum number of keys per scan.
-    pub(crate) scan_length: u32,
-    pub(crate) transaction: TransactionShape,
+    pub scan_length: u32,
+    /// The keys of each transaction.
+    pub transaction: TransactionShape,
     /// Query string for every single-key request, such as `?r=1&w=2`. May be empty.
-    pub(crate) query: String,
+    pub query: String,
     /// Client-side timeout for each request.
-    pub(crate) timeout: Duration,
-    pub(crate) seed: u64,
+    pub timeout: Duration,
+    /// Determines the operations, keys and values.
+    pub seed: u64,
 }
 
 /// The keys of each transaction. They are distinct, because etcd rejects a transaction that writes a key twice.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(crate) struct TransactionShape {
+pub struct TransactionShape {
     /// Number of keys that a transaction requires to exist; all transactions compare the same keys
     #[arg(long = "txn-compares", default_value_t = 0, value_name = "KEYS")]
     pub(super) compares: u8,
@@ -54,27 +61,37 @@ pub(crate) struct TransactionShape {
 
 /// A period of load with one operation mix and one pace.
 #[derive(Debug, Clone)]
-pub(crate) struct Stage {
-    pub(crate) name: String,
-    pub(crate) mix: Mix,
-    pub(crate) distribution: Distribution,
-    pub(crate) pace: StagePace,
-    pub(crate) length: Length,
-    pub(crate) role: StageRole,
+pub struct Stage {
+    /// The name in the report.
+    pub name: String,
+    /// The weights of the operations.
+    pub mix: Mix,
+    /// The choice of keys.
+    pub distribution: Distribution,
+    /// When requests are sent.
+    pub pace: StagePace,
+    /// When the stage ends.
+    pub length: Length,
+    /// Whether the stage is measured.
+    pub role: StageRole,
 }
 
 /// How the requests of a stage are timed.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Pace {
+pub enum Pace {
     /// Each connection sends its next request as soon as it receives a response.
     Closed,
     /// Requests are scheduled at even intervals regardless of responses, which avoids coordinated omission.
-    Open { per_second: f64 },
+    Open {
+        /// Requests per second.
+        per_second: f64,
+    },
 }
 
 /// The length of a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Length {
+pub enum Length {
+    /// The stage ends after this time.
     Lasting(Duration),
     /// A fixed total number of requests.
     Requests(u64),
@@ -82,7 +99,7 @@ pub(crate) enum Length {
 
 /// How to choose the node for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Route {
+pub enum Route {
     /// Pin each connection to one node, which forwards requests when necessary
     Any,
     /// Send each request to the first primary of its key
@@ -91,7 +108,8 @@ pub(crate) enum Route {
 
 /// The pace of a stage, which may depend on an earlier result.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum StagePace {
+pub enum StagePace {
+    /// A pace that is known in advance.
     Fixed(Pace),
     /// An open loop at this fraction of the throughput of the last measured closed-loop stage.
     ShareOfPeak(f64),
@@ -99,7 +117,7 @@ pub(crate) enum StagePace {
 
 /// The purpose of a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StageRole {
+pub enum StageRole {
     /// Writes each key once, in order.
     Prepare,
     /// Generates load whose results are discarded.
@@ -110,7 +128,7 @@ pub(crate) enum StageRole {
 
 /// A predefined operation mix and key distribution.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Workload {
+pub enum Workload {
     /// 100% updates, uniform keys
     Put,
     /// 100% reads, uniform keys
@@ -144,14 +162,14 @@ impl Load {
 
 impl TransactionShape {
     /// Returns the number of keys in a transaction.
-    pub(crate) fn keys(self) -> u64 {
+    pub fn keys(self) -> u64 {
         u64::from(self.compares) + u64::from(self.reads) + u64::from(self.writes)
     }
 }
 
 impl Workload {
     /// Returns the workload's operation mix and key distribution.
-    pub(crate) fn parts(self) -> (Mix, Distribution) {
+    pub fn parts(self) -> (Mix, Distribution) {
         let mix = |text: &str| text.parse().unwrap_or_else(|_| Mix::only(Operation::Read));
         match self {
             Workload::Put => (Mix::only(Operation::Update), Distribution::Uniform),
@@ -168,7 +186,8 @@ impl Workload {
         }
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    /// Returns the name on the command line.
+    pub fn name(self) -> &'static str {
         match self {
             Workload::Put => "put",
             Workload::Get => "get",

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 /// A unit of work whose latency is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Operation {
+pub enum Operation {
     /// GET of an existing key.
     Read,
     /// PUT to an existing key.
@@ -25,7 +25,7 @@ pub(crate) enum Operation {
 
 /// Operations with their relative weights.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mix(Vec<(Operation, u32)>);
+pub struct Mix(Vec<(Operation, u32)>);
 
 /// All operations, in report order.
 pub(crate) const OPERATIONS: [Operation; 7] = [
@@ -55,7 +55,7 @@ impl Operation {
 
 impl Mix {
     /// Returns a mix that contains a single operation.
-    pub(crate) fn only(operation: Operation) -> Mix {
+    pub fn only(operation: Operation) -> Mix {
         Mix(vec![(operation, 1)])
     }
 
@@ -72,7 +72,7 @@ impl Mix {
     }
 
     /// Returns whether `operation` has a non-zero weight.
-    pub(crate) fn has(&self, operation: Operation) -> bool {
+    pub fn has(&self, operation: Operation) -> bool {
         self.0.iter().any(|(other, weight)| *other == operation && *weight > 0)
     }
 
@@ -86,13 +86,17 @@ impl Mix {
 
 /// The reason why a text is not a mix.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidMix {
+pub enum InvalidMix {
+    /// This part is not `OPERATION=WEIGHT`.
     #[error("expected OPERATION=WEIGHT, got {0:?}")]
     Syntax(String),
+    /// This operation is unknown.
     #[error("unknown operation {0:?}: expected one of {names}", names = OPERATIONS.map(Operation::name).join(", "))]
     Operation(String),
+    /// This weight is not a whole number.
     #[error("weight {0:?} is not a whole number")]
     Weight(String),
+    /// All weights are 0.
     #[error("at least one weight must be above 0")]
     Empty,
 }

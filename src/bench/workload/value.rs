@@ -13,7 +13,7 @@ const MAX_VALUE_BYTES: usize = 16 << 20;
 
 /// The range of value sizes. Sizes are drawn uniformly from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sizes {
+pub struct Sizes {
     /// Minimum size in bytes.
     from: usize,
     /// Maximum size in bytes, inclusive.
@@ -37,7 +37,7 @@ impl Sizes {
 /// The text is not a range of sizes.
 #[derive(Debug, thiserror::Error)]
 #[error("expected SIZE or FROM..TO of at most {MAX_VALUE_BYTES} bytes")]
-pub(crate) struct InvalidSizes;
+pub struct InvalidSizes;
 
 impl FromStr for Sizes {
     type Err = InvalidSizes;

@@ -10,8 +10,8 @@
 //! header, the block's index and the block. Blocks therefore cannot be reordered or mixed between files, and the flag
 //! on the last one reveals truncation (the STREAM construction, Hoang et al., 2015).
 
-use crate::cli::data::import::BACKUP_MAGIC;
-use crate::store::{ArchiveCipher, SecretKey};
+use crate::data::import::BACKUP_MAGIC;
+use dunlin_core::store::{ArchiveCipher, SecretKey};
 use std::io::{self, BufRead, Cursor, ErrorKind, Read, Write};
 
 const FORMAT: u8 = 1;

@@ -2,11 +2,11 @@
 
 use super::archive::ArchiveWriter;
 use super::manifest::{Contents, Manifest};
-use crate::cli::data::exporter::{Exporter, ReadQuorum};
-use crate::cli::data::pages::RangeArgs;
-use crate::cli::data::session::Session;
-use crate::runtime::maintenance::restore::Existing;
-use crate::store::SecretKey;
+use crate::data::exporter::{Exporter, ReadQuorum};
+use crate::data::pages::RangeArgs;
+use crate::data::session::Session;
+use dunlin_core::store::SecretKey;
+use dunlin_runtime::maintenance::restore::Existing;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 use std::fs::File;

@@ -1,10 +1,10 @@
 //! The first line of a cluster backup. All further lines have the format of `dunlin export`.
 
-use crate::cli::data::session::Session;
-use crate::client::{Method, Request};
-use crate::policy::KeyPrefix;
-use crate::runtime::service::StoredCredentials;
+use crate::data::session::Session;
 use anyhow::{Result, anyhow};
+use dunlin_client::{Method, Request};
+use dunlin_model::policy::KeyPrefix;
+use dunlin_runtime::service::StoredCredentials;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -28,7 +28,7 @@ pub(super) struct Namespace {
     pub(super) settings: Map<String, Value>,
 }
 
-/// Like [`crate::api::Namespaces`], with the settings that this version does not know.
+/// Like [`dunlin_api::Namespaces`], with the settings that this version does not know.
 #[derive(Deserialize)]
 struct Namespaces {
     namespaces: Vec<Namespace>,

@@ -1,10 +1,10 @@
 //! Backs up the data directory of one node.
 
-use crate::cli::process::stdout::OutputFormat;
-use crate::runtime::maintenance::backup::back_up;
-use crate::runtime::process::open_files::OpenFiles;
-use crate::store::{BackupError, BackupSummary, DiskErrorKind};
+use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
+use dunlin_core::store::{BackupError, BackupSummary, DiskErrorKind};
+use dunlin_host::process::open_files::OpenFiles;
+use dunlin_runtime::maintenance::backup::back_up;
 use serde_json::json;
 use std::path::Path;
 

@@ -10,16 +10,16 @@
 
 use super::archive::ArchiveReader;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json};
-use crate::api::{ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
-use crate::cli::data::entry::Line;
-use crate::cli::data::import::{Summary, import_lines};
-use crate::cli::data::pages::{Pages, RangeArgs};
-use crate::cli::data::session::Session;
-use crate::client::{Method, Request, escaped};
-use crate::runtime::maintenance::restore::Existing;
-use crate::runtime::service::StoredCredentials;
-use crate::store::SecretKey;
+use crate::data::entry::Line;
+use crate::data::import::{Summary, import_lines};
+use crate::data::pages::{Pages, RangeArgs};
+use crate::data::session::Session;
 use anyhow::{Result, anyhow, bail};
+use dunlin_api::{ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
+use dunlin_client::{Method, Request, escaped};
+use dunlin_core::store::SecretKey;
+use dunlin_runtime::maintenance::restore::Existing;
+use dunlin_runtime::service::StoredCredentials;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
 use serde_json::Value;

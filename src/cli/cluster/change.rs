@@ -1,13 +1,13 @@
 //! The `dunlin cluster` subcommands that stage and monitor layout changes.
 
 use super::show_plan::{plan_table, staged_table};
-use crate::api::{ChangeRequest, LayoutReport, NodeProgress, Staged, Transfers};
-use crate::cli::process::table::columns;
-use crate::cli::remote::admin::AdminArgs;
-use crate::client::Method;
-use crate::control::TransferMode;
-use crate::ring::ChangePlan;
+use crate::process::table::columns;
+use crate::remote::admin::AdminArgs;
 use anyhow::Result;
+use dunlin_api::{ChangeRequest, LayoutReport, NodeProgress, Staged, Transfers};
+use dunlin_client::Method;
+use dunlin_core::control::TransferMode;
+use dunlin_model::ring::ChangePlan;
 
 /// Stage adding a member to the layout, so that it stores data
 #[derive(clap::Args)]

@@ -1,9 +1,9 @@
 //! Writes the directory of a new cluster: the CA, and each node's certificate, settings and initial layout.
 
 use super::plan::{Plan, PlannedNode};
-use crate::runtime::settings::file_with;
-use crate::runtime::tls::certificates::Authority;
 use anyhow::{Result, anyhow};
+use dunlin_host::settings::file_with;
+use dunlin_host::tls::certificates::Authority;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};

@@ -1,20 +1,20 @@
 //! `dunlin cluster invite`: creates a join ticket.
 
 use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
-use crate::api::{ClusterStatus, MemberState, MemberStatus, NewTicket, TicketRequest};
-use crate::base::NodeId;
-use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::usage;
-use crate::cli::process::stdout::OutputFormat;
-use crate::cli::remote::admin::AdminArgs;
-use crate::cli::remote::login::LoginArgs;
-use crate::client::{Method, Request, StatusCode};
-use crate::ring::Layout;
-use crate::runtime::join::TicketIssuer;
-use crate::runtime::process::wall_clock::system_wall_clock;
-use crate::runtime::settings::{HostPort, duration_text, parse_duration};
-use crate::runtime::tls::certificates::Authority;
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::exit::usage;
+use crate::process::stdout::OutputFormat;
+use crate::remote::admin::AdminArgs;
+use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
+use dunlin_api::{ClusterStatus, MemberState, MemberStatus, NewTicket, TicketRequest};
+use dunlin_client::{Method, Request, StatusCode};
+use dunlin_host::process::wall_clock::system_wall_clock;
+use dunlin_host::settings::{HostPort, duration_text, parse_duration};
+use dunlin_host::tls::certificates::Authority;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
+use dunlin_server::join::TicketIssuer;
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};

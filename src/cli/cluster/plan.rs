@@ -2,10 +2,10 @@
 
 use super::files::{AUTHORITY_KEY_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE};
 use super::sharding::ShardingFile;
-use crate::api::Consistency;
-use crate::base::{ClusterId, NodeId};
-use crate::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
-use crate::runtime::settings::{Durability, HostPort};
+use dunlin_api::Consistency;
+use dunlin_host::settings::{Durability, HostPort};
+use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
 use std::net::SocketAddr;
 
 /// A new cluster whose files have not been written yet.

@@ -1,9 +1,9 @@
 //! The progress bar of a layout change, on standard error.
 
-use crate::api::{ClusterStatus, LayoutReport, NodeProgress};
-use crate::cli::remote::admin::AdminArgs;
-use crate::control::TransferMode;
-use crate::runtime::telemetry::progress::rounded_time;
+use crate::remote::admin::AdminArgs;
+use dunlin_api::{ClusterStatus, LayoutReport, NodeProgress};
+use dunlin_core::control::TransferMode;
+use dunlin_runtime::telemetry::progress::rounded_time;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

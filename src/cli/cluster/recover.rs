@@ -1,10 +1,10 @@
 //! `dunlin cluster recover`: forced recovery of strong keys.
 
-use crate::api::{Recovered, RecoveryRequest};
-use crate::cli::process::exit::usage;
-use crate::cli::remote::admin::AdminArgs;
-use crate::client::Method;
+use crate::process::exit::usage;
+use crate::remote::admin::AdminArgs;
 use anyhow::{Result, anyhow};
+use dunlin_api::{Recovered, RecoveryRequest};
+use dunlin_client::Method;
 use serde_json::json;
 use std::io::{self, IsTerminal};
 

@@ -1,9 +1,9 @@
 //! The sharding file, which names the static shards of a cluster and the HTTP addresses of their nodes.
 
-use crate::base::NodeId;
-use crate::ring::{MAX_REPLICAS, ReplicaGroup};
-use crate::runtime::settings::{HostPort, HostPortError};
 use anyhow::{Result, anyhow};
+use dunlin_host::settings::{HostPort, HostPortError};
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::{MAX_REPLICAS, ReplicaGroup};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt::Display;

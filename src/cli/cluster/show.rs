@@ -1,11 +1,11 @@
 //! `dunlin cluster status` and `dunlin cluster ring`: one node's view of the cluster.
 
-use crate::api::{self, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, Ready, TransferStatus};
-use crate::cli::process::table::columns;
-use crate::cli::remote::admin::AdminArgs;
-use crate::client::key_path;
-use crate::runtime::telemetry::progress::time_left;
+use crate::process::table::columns;
+use crate::remote::admin::AdminArgs;
 use anyhow::Result;
+use dunlin_api::{self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, Ready, TransferStatus};
+use dunlin_client::key_path;
+use dunlin_runtime::telemetry::progress::time_left;
 use std::fmt::Write;
 
 /// Show one node's view of the members, hints and bootstrap transfers

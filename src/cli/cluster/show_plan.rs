@@ -1,13 +1,13 @@
 //! Text output for staged layout changes and for `dunlin cluster plan`.
 
-use crate::base::NodeId;
-use crate::cli::process::table::columns;
-use crate::ring::{
+use crate::process::table::columns;
+use bytesize::ByteSize;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::{
     BeforeAfter, Change, ChangePlan, Departure, FailureImpact, Impact, Layout, NodePlan, Ownership, PartitionId,
     StagedChanges,
 };
-use crate::runtime::telemetry::progress::rounded_time;
-use bytesize::ByteSize;
+use dunlin_runtime::telemetry::progress::rounded_time;
 use std::fmt::{Display, Write};
 
 /// Maximum number of partition ids printed in one list.
@@ -271,8 +271,8 @@ fn size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ClusterId;
-    use crate::ring::{Estimates, LayoutNode, Partitioning};
+    use dunlin_model::base::ClusterId;
+    use dunlin_model::ring::{Estimates, LayoutNode, Partitioning};
 
     fn node(id: u64, name: &str, zone: &str) -> LayoutNode {
         LayoutNode {

@@ -2,13 +2,13 @@
 
 use super::change::stage;
 use super::sharding::{ShardNode, ShardingFile, normalized};
-use crate::api::{ChangeRequest, ClusterStatus, MemberState, MemberStatus, ShardRequest};
-use crate::base::NodeId;
-use crate::cli::process::exit::usage;
-use crate::cli::remote::admin::AdminArgs;
-use crate::client::Method;
-use crate::ring::ReplicaGroup;
+use crate::process::exit::usage;
+use crate::remote::admin::AdminArgs;
 use anyhow::{Result, anyhow};
+use dunlin_api::{ChangeRequest, ClusterStatus, MemberState, MemberStatus, ShardRequest};
+use dunlin_client::Method;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::ReplicaGroup;
 use std::path::PathBuf;
 
 /// Stage the static shards of a sharding file

@@ -3,12 +3,12 @@
 //! A large value has `size` in place of `value_b64`, and its bytes are in part lines that precede the line of its key.
 //! No line is therefore much larger than a part, and an export that is cut off cannot yield half a value.
 
-use crate::api::{self, Item, bytes_of};
-use crate::client::{Upload, UploadOptions};
 use anyhow::{Context, Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dunlin_api::{self as api, Item, bytes_of};
+use dunlin_client::{Upload, UploadOptions};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

@@ -4,8 +4,8 @@ use super::exporter::{ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
 use super::pages::{Pages, RangeArgs};
 use super::session::ClusterArgs;
-use crate::api::Item;
 use clap::Args;
+use dunlin_api::Item;
 use serde_json::{Value, json};
 use std::io;
 

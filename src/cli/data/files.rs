@@ -1,6 +1,6 @@
 //! Transfers between local files and keys, with bounded memory, a progress bar, and resumption after an interruption.
 
-use crate::client::{
+use dunlin_client::{
     Client, Cluster, Download, DownloadPosition, Request, RequestError, Response, RetryPolicy, StatusCode, Upload,
     UploadOptions,
 };

@@ -1,16 +1,16 @@
 //! `dunlin put`, `get` and `delete`.
 
 use super::files::{self, Sender, TransferError};
-use crate::api::{ProblemDetails, Sibling, header};
-use crate::cli::remote::DEFAULT_URL;
-use crate::cli::remote::login::LoginArgs;
-use crate::client::{
-    Client, ClientError, HeaderMap, Problem, Request, RequestError, Response, ResponseBody, StatusCode, Upload,
-    UploadOptions,
-};
+use crate::remote::DEFAULT_URL;
+use crate::remote::login::LoginArgs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use dunlin_api::{ProblemDetails, Sibling, header};
+use dunlin_client::{
+    Client, ClientError, HeaderMap, Problem, Request, RequestError, Response, ResponseBody, StatusCode, Upload,
+    UploadOptions,
+};
 use hyper::header::{CONTENT_TYPE, LAST_MODIFIED, RANGE};
 use serde_json::{Map, Value, json};
 use std::ffi::OsString;

@@ -14,8 +14,8 @@ mod parts;
 mod replace;
 pub(super) mod session;
 
-use crate::cli::process::block_on::block_on;
-use crate::cli::process::exit::ExitStatus;
+use crate::process::block_on::block_on;
+use crate::process::exit::ExitStatus;
 use export::{ExportArgs, ListArgs};
 use import::ImportArgs;
 use kv::{DeleteArgs, Exit, GetArgs, Output, PutArgs};

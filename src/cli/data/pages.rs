@@ -1,11 +1,11 @@
 //! Paginated key listing for `list`, `export` and `backup`.
 
 use super::session::Session;
-use crate::api::{Item, Page};
-use crate::client::{Method, Request, Response};
-use crate::replication::MAX_PAGE_KEYS;
 use anyhow::{Result, anyhow};
 use clap::Args;
+use dunlin_api::{Item, Page};
+use dunlin_client::{Method, Request, Response};
+use dunlin_core::replication::MAX_PAGE_KEYS;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 

@@ -3,7 +3,7 @@
 use super::entry::{Content, Entry, Part};
 use super::replace::ReplaceError;
 use super::session::Session;
-use crate::client::{RequestError, Upload};
+use dunlin_client::{RequestError, Upload};
 use std::collections::BTreeMap;
 
 /// The parts of one key that have been read so far.

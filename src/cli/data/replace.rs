@@ -5,11 +5,11 @@
 
 use super::entry::{Content, Entry, Sibling};
 use super::session::{Session, describe_problem};
-use crate::api::header;
-use crate::base::limits::MAX_SIBLINGS;
-use crate::client::{Request, Response, StatusCode};
-use crate::runtime::service::{MAX_TTL_MS, ValueAttributes};
 use bytes::Bytes;
+use dunlin_api::header;
+use dunlin_client::{Request, Response, StatusCode};
+use dunlin_model::base::limits::MAX_SIBLINGS;
+use dunlin_runtime::service::{MAX_TTL_MS, ValueAttributes};
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;

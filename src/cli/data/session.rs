@@ -1,11 +1,11 @@
 //! The connection of a command that sends many requests, and that must outlast the restart of a node.
 
 use super::files::connect;
-use crate::cli::remote::DEFAULT_URL;
-use crate::cli::remote::login::LoginArgs;
-use crate::client::{Client, ClientError, Cluster, Request, Response, StatusCode};
+use crate::remote::DEFAULT_URL;
+use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
+use dunlin_client::{Client, ClientError, Cluster, Request, Response, StatusCode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;

@@ -1,16 +1,16 @@
 //! Creates or reopens the directory of a development cluster.
 
-use crate::api::Consistency;
-use crate::base::NodeId;
-use crate::cli::cluster::{
+use crate::cluster::{
     AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, ShardingFile, create, replace_file,
 };
-use crate::ring::Partitioning;
-use crate::runtime::auth::ADMIN_TOKEN_FILE;
-use crate::runtime::process::reserved_port::ReservedPort;
-use crate::runtime::settings::{Durability, HostPort, Settings, ShardCount, Sources};
-use crate::runtime::storage::disk::RealDisk;
 use anyhow::{Result, anyhow, bail};
+use dunlin_api::Consistency;
+use dunlin_host::process::reserved_port::ReservedPort;
+use dunlin_host::settings::{Durability, HostPort, Settings, ShardCount, Sources};
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Partitioning;
+use dunlin_runtime::auth::ADMIN_TOKEN_FILE;
+use dunlin_runtime::storage::disk::RealDisk;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;

@@ -11,15 +11,15 @@ mod process;
 mod readiness;
 mod restarted;
 
-use crate::api::Consistency;
-use crate::cli::cluster::ShardingFile;
-use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::consistency::consistency_parser;
-use crate::cli::process::exit::usage;
-use crate::cli::process::shutdown::Signals;
-use crate::runtime::settings::Durability;
+use crate::cluster::ShardingFile;
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::consistency::consistency_parser;
+use crate::process::exit::usage;
+use crate::process::shutdown::Signals;
 use anyhow::{Result, anyhow};
 use directory::{DevDirectory, DevNode};
+use dunlin_api::Consistency;
+use dunlin_host::settings::Durability;
 pub(super) use local::LocalCluster;
 pub(super) use namespace::DEFAULT_STRONG_PREFIX;
 use process::{Exited, Processes};
@@ -106,7 +106,7 @@ async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Resul
 }
 
 /// Waits until the nodes are ready, and creates the strong namespace.
-async fn prepare(client: &crate::client::Client, nodes: &[DevNode], consistency: Option<Consistency>) -> Result<()> {
+async fn prepare(client: &dunlin_client::Client, nodes: &[DevNode], consistency: Option<Consistency>) -> Result<()> {
     readiness::wait(client, nodes).await;
     match (nodes.first(), consistency) {
         (None, _) | (_, Some(Consistency::Eventual)) => Ok(()),

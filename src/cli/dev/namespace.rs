@@ -2,9 +2,9 @@
 
 use super::directory::DevNode;
 use super::readiness::authorized;
-use crate::api::{Consistency, NamespaceRequest, Namespaces};
-use crate::client::{Client, Method, Request, escaped};
 use anyhow::{Result, anyhow};
+use dunlin_api::{Consistency, NamespaceRequest, Namespaces};
+use dunlin_client::{Client, Method, Request, escaped};
 use std::time::Duration;
 
 /// The strong namespace of a cluster that was started without `--consistency`.

@@ -1,9 +1,9 @@
 //! Waits until every node is ready and reports all nodes as alive.
 
 use super::directory::DevNode;
-use crate::api::{ClusterStatus, MemberState};
-use crate::client::{Client, ClientError, Method, Request, Response, StatusCode};
 use anyhow::{Result, anyhow, bail};
+use dunlin_api::{ClusterStatus, MemberState};
+use dunlin_client::{Client, ClientError, Method, Request, Response, StatusCode};
 use hyper::header::AUTHORIZATION;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

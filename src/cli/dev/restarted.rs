@@ -2,7 +2,7 @@
 
 use super::directory::DevNode;
 use super::process::STOP_TIMEOUT;
-use crate::runtime::platform::platform;
+use dunlin_host::platform::platform;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The value of the `--consistency` options.
 
-use crate::api::Consistency;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use dunlin_api::Consistency;
 
 /// Returns a parser that also describes the values in `--help`.
 pub(crate) fn consistency_parser() -> impl TypedValueParser<Value = Consistency> {

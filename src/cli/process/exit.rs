@@ -2,7 +2,7 @@
 //!
 //! Only the outermost message of an error is printed, because Dunlin's errors include their causes in their messages.
 
-use crate::runtime::server::ServeError;
+use dunlin_host::process::error::ServeError;
 use std::fmt;
 use std::process::ExitCode;
 

@@ -2,11 +2,11 @@
 
 use super::DEFAULT_URL;
 use super::login::LoginArgs;
-use crate::api::{ClusterStatus, MemberStatus, Ready};
-use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::stdout::OutputFormat;
-use crate::client::{Method, Request, Response, StatusCode};
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
+use dunlin_api::{ClusterStatus, MemberStatus, Ready};
+use dunlin_client::{Method, Request, Response, StatusCode};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

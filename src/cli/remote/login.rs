@@ -1,7 +1,7 @@
 //! Command-line options for authentication and TLS.
 
-use crate::client::{Client, ClientError, Security};
 use clap::Args;
+use dunlin_client::{Client, ClientError, Security};
 use std::convert::Infallible;
 use std::fmt;
 use std::path::PathBuf;

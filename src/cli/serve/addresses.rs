@@ -1,8 +1,8 @@
 //! Default addresses for a node that creates or joins its cluster.
 
-use crate::cli::process::exit::usage;
-use crate::runtime::settings::{HostPort, Settings, Sources};
+use crate::process::exit::usage;
 use anyhow::Result;
+use dunlin_host::settings::{HostPort, Settings, Sources};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};

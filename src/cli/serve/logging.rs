@@ -1,6 +1,6 @@
 //! Log output setup.
 
-use crate::runtime::settings::{Log, LogFormat, LogLevel};
+use dunlin_host::settings::{Log, LogFormat, LogLevel};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;

@@ -6,16 +6,15 @@ mod overrides;
 mod pid_file;
 mod setup;
 
-use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::exit::usage;
-use crate::cli::process::shutdown::{Parent, Signals, requested};
-#[cfg(feature = "otlp")]
-use crate::runtime::http::Traces;
-use crate::runtime::process::wall_clock::WallClock;
-use crate::runtime::server;
-use crate::runtime::settings::{Settings, Sources};
-use crate::runtime::storage::disk::RealDisk;
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::exit::usage;
+use crate::process::shutdown::{Parent, Signals, requested};
 use anyhow::{Result, anyhow};
+use dunlin_host::process::wall_clock::WallClock;
+use dunlin_host::settings::{Settings, Sources};
+#[cfg(feature = "otlp")]
+use dunlin_http::Traces;
+use dunlin_runtime::storage::disk::RealDisk;
 use overrides::Overrides;
 use pid_file::PidFile;
 use setup::Setup;
@@ -92,7 +91,7 @@ fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Paren
             settings = setup.finish() => settings?,
             () = &mut shutdown => return Ok(()),
         };
-        Ok(server::run(settings, clock, shutdown).await?)
+        Ok(dunlin_server::run(settings, clock, shutdown).await?)
     })
     .map_err(|error| cannot_start(&error))?
 }

@@ -1,7 +1,7 @@
 //! Generates a `--section-key VALUE` flag for every setting.
 
-use crate::runtime::settings::{SETTING_SPECS, SettingSpec, Shape};
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
+use dunlin_host::settings::{SETTING_SPECS, SettingSpec, Shape};
 
 /// The settings that `-h` lists. `--help` lists all.
 const COMMON_SETTINGS: [&str; 4] = ["node.name", "node.data_dir", "node.http_address", "node.peer_address"];

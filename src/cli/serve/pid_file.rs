@@ -1,8 +1,7 @@
 //! The node's PID file.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// A PID file that is removed on drop.
 ///

@@ -1,14 +1,14 @@
 //! Decides whether a starting node creates a cluster, joins one, or is already a member, and completes its settings.
 
 use super::addresses::{PortClaim, detect_advertised, listener_for, local_ip_toward};
-use crate::cli::process::exit::usage;
-use crate::runtime::http::listen;
-use crate::runtime::join::{
+use crate::process::exit::usage;
+use anyhow::{Result, anyhow};
+use dunlin_host::process::listener::listen;
+use dunlin_host::settings::{Settings, SettingsError, Sources};
+use dunlin_server::join::{
     Candidate, DEFAULT_DIRECTORY, DirectoryLock, Founder, Prepared, UnsavedSettings, load_joined_settings, prepare,
     save_peer_address,
 };
-use crate::runtime::settings::{Settings, SettingsError, Sources};
-use anyhow::{Result, anyhow};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,10 @@
 //! The connection options of commands that must outlast the failure of a node.
 
-use crate::cli::process::exit::usage;
-use crate::cli::remote::DEFAULT_URL;
-use crate::cli::remote::login::LoginArgs;
-use crate::client::Cluster;
+use crate::process::exit::usage;
+use crate::remote::DEFAULT_URL;
+use crate::remote::login::LoginArgs;
 use anyhow::Result;
+use dunlin_client::Cluster;
 
 #[derive(clap::Args)]
 pub(crate) struct ConnectionArgs {

@@ -1,11 +1,11 @@
 //! `dunlin lock`: runs a command while it holds a lock.
 
 use super::connection::ConnectionArgs;
-use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::shutdown::Signals;
-use crate::client::Lock;
-use crate::runtime::settings::parse_duration;
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::shutdown::Signals;
 use anyhow::{Result, anyhow, bail};
+use dunlin_client::Lock;
+use dunlin_host::settings::parse_duration;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};

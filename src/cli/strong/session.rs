@@ -1,13 +1,13 @@
 //! Executes the commands of `dunlin shell`.
 
-use crate::api::Page;
-use crate::cli::data::find::QueryArgs;
-use crate::client::{
-    Cluster, InvalidResponse, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions,
-};
+use crate::data::find::QueryArgs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
+use dunlin_api::Page;
+use dunlin_client::{
+    Cluster, InvalidResponse, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions,
+};
 use std::time::Duration;
 
 /// How long a transaction survives between two commands. A person may type slowly.

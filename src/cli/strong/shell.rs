@@ -2,9 +2,9 @@
 
 use super::connection::ConnectionArgs;
 use super::session::Session;
-use crate::cli::process::block_on::{block_on, cannot_start};
-use crate::cli::process::shutdown::Signals;
-use crate::cli::process::stdout::print;
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::shutdown::Signals;
+use crate::process::stdout::print;
 use anyhow::{Result, anyhow};
 use rustyline::completion::{Completer, extract_word};
 use rustyline::error::ReadlineError;

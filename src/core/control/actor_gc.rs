@@ -1,10 +1,10 @@
 //! Decides when to start a round of actor GC (actor-GC rule). See docs/internals/actor-gc.md.
 
 use super::{LayoutInput, View};
-use crate::base::Time;
-use crate::causal::Actor;
 use crate::membership::MemberTable;
-use crate::ring::Layout;
+use dunlin_model::base::Time;
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
 

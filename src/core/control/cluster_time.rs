@@ -1,7 +1,7 @@
 //! The cluster time: the median of the nodes' wall clocks. See docs/internals/cluster-time.md.
 
-use crate::base::{NodeId, Now, Time, WallTime};
-use crate::ring::Layout;
+use dunlin_model::base::{NodeId, Now, Time, WallTime};
+use dunlin_model::ring::Layout;
 use std::collections::BTreeMap;
 
 /// A wall clock that differs from the cluster time by more than this many milliseconds is not used. Synchronized clocks

@@ -8,14 +8,14 @@ use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
     PolicyInput, PolicyReplicator, RunHistory, RunInput, TransferMode, View,
 };
-use crate::base::{NodeId, Now, Time};
-use crate::causal::Actor;
 use crate::membership::{Detector, DetectorEffect, DetectorInput, Identity, MemberEvent, MemberState, MemberTable};
-use crate::policy::{Policies, PolicyError};
 use crate::replication::{LayoutMessage, LayoutTracker, PolicyMessage, RunReport, TimeMessage};
-use crate::ring::Layout;
 use crate::store::Durability;
 use bytes::Bytes;
+use dunlin_model::base::{NodeId, Now, Time};
+use dunlin_model::causal::Actor;
+use dunlin_model::policy::{Policies, PolicyError};
+use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

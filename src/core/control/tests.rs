@@ -1,14 +1,14 @@
 //! Tests of two control planes connected by a network without delay.
 
-use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use crate::control::{
     Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, PeerState, PolicyInput,
     PolicyReplicator, RunHistory, RunInput,
 };
 use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, MemberEvent};
-use crate::policy::Policies;
 use crate::replication::{Run, RunReport};
-use crate::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
+use dunlin_model::policy::Policies;
+use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -6,8 +6,8 @@
 
 use super::cluster_time::{ClusterTime, MAX_SKEW_MS, offset_of, wall_at};
 use super::view::{PeerState, View};
-use crate::base::{NodeId, Now, Time};
 use crate::replication::TimeMessage;
+use dunlin_model::base::{NodeId, Now, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -152,7 +152,7 @@ fn differs_noticeably(old: &ClusterTime, new: &ClusterTime) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::WallTime;
+    use dunlin_model::base::WallTime;
 
     const HOUR: i64 = 3_600_000;
 

@@ -3,10 +3,10 @@
 use super::cluster_time::ClusterTime;
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
 use super::runs::StoreCheck;
-use crate::base::NodeId;
-use crate::policy::{Namespaces, Policies, parse_namespaces};
 use crate::replication::Sloppiness;
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
+use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

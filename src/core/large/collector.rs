@@ -5,10 +5,10 @@
 use super::completion::Completions;
 use super::entry::{Entry, UploadSettings, upload_prefix};
 use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, newest, read, write};
-use crate::base::limits::MAX_TIMEOUT_MS;
-use crate::base::{Key, Keyspace, Time, WallTime};
-use crate::causal::{Filled, UploadId};
 use crate::replication::{Command, Condition, Operation, Quorum};
+use dunlin_model::base::limits::MAX_TIMEOUT_MS;
+use dunlin_model::base::{Key, Keyspace, Time, WallTime};
+use dunlin_model::causal::{Filled, UploadId};
 use futures_util::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

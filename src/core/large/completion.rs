@@ -2,9 +2,9 @@
 
 use super::entry::{Completion, Entry};
 use super::objects::{Attempts, ObjectStore, UploadError, apply, decode, encode, read, write};
-use crate::base::{Key, WallTime};
-use crate::causal::{Dot, DotSet, UploadId};
 use crate::replication::{Command, NewContent, Outcome, Quorum, WriteResult};
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::{Dot, DotSet, UploadId};
 use std::time::Duration;
 
 /// Number of times that a request tries to become the only one that completes an upload.

@@ -1,8 +1,8 @@
 //! The internal keys of an upload, and the records stored under them.
 
-use crate::base::{Key, Keyspace, WallTime};
-use crate::causal::UploadId;
 use crate::replication::{NewContent, WriteResult};
+use dunlin_model::base::{Key, Keyspace, WallTime};
+use dunlin_model::causal::UploadId;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 
@@ -16,7 +16,7 @@ pub enum Entry {
     Activity,
     /// Is written before the value, and tells the collector which key may refer to the chunks.
     Completion,
-    /// Holds the [`crate::causal::Part`] with this number.
+    /// Holds the [`dunlin_model::causal::Part`] with this number.
     Part(u16),
     /// A piece of the value.
     Chunk {
@@ -104,7 +104,7 @@ pub(super) fn parts_prefix(upload: UploadId) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ring::Partitioning;
+    use dunlin_model::ring::Partitioning;
 
     #[test]
     fn entries_round_trip_in_order_and_share_the_partition_of_their_key() {

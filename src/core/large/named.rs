@@ -3,10 +3,10 @@
 use super::entry::UploadSettings;
 use super::objects::{Attempts, ObjectStore, UploadError, apply, decode, encode, newest, read, write};
 use super::upload::{Upload, UploadState};
-use crate::base::limits::MAX_UPLOAD_PARTS;
-use crate::base::{Key, Keyspace};
-use crate::causal::{Part, UploadId};
 use crate::replication::{NewContent, Quorum};
+use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
+use dunlin_model::base::{Key, Keyspace};
+use dunlin_model::causal::{Part, UploadId};
 
 /// The open upload that a name and a key address on every node.
 #[derive(Debug)]

@@ -1,13 +1,13 @@
 //! Reads and writes of internal objects. They use strict quorums, so no hint ever holds one.
 
-use crate::base::limits::MAX_UPLOAD_PARTS;
-use crate::base::{Key, Now};
-use crate::causal::{DotSet, Filled, Version};
 use crate::replication::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
 };
 use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
+use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
+use dunlin_model::base::{Key, Now};
+use dunlin_model::causal::{DotSet, Filled, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;

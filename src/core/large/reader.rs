@@ -2,10 +2,10 @@
 
 use super::entry::Entry;
 use super::objects::{Attempts, ObjectStore, UploadError, read};
-use crate::base::Key;
-use crate::causal::ChunkList;
 use crate::replication::Quorum;
 use bytes::Bytes;
+use dunlin_model::base::Key;
+use dunlin_model::causal::ChunkList;
 use std::ops::Range;
 
 /// The bytes that one chunk contributes to a range of a value.
@@ -83,7 +83,7 @@ impl ChunkRange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::{Part, UploadId};
+    use dunlin_model::causal::{Part, UploadId};
 
     #[test]
     fn every_range_maps_to_exactly_its_bytes() {

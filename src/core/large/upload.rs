@@ -5,9 +5,9 @@ use super::entry::{Entry, UploadSettings, parts_prefix};
 use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, encode, newest, read, write};
 use super::reader::ChunkRanges;
 use super::writer::{PartWriter, record_activity};
-use crate::base::{Key, WallTime};
-use crate::causal::{ChunkList, DotSet, Part, UploadId};
 use crate::replication::{Command, MAX_PAGE_KEYS, NewContent, Operation, Outcome, Quorum, Sloppiness, WriteResult};
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::{ChunkList, DotSet, Part, UploadId};
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 

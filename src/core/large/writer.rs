@@ -2,10 +2,10 @@
 
 use super::entry::{Entry, UploadSettings};
 use super::objects::{Attempts, ObjectStore, UploadError, apply, content, encode, read, retry, write};
-use crate::base::Time;
-use crate::causal::{DotSet, Part, UploadId};
 use crate::replication::Quorum;
 use bytes::Bytes;
+use dunlin_model::base::Time;
+use dunlin_model::causal::{DotSet, Part, UploadId};
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::pin::pin;

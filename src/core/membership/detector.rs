@@ -7,7 +7,7 @@ use super::gossip::message::{Body, Header, Message, MessageError, MessageKind};
 use super::gossip::{FullSync, Gossip, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
 use super::members::{Identity, IdentityError, MAX_INCARNATION, Member, MemberState, MemberTable, Record};
 use super::probing::{Prober, Seeds};
-use crate::base::{NodeId, Now, Random, Time};
+use dunlin_model::base::{NodeId, Now, Random, Time};
 use std::time::Duration;
 
 /// One node's failure detector. Deterministic: the same inputs at the same times produce the same effects.

@@ -4,8 +4,8 @@
 use super::gossip::message::{FORMAT, Header, MessageKind, MessageWriter, tests::ping};
 use super::members::Record;
 use super::*;
-use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use bytes::Bytes;
+use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,14 +7,14 @@ use super::local::{LocalStore, ReadablePartitions};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
 use super::watch::{ChangeLog, Follower, FollowerContext};
-use crate::base::{NodeId, Nodes, Now, Random, Time};
-use crate::causal::{Actor, DotSet};
 use crate::control::View;
 use crate::replication::{
     AntiEntropyMessage, Failure, Message, Outcome, ReadReply, StrongMessage, StrongRequest, StrongResponse,
 };
-use crate::ring::PartitionId;
 use crate::store::{RecordLocation, RecordOwner, Recovered};
+use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
+use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

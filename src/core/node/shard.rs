@@ -19,16 +19,16 @@ use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respo
 use super::sharding::{Route, Sharding};
 use super::strong::{self, Strong};
 use super::watch::ChangeLog;
-use crate::base::limits::MAX_EPOCH;
-use crate::base::{NodeId, Now, Time};
-use crate::causal::Actor;
 use crate::control::View;
 use crate::replication::{
     AntiEntropyMessage, ClockReport, Eligibility, Failure, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
     StrongMessage, StrongResponse,
 };
-use crate::ring::PartitionId;
 use crate::store::{Durability, PartitionTable, RecoveredHint, Sequence};
+use dunlin_model::base::limits::MAX_EPOCH;
+use dunlin_model::base::{NodeId, Now, Time};
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

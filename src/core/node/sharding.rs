@@ -1,9 +1,9 @@
 //! Maps partitions, keys, messages and inputs to shards.
 
 use super::context::Input;
-use crate::base::Key;
 use crate::replication::{AntiEntropyMessage, Message, ReadRequest, ReplicateRequest, StrongMessage, StrongRequest};
-use crate::ring::{PartitionId, Partitioning};
+use dunlin_model::base::Key;
+use dunlin_model::ring::{PartitionId, Partitioning};
 
 /// Assigns partition `p` to shard `p % shards`.
 #[derive(Debug, Clone, Copy)]

@@ -1,8 +1,8 @@
 //! The messages of the anti-entropy protocol. See docs/internals/replication.md.
 
-use crate::base::Key;
-use crate::causal::{Actor, DotSet, Filled};
-use crate::ring::PartitionId;
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, DotSet, Filled};
+use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
 /// A message of the anti-entropy protocol. A response echoes the `session` id of its request.

@@ -1,8 +1,8 @@
 //! Per-request traces of replica calls, returned for `?explain`.
 
 use super::{ReadReply, StoreReply};
-use crate::base::NodeId;
-use crate::causal::Dot;
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::Dot;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of dots recorded per response, because the explanation is returned in an HTTP header.

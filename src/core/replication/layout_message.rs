@@ -1,7 +1,7 @@
 //! Messages for agreeing on layouts and gossiping them. See docs/internals/layout-changes.md.
 
-use crate::base::NodeId;
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

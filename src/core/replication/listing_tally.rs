@@ -1,8 +1,8 @@
 //! Selects the replicas for a key listing and merges their pages.
 
-use crate::base::{Key, NodeId};
-use crate::ring::{Layout, PartitionId};
 use crate::store::{KeyPage, PageEnd};
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -178,8 +178,8 @@ fn count(row: &[ReplicaStatus], status: ReplicaStatus) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ClusterId;
-    use crate::ring::{LayoutNode, Partitioning};
+    use dunlin_model::base::ClusterId;
+    use dunlin_model::ring::{LayoutNode, Partitioning};
 
     fn layout(nodes: u64) -> Arc<Layout> {
         let nodes = (1..=nodes).map(LayoutNode::numbered).collect();

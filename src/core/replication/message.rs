@@ -4,10 +4,10 @@ use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, StrongMessage, TimeMessage,
     WatchMessage,
 };
-use crate::base::{Key, NodeId};
-use crate::causal::{Actor, DotSet, Filled, Outline};
-use crate::ring::PartitionId;
 use crate::store::{KeyPage, KeyQuery};
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
+use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
 /// A message between two nodes. A response echoes the `request` id of its request.
@@ -83,6 +83,23 @@ pub enum Message {
     Strong(StrongMessage),
     /// A message about the keys that have changed, for watches.
     Watch(WatchMessage),
+}
+
+impl Message {
+    /// Maximum nesting depth of an encoded message. Valid messages reach about ten.
+    const MAX_DEPTH: usize = 32;
+
+    /// Appends the message to `buffer` in its wire encoding, which is MessagePack.
+    pub fn encode(&self, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+        rmp_serde::encode::write(buffer, self)
+    }
+
+    /// Reverses [`Message::encode`]. Fails if the message is malformed or nested too deeply.
+    pub fn decode(bytes: &[u8]) -> Result<Message, rmp_serde::decode::Error> {
+        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+        deserializer.set_max_depth(Self::MAX_DEPTH);
+        Message::deserialize(&mut deserializer)
+    }
 }
 
 /// A request for a node's status report, or the response. Reports are only displayed, and no protocol depends on them.

@@ -20,7 +20,6 @@ mod transaction;
 mod watch;
 mod write_tally;
 
-pub use crate::policy::Quorum;
 pub use anti_entropy_message::{
     AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
@@ -28,6 +27,7 @@ pub use command::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, ReadRepair, ReadResult,
     Sloppiness, WriteResult,
 };
+pub use dunlin_model::policy::Quorum;
 pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};

@@ -1,6 +1,6 @@
 //! Messages for gossiping the policy document. See docs/internals/policies.md.
 
-use crate::policy::{Policies, PolicyEntry};
+use dunlin_model::policy::{Policies, PolicyEntry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Merges the responses to a read and finds the replicas that need read repair.
 
 use super::{KnownState, ReadReply};
-use crate::base::{HybridTime, NodeId, NodeMap};
-use crate::causal::{Content, DotSet, Filled, Outline, Version, WriteMode};
 use bytes::Bytes;
+use dunlin_model::base::{HybridTime, NodeId, NodeMap};
+use dunlin_model::causal::{Content, DotSet, Filled, Outline, Version, WriteMode};
 use std::sync::Arc;
 
 /// Counts and merges the responses to one read.
@@ -115,7 +115,7 @@ fn without_values(outline: Outline) -> Filled {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::{Actor, Dot};
+    use dunlin_model::causal::{Actor, Dot};
 
     fn state(live: &[u64], seen: &[u64]) -> Filled {
         let dot = |counter: &u64| Dot { actor: Actor(1), counter: *counter };

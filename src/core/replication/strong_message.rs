@@ -1,14 +1,14 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
 use super::{Condition, Failure, InteractiveRequest, NewContent, Outcome, StoreReply};
-use crate::base::{Key, KeyPrefix};
-use crate::causal::{DotSet, Filled, Version};
-use crate::register::{
+use bytes::Bytes;
+use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::causal::{DotSet, Filled, Version};
+use dunlin_model::register::{
     Attempt, Branch, KeyChange, KeyLock, KeyUpdate, Register, RegisterBallot, RegisterHead, RegisterVote,
     TransactionRecord, VoterId,
 };
-use crate::ring::PartitionId;
-use bytes::Bytes;
+use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

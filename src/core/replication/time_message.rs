@@ -1,6 +1,6 @@
 //! Messages that measure the clock skew between nodes. See docs/internals/cluster-time.md.
 
-use crate::base::WallTime;
+use dunlin_model::base::WallTime;
 use serde::{Deserialize, Serialize};
 
 /// A clock measurement between nodes. The protocol tolerates loss, delay, duplication and reordering.

@@ -1,8 +1,8 @@
 //! Client requests for transactions on strong keys, and their outcomes.
 
 use super::{NewContent, Operation, Outcome};
-use crate::base::{Key, KeyPrefix, NodeId, WallTime};
 use bytes::Bytes;
+use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -183,16 +183,16 @@ pub enum TransactionError {
     /// A listing is not within the transaction's exclusive prefix.
     #[error("a transaction can list only keys under its exclusive prefix")]
     NotExclusive,
-    /// The transaction exceeds [`crate::base::limits::MAX_TRANSACTION_KEYS`].
+    /// The transaction exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_KEYS`].
     #[error("the transaction involves too many keys")]
     TooManyKeys,
-    /// The transaction exceeds [`crate::base::limits::MAX_TRANSACTION_BYTES`].
+    /// The transaction exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_BYTES`].
     #[error("the values of the transaction are too large in total")]
     TooManyBytes,
-    /// A value exceeds [`crate::base::limits::MAX_TRANSACTION_VALUE_BYTES`].
+    /// A value exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES`].
     #[error("the value is too large for a transaction")]
     ValueTooLarge,
-    /// The transaction exceeds [`crate::base::limits::MAX_TRANSACTION_DEPTH`].
+    /// The transaction exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_DEPTH`].
     #[error("the transaction is nested too deeply")]
     TooDeep,
     /// The node has reached its limit on the number or the total size of open transactions.

@@ -1,7 +1,7 @@
 //! Decides whether a write is durable on enough distinct nodes.
 
-use crate::base::{NodeId, NodeMap, Nodes};
-use crate::causal::Actor;
+use dunlin_model::base::{NodeId, NodeMap, Nodes};
+use dunlin_model::causal::Actor;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -326,13 +326,13 @@ fn or_vanished(error: DiskError, name: &FileName) -> Interrupted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{HybridTime, Key};
-    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, Versions, WriteMode};
-    use crate::ring::PartitionId;
     use crate::store::{
         Body, CompactionOptions, Log, MemoryDisk, OpenOptions, OpenOutcome, Opened, PartitionTable, Progress, Record,
         RotationReason, open,
     };
+    use dunlin_model::base::{HybridTime, Key};
+    use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, Versions, WriteMode};
+    use dunlin_model::ring::PartitionId;
     use std::sync::Arc;
 
     const PARTITION: PartitionId = PartitionId(3);

@@ -5,13 +5,13 @@ use super::layouts::{LAYOUTS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
 use super::runs::RUNS_FILE;
 use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, IN_MEMORY_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
-use crate::base::{ClusterId, NodeId, WallTime};
-use crate::control::LayoutState;
-use crate::policy::Policies;
-use crate::ring::Layout;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::Settings;
-use crate::store::{FileName, is_store_file};
+use crate::process::error::ServeError;
+use crate::settings::Settings;
+use dunlin_core::control::LayoutState;
+use dunlin_core::store::{FileName, is_store_file};
+use dunlin_model::base::{ClusterId, NodeId, WallTime};
+use dunlin_model::policy::Policies;
+use dunlin_model::ring::Layout;
 use rand::Rng;
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -36,13 +36,13 @@ const ENDPOINT_SECRET_FILE: &str = "endpoint-secret";
 const INCARNATION_FILE: &str = "incarnation";
 
 /// The files that a backup includes. The endpoint secret, incarnation and addresses are regenerated after a restore.
-pub(crate) const BACKED_UP_FILES: [&str; 4] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE];
+pub const BACKED_UP_FILES: [&str; 4] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE];
 
 /// Size of the endpoint secret: 64 bytes for the reset key and 8 for connection ids.
 const ENDPOINT_SECRET_BYTES: usize = 72;
 
 /// Returns whether the runtime creates a file with this name, including temporary `.new` files.
-pub(crate) fn is_own_file(name: &FileName) -> bool {
+pub fn is_own_file(name: &FileName) -> bool {
     let name = name.0.strip_suffix(".new").unwrap_or(&name.0);
     let own = [
         LAYOUT_FILE,
@@ -62,18 +62,23 @@ pub(crate) fn is_own_file(name: &FileName) -> bool {
 }
 
 /// The persistent state of a node outside its store.
-pub(crate) struct NodeIdentity {
-    pub(crate) node: NodeId,
+pub struct NodeIdentity {
+    /// The node's id.
+    pub node: NodeId,
     /// The newest known layout.
-    pub(crate) layout: Layout,
+    pub layout: Layout,
     pub(crate) layouts: LayoutState,
     pub(crate) prior_membership: PriorMembership,
-    pub(crate) policies: Policies,
-    pub(crate) policy_history: PolicyHistory,
-    pub(crate) reset_key: [u8; 64],
-    pub(crate) connection_key: u64,
+    /// The saved users, tokens and namespaces.
+    pub policies: Policies,
+    /// Whether `policies` has been synchronized with the cluster.
+    pub policy_history: PolicyHistory,
+    /// The key for QUIC stateless resets.
+    pub reset_key: [u8; 64],
+    /// The key for QUIC connection ids.
+    pub connection_key: u64,
     /// Higher than at any previous start.
-    pub(crate) incarnation: u64,
+    pub incarnation: u64,
 }
 
 /// Whether a node with an empty data directory may have been a member of its cluster before.
@@ -87,7 +92,7 @@ pub(crate) enum PriorMembership {
 
 impl NodeIdentity {
     /// Reads the data directory, creating any missing files on the first start.
-    pub(crate) fn load(settings: &Settings, wall: WallTime) -> Result<NodeIdentity, ServeError> {
+    pub fn load(settings: &Settings, wall: WallTime) -> Result<NodeIdentity, ServeError> {
         let directory = &settings.node.data_dir;
         create_data_dir(directory)?;
         let (initial, first) = layout(settings, directory)?;
@@ -122,7 +127,7 @@ impl NodeIdentity {
 }
 
 /// Returns the node and cluster that own the directory, or `None` if it is not initialized.
-pub(crate) fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId)>, ServeError> {
+pub fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId)>, ServeError> {
     let path = directory.join(NODE_FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
@@ -136,22 +141,18 @@ pub(crate) fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId
 }
 
 /// Initializes the directory for a node that has just joined, with the cluster's current layout as JSON.
-pub(crate) fn save_identity(
-    directory: &Path,
-    (node, cluster): (NodeId, ClusterId),
-    layout: &str,
-) -> Result<(), ServeError> {
+pub fn save_identity(directory: &Path, (node, cluster): (NodeId, ClusterId), layout: &str) -> Result<(), ServeError> {
     write_durably(directory, LAYOUT_FILE, layout.as_bytes())?;
     write_durably(directory, NODE_FILE, format!("{node} {cluster}\n").as_bytes())
 }
 
 /// Marks the directory as that of a new cluster's only node, which has no data to copy.
-pub(crate) fn mark_as_new_cluster(directory: &Path, cluster: ClusterId) -> Result<(), ServeError> {
+pub fn mark_as_new_cluster(directory: &Path, cluster: ClusterId) -> Result<(), ServeError> {
     write_durably(directory, GENESIS_FILE, format!("{cluster}\n").as_bytes())
 }
 
 /// Returns whether the directory's node was in the layout from its first start, and therefore did not join.
-pub(crate) fn is_founder(directory: &Path) -> Result<bool, ServeError> {
+pub fn is_founder(directory: &Path) -> Result<bool, ServeError> {
     let path = directory.join(LAYOUT_FILE);
     let text = fs::read_to_string(&path).map_err(|error| ServeError::from_io(&path, &error))?;
     let layout: Layout = serde_json::from_str(&text)
@@ -160,7 +161,7 @@ pub(crate) fn is_founder(directory: &Path) -> Result<bool, ServeError> {
 }
 
 /// Creates the data directory if it does not exist.
-pub(crate) fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
+pub fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
     fs::create_dir_all(directory).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
             ServeError::Refused(format!("node.data_dir {}: not a directory", directory.display()))
@@ -327,7 +328,7 @@ fn next_incarnation(directory: &Path, wall: WallTime) -> Result<u64, ServeError>
 }
 
 /// Replaces a file atomically and durably. A crash leaves either the old or the new contents.
-pub(crate) fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), ServeError> {
+pub fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), ServeError> {
     replace_file(directory, name, bytes).map_err(|error| ServeError::from_io(&directory.join(name), &error))
 }
 

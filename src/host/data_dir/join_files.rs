@@ -1,33 +1,32 @@
 //! The files that creating or joining a cluster with `dunlin serve` puts in the data directory.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The settings that the node joined with. The file is written last, so it marks the join as complete.
-pub(crate) const SETTINGS_FILE: &str = "joined.toml";
+pub const SETTINGS_FILE: &str = "joined.toml";
 /// Holds the node's id while a join is in progress.
-pub(crate) const JOINING_FILE: &str = "joining";
+pub const JOINING_FILE: &str = "joining";
 /// Exists while the node is creating a new cluster.
-pub(crate) const FOUNDING_FILE: &str = "founding";
+pub const FOUNDING_FILE: &str = "founding";
 /// Locked by the process that uses the directory, from before it creates or joins a cluster.
-pub(crate) const PROCESS_LOCK_FILE: &str = "process-lock";
+pub const PROCESS_LOCK_FILE: &str = "process-lock";
 /// The CA's private key, if the node can admit other nodes.
-pub(crate) const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
+pub const AUTHORITY_KEY_FILE: &str = "ca-key.pem";
 /// The cluster's CA certificates.
-pub(crate) const AUTHORITY_FILE: &str = "ca.pem";
+pub const AUTHORITY_FILE: &str = "ca.pem";
 /// The node's certificate.
-pub(crate) const CERTIFICATE_FILE: &str = "certificate.pem";
+pub const CERTIFICATE_FILE: &str = "certificate.pem";
 /// The node's private key.
-pub(crate) const KEY_FILE: &str = "key.pem";
+pub const KEY_FILE: &str = "key.pem";
 /// The secrets that sign context tokens: the current one, and the previous one during a rotation.
-pub(crate) const SECRET_FILES: [&str; 2] = ["secret", "secret-previous"];
+pub const SECRET_FILES: [&str; 2] = ["secret", "secret-previous"];
 /// The issuer's list of the nodes that it has admitted.
-pub(crate) const USED_TICKETS_FILE: &str = "invitations";
+pub const USED_TICKETS_FILE: &str = "invitations";
 
 /// The files that a backup includes. Without them a restored node would have no name or certificate, and an issuer
 /// would accept used tickets again.
-pub(crate) const JOINED_FILES: [&str; 8] = [
+pub const JOINED_FILES: [&str; 8] = [
     SETTINGS_FILE,
     AUTHORITY_FILE,
     AUTHORITY_KEY_FILE,
@@ -39,7 +38,7 @@ pub(crate) const JOINED_FILES: [&str; 8] = [
 ];
 
 /// Returns whether joining creates a file with this name.
-pub(crate) fn is_join_file(name: &str) -> bool {
+pub fn is_join_file(name: &str) -> bool {
     [JOINING_FILE, FOUNDING_FILE, PROCESS_LOCK_FILE].contains(&name) || JOINED_FILES.contains(&name)
 }
 
@@ -55,7 +54,7 @@ pub fn load_joined_settings(data_directory: &Path) -> io::Result<Option<(PathBuf
 }
 
 /// Returns the names in the directory, except hidden files and those that say nothing about its state.
-pub(crate) fn significant_files(directory: &Path) -> io::Result<Vec<String>> {
+pub fn significant_files(directory: &Path) -> io::Result<Vec<String>> {
     let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
     let names = entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned());
     let is_ignorable = |name: &str| {

@@ -1,9 +1,9 @@
 //! The file `layouts.json`, which holds the live layouts and the Paxos acceptor state for the next one.
 
 use super::identity::{NodeIdentity, PriorMembership, write_durably};
-use crate::control::{DiskLoss, LayoutState};
-use crate::runtime::process::error::ServeError;
-use crate::store::{OpenOutcome, Recovered};
+use crate::process::error::ServeError;
+use dunlin_core::control::{DiskLoss, LayoutState};
+use dunlin_core::store::{OpenOutcome, Recovered};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ const FORMAT: u32 = 1;
 const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
 
 /// The error that currently prevents saving the layouts, if any.
-pub(crate) type PersistStall = watch::Sender<Option<String>>;
+pub type PersistStall = watch::Sender<Option<String>>;
 
 #[derive(Serialize)]
 struct LayoutsFile<'a> {
@@ -38,7 +38,7 @@ struct FormatHeader {
 }
 
 /// Loads the layout state, or returns `None` if the file does not exist.
-pub(crate) fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
+pub fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
     let path = directory.join(LAYOUTS_FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
@@ -73,7 +73,7 @@ pub(super) fn layouts_after_recovery(
 
 /// Saves the layout state, retrying for as long as the disk is full. In the meantime the node keeps using the previous
 /// layouts, and the error is published in `stall`.
-pub(crate) async fn save_layouts_with_retry(
+pub async fn save_layouts_with_retry(
     directory: PathBuf,
     layouts: LayoutState,
     stall: PersistStall,

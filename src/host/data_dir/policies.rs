@@ -1,11 +1,11 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
 use super::identity::replace_file;
-use crate::control::PolicyInput;
-use crate::policy::Policies;
-use crate::runtime::process::error::{ServeError, kind_of};
-use crate::runtime::process::log_throttle::LogThrottle;
-use crate::store::DiskErrorKind;
+use crate::process::error::{ServeError, kind_of};
+use crate::process::log_throttle::LogThrottle;
+use dunlin_core::control::PolicyInput;
+use dunlin_core::store::DiskErrorKind;
+use dunlin_model::policy::Policies;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -31,7 +31,8 @@ const FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// the cluster had none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum PolicyHistory {
+pub enum PolicyHistory {
+    /// The policies include those of the cluster.
     #[default]
     Synchronized,
     /// The data directory is new or was wiped.
@@ -40,14 +41,16 @@ pub(crate) enum PolicyHistory {
 
 /// The contents of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SavedPolicies {
-    pub(crate) policies: Policies,
-    pub(crate) history: PolicyHistory,
+pub struct SavedPolicies {
+    /// The document.
+    pub policies: Policies,
+    /// Whether the document has been synchronized with the cluster.
+    pub history: PolicyHistory,
 }
 
 /// Writes the file for a running node. Its synchronous methods block.
 #[derive(Debug, Clone)]
-pub(crate) struct PolicyWriter {
+pub struct PolicyWriter {
     directory: PathBuf,
     /// Locked during a write.
     saved: Arc<Mutex<SavedPolicies>>,
@@ -76,7 +79,7 @@ struct Header {
 
 impl PolicyWriter {
     /// Creates the writer for a file that holds `saved`.
-    pub(crate) fn new(directory: PathBuf, saved: SavedPolicies) -> PolicyWriter {
+    pub fn new(directory: PathBuf, saved: SavedPolicies) -> PolicyWriter {
         PolicyWriter {
             directory,
             saved: Arc::new(Mutex::new(saved)),
@@ -87,7 +90,7 @@ impl PolicyWriter {
 
     /// Saves the policies on a blocking thread, retrying for as long as the process has no free file descriptor.
     /// Returns the response for the policy replicator.
-    pub(crate) async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, ServeError> {
+    pub async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, ServeError> {
         let mut throttle = LogThrottle::default();
         loop {
             let (writer, policies) = (self.clone(), Arc::clone(&policies));
@@ -114,7 +117,7 @@ impl PolicyWriter {
 
     /// Must be called when `policies` take effect. If a full disk has kept them from being saved, retries in the
     /// background.
-    pub(crate) fn on_published(&self, policies: Arc<Policies>) {
+    pub fn on_published(&self, policies: Arc<Policies>) {
         let (writer, number) = (self.clone(), self.published.fetch_add(1, Ordering::Relaxed) + 1);
         if !self.is_full.load(Ordering::Relaxed) {
             return;
@@ -145,7 +148,7 @@ impl PolicyWriter {
     }
 
     /// Records that the saved policies are complete. Writes the file only the first time.
-    pub(crate) fn mark_synchronized(&self) -> Result<(), ServeError> {
+    pub fn mark_synchronized(&self) -> Result<(), ServeError> {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut saved.history, PolicyHistory::Synchronized) {
             PolicyHistory::Synchronized => Ok(()),
@@ -155,7 +158,7 @@ impl PolicyWriter {
 }
 
 /// Loads the policies. A missing file counts as empty and never synchronized.
-pub(crate) fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
+pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     let path = directory.join(POLICIES_FILE);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
@@ -168,7 +171,7 @@ pub(crate) fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeErro
 }
 
 /// Atomically replaces the saved policies with a complete copy of the cluster's.
-pub(crate) fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
+pub fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
     let written = write(directory, policies, PolicyHistory::Synchronized);
     written.map_err(|error| ServeError::from_io(&directory.join(POLICIES_FILE), &error))
 }

@@ -4,10 +4,10 @@
 
 use super::identity::{NodeIdentity, write_durably};
 use super::layouts::{PersistStall, layouts_after_recovery, retry_while_full};
-use crate::control::{LayoutState, RunHistory};
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::Settings;
-use crate::store::{Disk, Opened};
+use crate::process::error::ServeError;
+use crate::settings::Settings;
+use dunlin_core::control::{LayoutState, RunHistory};
+use dunlin_core::store::{Disk, Opened};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
@@ -25,7 +25,7 @@ struct RunsFile {
 }
 
 /// Durably records the start of the process `boot_id`. Returns the layout state and the history to start with.
-pub(crate) fn start_run<D: Disk>(
+pub fn start_run<D: Disk>(
     settings: &Settings,
     identity: &NodeIdentity,
     store: &Opened<D>,
@@ -45,7 +45,7 @@ pub(crate) fn start_run<D: Disk>(
 }
 
 /// Saves the history, retrying for as long as the disk is full.
-pub(crate) async fn save_runs_with_retry(directory: PathBuf, history: RunHistory) -> Result<(), ServeError> {
+pub async fn save_runs_with_retry(directory: PathBuf, history: RunHistory) -> Result<(), ServeError> {
     let save = move || save(&directory, history.clone());
     retry_while_full("run history", save, &PersistStall::new(None)).await
 }

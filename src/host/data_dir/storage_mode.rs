@@ -3,14 +3,14 @@
 use super::IN_MEMORY_FILE;
 use super::identity::{GENESIS_FILE, NodeIdentity, write_durably};
 use super::runs::RUNS_FILE;
-use crate::causal::Actor;
-use crate::runtime::process::error::ServeError;
-use crate::store::{FileName, InitialState, is_segment_file, is_store_file};
+use crate::process::error::ServeError;
+use dunlin_core::store::{FileName, InitialState, is_segment_file, is_store_file};
+use dunlin_model::causal::Actor;
 use std::fs::{self, File};
 use std::path::Path;
 
 /// Fails if the locked `directory` belongs to an in-memory node, whose keys must not reach the disk.
-pub(crate) fn check_durable(directory: &Path) -> Result<(), ServeError> {
+pub fn check_durable(directory: &Path) -> Result<(), ServeError> {
     if !directory.join(IN_MEMORY_FILE).exists() {
         return Ok(());
     }
@@ -26,7 +26,7 @@ pub(crate) fn check_durable(directory: &Path) -> Result<(), ServeError> {
 /// actor that the empty store starts with, given a `fresh` actor of the saved layout's epoch.
 ///
 /// Fails if the directory has a log. Its data would be hidden now, and outdated when it is used again.
-pub(crate) fn claim_for_memory(
+pub fn claim_for_memory(
     directory: &Path,
     names: &[FileName],
     identity: &NodeIdentity,
@@ -60,7 +60,7 @@ pub(crate) fn claim_for_memory(
 }
 
 /// Removes the mark of in-memory mode, because the cluster has turned out to be durable.
-pub(crate) fn release_from_memory(directory: &Path) {
+pub fn release_from_memory(directory: &Path) {
     // If the file remains, the error at the next start names it.
     let _ = fs::remove_file(directory.join(IN_MEMORY_FILE));
 }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, Sleep};
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Sleeps until the next multiple of `period`.
-pub(crate) fn next_tick(period: Duration) -> Sleep {
+pub fn next_tick(period: Duration) -> Sleep {
     let (first, now) = (*ORIGIN, Instant::now());
     tokio::time::sleep_until(now + until_next_multiple(period, now - first))
 }

@@ -1,6 +1,6 @@
 //! Errors that prevent a node from starting or make it stop.
 
-use crate::store::{DiskErrorKind, OpenError, ReadError};
+use dunlin_core::store::{DiskErrorKind, OpenError, ReadError};
 use rustix::io::Errno;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -29,18 +29,18 @@ pub enum ServeError {
 
 impl ServeError {
     /// Returns the error for a socket that cannot be bound. `what` names the socket.
-    pub(crate) fn cannot_listen(what: &str, address: SocketAddr, error: &impl Display) -> ServeError {
+    pub fn cannot_listen(what: &str, address: SocketAddr, error: &impl Display) -> ServeError {
         ServeError::Refused(format!("{what} {address}: cannot listen there: {error}"))
     }
 
     /// Returns the error for a peer port of 65535 without an explicit membership address.
-    pub(crate) fn no_membership_port() -> ServeError {
+    pub fn no_membership_port() -> ServeError {
         ServeError::Refused("membership.address must be set if the peer port is 65535".into())
     }
 
     /// Converts an I/O error on `path`. Errors that a restart cannot fix, such as missing permissions, become
     /// `Refused`.
-    pub(crate) fn from_io(path: &Path, error: &io::Error) -> ServeError {
+    pub fn from_io(path: &Path, error: &io::Error) -> ServeError {
         let kind = kind_of(error);
         let message = format!("{}: {error}{}", path.display(), advice(kind));
         let wrong_name = matches!(
@@ -56,7 +56,7 @@ impl ServeError {
     }
 
     /// Converts an error from opening the store in `directory`.
-    pub(crate) fn from_store(directory: &Path, error: &OpenError) -> ServeError {
+    pub fn from_store(directory: &Path, error: &OpenError) -> ServeError {
         let kind = match error {
             OpenError::Disk(error) | OpenError::Read(ReadError::Disk(error)) => Some(error.kind),
             _ => None,
@@ -84,7 +84,7 @@ fn advice(kind: DiskErrorKind) -> &'static str {
 }
 
 /// Classifies an I/O error.
-pub(crate) fn kind_of(error: &io::Error) -> DiskErrorKind {
+pub fn kind_of(error: &io::Error) -> DiskErrorKind {
     let number = error.raw_os_error().map(Errno::from_raw_os_error);
     match error.kind() {
         _ if matches!(number, Some(Errno::MFILE | Errno::NFILE)) => DiskErrorKind::TooManyOpenFiles,
@@ -98,7 +98,7 @@ pub(crate) fn kind_of(error: &io::Error) -> DiskErrorKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::DiskError;
+    use dunlin_core::store::DiskError;
 
     #[test]
     fn only_errors_that_need_an_operator_are_refused() {

@@ -7,13 +7,13 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Lets the first occurrence of a problem be logged, and then one per minute.
 #[derive(Debug, Default)]
-pub(crate) struct LogThrottle {
+pub struct LogThrottle {
     logged_at: Option<Instant>,
 }
 
 impl LogThrottle {
     /// Returns whether to log an occurrence at `now`.
-    pub(crate) fn allows(&mut self, now: Instant) -> bool {
+    pub fn allows(&mut self, now: Instant) -> bool {
         let is_due = self.logged_at.is_none_or(|logged_at| now - logged_at >= INTERVAL);
         if is_due {
             self.logged_at = Some(now);

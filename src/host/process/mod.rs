@@ -1,8 +1,9 @@
 //! Process-level facilities used throughout the runtime: fatal errors, timers and operating system resources.
 
-pub(crate) mod aligned_timer;
-pub(crate) mod error;
-pub(crate) mod log_throttle;
+pub mod aligned_timer;
+pub mod error;
+pub mod listener;
+pub mod log_throttle;
 pub mod open_files;
 pub mod reserved_port;
 pub mod wall_clock;

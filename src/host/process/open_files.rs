@@ -1,7 +1,7 @@
 //! The process's limit on open file descriptors, and its division between clients and storage.
 
-use crate::runtime::settings::Settings;
-use crate::store::{DEFAULT_OPEN_SEGMENTS, MAX_COMPACTION_KEY_FILES, MAX_OPEN_KEY_FILES};
+use crate::settings::Settings;
+use dunlin_core::store::{DEFAULT_OPEN_SEGMENTS, MAX_COMPACTION_KEY_FILES, MAX_OPEN_KEY_FILES};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors that every node needs: standard streams, sockets, event loops, the data directory and the log writer.
@@ -54,7 +54,7 @@ impl OpenFiles {
     }
 
     /// Divides the descriptors for a node with these settings.
-    pub(crate) fn budget(self, settings: &Settings) -> DescriptorBudget {
+    pub fn budget(self, settings: &Settings) -> DescriptorBudget {
         self.divide(settings.limits.max_connections.into(), settings.node.shards.per_node(1) as u64)
     }
 
@@ -70,7 +70,7 @@ impl OpenFiles {
     }
 
     /// Logs the limits, and warns if they allow fewer connections than the settings do.
-    pub(crate) fn report(self, settings: &Settings) {
+    pub fn report(self, settings: &Settings) {
         let show = |limit: Option<u64>| limit.map_or_else(|| "unlimited".into(), |limit| limit.to_string());
         tracing::info!(soft = show(self.soft), hard = show(self.hard), "open file limit");
         let (connections, configured) = (self.budget(settings).connections, u64::from(settings.limits.max_connections));
@@ -87,11 +87,11 @@ impl OpenFiles {
 
 /// The shares of the open file limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DescriptorBudget {
+pub struct DescriptorBudget {
     /// Maximum number of client connections.
-    pub(crate) connections: usize,
+    pub connections: usize,
     /// Maximum number of segments kept open for reading.
-    pub(crate) segments: usize,
+    pub segments: usize,
 }
 
 #[cfg(test)]

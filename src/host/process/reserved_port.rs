@@ -80,7 +80,7 @@ mod tests {
         let port = ReservedPort::at(0).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
         let _entered = runtime.enter();
-        let _listener = crate::runtime::http::listen(port.address).unwrap();
+        let _listener = crate::process::listener::listen(port.address).unwrap();
         assert_eq!(ReservedPort::at(port.address.port()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 

@@ -1,6 +1,6 @@
 //! The source of wall-clock time.
 
-use crate::base::WallTime;
+use dunlin_model::base::WallTime;
 use std::time::SystemTime;
 
 /// Returns the current wall-clock time. Only fault injection uses a clock other than [`system_wall_clock`].

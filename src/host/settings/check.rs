@@ -3,8 +3,8 @@
 use super::Settings;
 use super::error::Problem;
 use super::value::Values;
-use crate::base::ClusterId;
-use crate::membership::MAX_NAME_BYTES;
+use dunlin_core::membership::MAX_NAME_BYTES;
+use dunlin_model::base::ClusterId;
 
 /// Describes valid node names, for error messages.
 pub const NAME_RULE: &str = "up to 64 letters, digits, -, _ and ., starting with a letter or digit";

@@ -15,7 +15,7 @@ pub fn example_file() -> String {
          # as an environment variable (DUNLIN_SECTION_KEY). Flags override variables, which override this file.\n\
          # Relative paths are resolved against this file's directory.\n\
          #\n\
-         # Generated from src/runtime/settings/table.rs. See also docs/reference/configuration.md.\n",
+         # Generated from src/host/settings/table.rs. See also docs/reference/configuration.md.\n",
     );
     for (section, about) in SECTIONS {
         file.push_str(&format!("\n#{about}\n[{section}]\n"));
@@ -45,7 +45,7 @@ pub fn reference_page() -> String {
          A node exits with status 2 if a section or setting is unknown, a value is invalid, or two values conflict. It\n\
          reports each problem with its file, line and column, and the allowed values. An environment variable that looks\n\
          like a setting but matches none causes a warning.\n\n\
-         This page and `configs/node.toml` are generated from `src/runtime/settings/table.rs`. To regenerate them, run\n\
+         This page and `configs/node.toml` are generated from `src/host/settings/table.rs`. To regenerate them, run\n\
          `DUNLIN_BLESS=1 cargo test --test integration configs`.\n",
     );
     for (section, about) in SECTIONS {

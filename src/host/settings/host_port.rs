@@ -1,6 +1,6 @@
 //! Network addresses of the form `host:port`.
 
-use crate::membership::MAX_ADDRESS_BYTES;
+use dunlin_core::membership::MAX_ADDRESS_BYTES;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;

@@ -20,9 +20,9 @@ mod types;
 mod units;
 mod value;
 
-pub use crate::store::Durability;
 pub use check::{NAME_RULE, is_name};
 pub use document::{example_file, file_with, reference_page};
+pub use dunlin_core::store::Durability;
 pub use error::{Problem, SettingsError};
 pub use host_pattern::{HostPattern, HostPatternError};
 pub use host_port::{HostPort, HostPortError};

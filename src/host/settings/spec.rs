@@ -15,7 +15,8 @@ pub struct SettingSpec {
     pub default: &'static str,
     /// The TOML syntax of its values.
     pub shape: Shape,
-    pub(super) bounds: Bounds,
+    /// The range of its number, length or item count.
+    pub bounds: Bounds,
     pub(super) allowed: fn(Bounds) -> String,
 }
 

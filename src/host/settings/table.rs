@@ -3,14 +3,14 @@
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
 use super::{HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
-use crate::api::Consistency;
-use crate::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
-use crate::base::{ClusterId, NodeId};
-use crate::membership::{DetectorConfig, MAX_NAME_BYTES, MAX_ZONE_BYTES};
-use crate::node::NodeConfig;
-use crate::replication::{Options, Quorum, Sloppiness};
-use crate::ring::{MAX_REPLICAS, Partitioning};
-use crate::store::{CompressionRules, Durability};
+use dunlin_api::Consistency;
+use dunlin_core::membership::{DetectorConfig, MAX_NAME_BYTES, MAX_ZONE_BYTES};
+use dunlin_core::node::NodeConfig;
+use dunlin_core::replication::{Options, Quorum, Sloppiness};
+use dunlin_core::store::{CompressionRules, Durability};
+use dunlin_model::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
+use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::ring::{MAX_REPLICAS, Partitioning};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -354,74 +354,5 @@ impl Repair {
             hint_bytes: self.hint_bytes.0,
             ..NodeConfig::default()
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::Sources;
-    use super::*;
-    use crate::runtime::http::HttpLimits;
-
-    fn defaults() -> Settings {
-        Sources::default().read().unwrap()
-    }
-
-    /// Returns a flag value for this setting whose number, length or item count is `size`.
-    fn flag_of(spec: &SettingSpec, size: u64) -> String {
-        let items = |item: fn(u64) -> String| (0..size).map(item).collect::<Vec<_>>().join(",");
-        match spec.name().as_str() {
-            "node.name" | "node.zone" => "x".repeat(size as usize),
-            "node.seeds" => items(|number| format!("a:{}", number + 1)),
-            "node.allowed_hosts" | "cluster.secret_file" | "storage.encryption_key_file" => {
-                items(|number| number.to_string())
-            }
-            "cluster.banned" => items(|number| format!("{number:016x}")),
-            "storage.compression" => items(|number| format!("{number}=lz4")),
-            _ => size.to_string(),
-        }
-    }
-
-    #[test]
-    fn every_setting_enforces_its_bounds_and_takes_effect() {
-        let parts = |settings: &Settings| {
-            (
-                HttpLimits::from(&settings.limits),
-                settings.repair.timings(),
-                settings.membership.detector(1),
-                settings.defaults.options(),
-            )
-        };
-        let bounded: Vec<_> = SETTING_SPECS.iter().filter(|spec| spec.bounds != Bounds::NONE).collect();
-        assert!(bounded.len() > 30);
-        for spec in bounded {
-            let Bounds { min, max } = spec.bounds;
-            let below = min.checked_sub(1);
-            for size in below.into_iter().chain([min, min + 1, max - 1, max, max + 1]) {
-                let flags = vec![(spec.flag(), flag_of(spec, size))];
-                let read = Sources { flags, ..Sources::default() }.read();
-                assert_eq!(read.is_ok(), spec.bounds.contains(size), "{} = {size}", spec.name());
-                if size == max && ["limits", "repair", "membership", "defaults"].contains(&spec.section) {
-                    assert_ne!(parts(&read.unwrap()), parts(&defaults()), "{}", spec.name());
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn detector_timers_are_proportional_to_the_probe_interval() {
-        let config = Membership { address: None, probe_interval: Duration::from_secs(2) }.detector(1);
-        let timers = [config.ping_timeout, config.full_sync_interval, config.retry_base, config.retry_cap];
-        assert_eq!(timers.map(|timer| timer.as_millis()), [800, 40_000, 2_000, 20_000]);
-    }
-
-    #[test]
-    fn defaults_match_the_component_defaults() {
-        let settings = defaults();
-        assert_eq!(settings.defaults.options(), Options::default());
-        assert_eq!(HttpLimits::from(&settings.limits), HttpLimits::default());
-        assert_eq!(settings.membership.detector(1), DetectorConfig::default());
-        assert_eq!(settings.repair.timings(), NodeConfig::default());
-        assert_eq!(settings.storage.segment_bytes.0, 64 << 20);
     }
 }

@@ -5,10 +5,10 @@ use super::host_port::HostPort;
 use super::spec::list_items;
 use super::value::{Input, Setting};
 use super::{Bounds, Shape};
-use crate::api::Consistency;
-use crate::base::{ClusterId, NodeId};
-use crate::replication::{Quorum, Sloppiness};
-use crate::store::{Compression, CompressionRules, Durability};
+use dunlin_api::Consistency;
+use dunlin_core::replication::{Quorum, Sloppiness};
+use dunlin_core::store::{Compression, CompressionRules, Durability};
+use dunlin_model::base::{ClusterId, NodeId};
 use std::net::SocketAddr;
 
 /// Upper limit for [`ShardCount::Auto`]. All shards share one storage thread and one QUIC endpoint.

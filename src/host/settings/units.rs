@@ -67,7 +67,7 @@ impl Setting for Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::settings::Sources;
+    use crate::settings::Sources;
 
     #[test]
     fn durations_accept_units_and_bare_milliseconds() {

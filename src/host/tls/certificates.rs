@@ -1,6 +1,6 @@
 //! The cluster's certificate authority (CA), node certificates, and the mutual TLS configuration built from them.
 
-use crate::base::{ClusterId, NodeId};
+use dunlin_model::base::{ClusterId, NodeId};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -61,11 +61,11 @@ enum AnonymousPolicy {
 
 /// A certificate issued for a signing request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SignedCertificate {
+pub struct SignedCertificate {
     /// The certificate (PEM).
-    pub(crate) certificate_pem: String,
+    pub certificate_pem: String,
     /// Hash of the public key, used to recognize a retried request.
-    pub(crate) key_hash: [u8; 32],
+    pub key_hash: [u8; 32],
 }
 
 /// An error in creating, reading or using a certificate.
@@ -138,7 +138,7 @@ impl Authority {
     }
 
     /// Like [`Self::from_pem`], but from files. The key must belong to the first certificate in `ca`.
-    pub(crate) fn load(cluster: ClusterId, ca: &Path, key: &Path) -> Result<Self, CertificateError> {
+    pub fn load(cluster: ClusterId, ca: &Path, key: &Path) -> Result<Self, CertificateError> {
         Self::from_pem(cluster, &read(ca)?, &read(key)?)
     }
 
@@ -179,7 +179,7 @@ impl Authority {
 
     /// Issues a certificate for `node` from a DER signing request. Only the public key is taken from the request, after
     /// its signature has been verified.
-    pub(crate) fn sign(&self, node: NodeId, request: &[u8]) -> Result<SignedCertificate, CertificateError> {
+    pub fn sign(&self, node: NodeId, request: &[u8]) -> Result<SignedCertificate, CertificateError> {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))?;
         let key_hash = *blake3::hash(request.public_key.der_bytes()).as_bytes();
         let certificate_pem = self.params(node)?.signed_by(&request.public_key, &self.issuer)?.pem();
@@ -197,12 +197,12 @@ impl Authority {
     }
 
     /// Derives a secret for the purpose `context` from the CA's private key.
-    pub(crate) fn derived_secret(&self, context: &str) -> [u8; 32] {
+    pub fn derived_secret(&self, context: &str) -> [u8; 32] {
         blake3::derive_key(context, self.issuer.key().serialized_der())
     }
 
     /// Returns the fingerprint of the CA certificate.
-    pub(crate) fn fingerprint(&self) -> Result<[u8; 32], CertificateError> {
+    pub fn fingerprint(&self) -> Result<[u8; 32], CertificateError> {
         Ok(fingerprint(&CertificateDer::from_pem_slice(self.certificate_pem.as_bytes())?))
     }
 
@@ -229,7 +229,7 @@ impl TlsFiles {
     }
 
     /// Issues a certificate for `node` in memory, and trusts the CAs of `authority`.
-    pub(crate) fn self_issued(authority: &Authority, node: NodeId) -> Result<Self, CertificateError> {
+    pub fn self_issued(authority: &Authority, node: NodeId) -> Result<Self, CertificateError> {
         let issued = authority.issue(node)?;
         Self::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)
     }
@@ -267,18 +267,19 @@ impl TlsFiles {
 
     /// Accepts clients without a certificate, for the ALPN `protocol` only. The server then includes the CA in its
     /// chain, so that a client can verify it with only the CA's fingerprint.
-    pub(crate) fn allowing_anonymous(mut self, protocol: &'static [u8]) -> Self {
+    pub fn allowing_anonymous(mut self, protocol: &'static [u8]) -> Self {
         self.anonymous = AnonymousPolicy::AllowedFor(protocol);
         self
     }
 
-    pub(crate) fn banned(&self) -> &Arc<BTreeSet<NodeId>> {
+    /// Returns the nodes whose certificates are rejected.
+    pub fn banned(&self) -> &Arc<BTreeSet<NodeId>> {
         &self.banned
     }
 
     /// Checks that a trusted CA signed the node's certificate. Otherwise the problem would appear only in the peers'
     /// logs. Expiry is left to the peers, because the local clock may be wrong.
-    pub(crate) fn check_signed(&self) -> Result<(), CertificateError> {
+    pub fn check_signed(&self) -> Result<(), CertificateError> {
         let (Some(leaf), (node, cluster)) = (self.chain.first(), self.identity()?) else { return Ok(()) };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&self.roots), provider()).build()?;
         let name = ServerName::try_from(node_name(node, cluster)).map_err(|_| CertificateError::NoNodeIdentity)?;
@@ -292,12 +293,12 @@ impl TlsFiles {
     }
 
     /// Returns the expiry times of the node's certificate and of the longest-lived CA, in Unix seconds.
-    pub(crate) fn expiries(&self) -> [Option<i64>; 2] {
+    pub fn expiries(&self) -> [Option<i64>; 2] {
         [self.chain.iter().filter_map(expires_at).min(), self.authorities.iter().filter_map(expires_at).max()]
     }
 
     /// Returns whether the CA with this fingerprint is trusted.
-    pub(crate) fn trusts(&self, authority: &[u8; 32]) -> bool {
+    pub fn trusts(&self, authority: &[u8; 32]) -> bool {
         self.authorities.iter().any(|certificate| fingerprint(certificate) == *authority)
     }
 
@@ -305,13 +306,14 @@ impl TlsFiles {
         self.chain.first().and_then(identity_of).ok_or(CertificateError::NoNodeIdentity)
     }
 
-    pub(crate) fn check(&self, node: NodeId, cluster: ClusterId) -> Result<(), CertificateError> {
+    /// Fails unless the certificate belongs to `node` in `cluster`.
+    pub fn check(&self, node: NodeId, cluster: ClusterId) -> Result<(), CertificateError> {
         if self.identity()? == (node, cluster) { Ok(()) } else { Err(CertificateError::WrongName { node, cluster }) }
     }
 
     /// Returns the configuration for outgoing connections: TLS 1.3 without session resumption, so that every connection
     /// is authenticated.
-    pub(crate) fn client(&self, protocol: &[u8]) -> Result<Arc<QuicClientConfig>, CertificateError> {
+    pub fn client(&self, protocol: &[u8]) -> Result<Arc<QuicClientConfig>, CertificateError> {
         let mut config = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(Arc::clone(&self.roots))
@@ -323,7 +325,7 @@ impl TlsFiles {
 
     /// Returns the configuration for incoming connections. If anonymous clients are allowed, the client certificate is
     /// optional and the code that accepts the connection must check it.
-    pub(crate) fn server(&self, protocol: &[u8]) -> Result<Arc<QuicServerConfig>, CertificateError> {
+    pub fn server(&self, protocol: &[u8]) -> Result<Arc<QuicServerConfig>, CertificateError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider());
         let (mut protocols, mut chain) = (vec![protocol.to_vec()], self.chain.clone());
         let verifier = match self.anonymous {
@@ -367,13 +369,13 @@ pub fn identity_of(certificate: &CertificateDer<'_>) -> Option<(NodeId, ClusterI
 }
 
 /// Returns the expiry time of a certificate in Unix seconds.
-pub(crate) fn expires_at(certificate: &CertificateDer<'_>) -> Option<i64> {
+pub fn expires_at(certificate: &CertificateDer<'_>) -> Option<i64> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(parsed.validity().not_after.timestamp())
 }
 
 /// Returns the BLAKE3 hash of a certificate.
-pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
+pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     *blake3::hash(certificate).as_bytes()
 }
 
@@ -388,7 +390,7 @@ fn with_validity(mut params: CertificateParams) -> CertificateParams {
 
 /// Returns the ring provider restricted to TLS 1.3. AES-128 comes first, because ChaCha20 costs 22% more on CPUs with
 /// AES instructions.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.retain(|suite| suite.tls13().is_some());
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);

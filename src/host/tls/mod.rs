@@ -1,4 +1,4 @@
 //! Certificates for mutual TLS between nodes: issuing, loading and reloading.
 
 pub mod certificates;
-pub(crate) mod watcher;
+pub mod watcher;

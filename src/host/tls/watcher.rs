@@ -1,8 +1,8 @@
 //! Reloads the peer certificates when their files change.
 
-use crate::runtime::process::aligned_timer::next_tick;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::Tls;
+use crate::process::aligned_timer::next_tick;
+use crate::process::error::ServeError;
+use crate::settings::Tls;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Watches a node's PEM files for changes.
-pub(crate) struct CertificateWatcher {
+pub struct CertificateWatcher {
     /// The files that the node's certificates are loaded or issued from.
     files: Vec<PathBuf>,
     /// Digest of the files at the last successful load.
@@ -19,7 +19,7 @@ pub(crate) struct CertificateWatcher {
 
 impl CertificateWatcher {
     /// Creates a watcher. Call this before the files are first loaded, so that no change is missed.
-    pub(crate) fn new(tls: &Tls) -> Self {
+    pub fn new(tls: &Tls) -> Self {
         let files = match tls.authority_key.clone().filter(|_| tls.self_issued) {
             Some(authority_key) => vec![tls.ca.clone(), authority_key],
             None => vec![tls.ca.clone(), tls.certificate.clone(), tls.key.clone()],
@@ -32,7 +32,7 @@ impl CertificateWatcher {
     ///
     /// Retries until `renew` succeeds, because a partly replaced set of files is inconsistent. Each failure is logged
     /// once.
-    pub(crate) async fn run(mut self, renew: impl Fn() -> Result<(), ServeError>) {
+    pub async fn run(mut self, renew: impl Fn() -> Result<(), ServeError>) {
         let mut logged = None;
         loop {
             next_tick(RELOAD_INTERVAL).await;

@@ -2,13 +2,13 @@
 
 use super::input::{CompatRequest, Input};
 use super::output::{Shape, all_pairs, key_body, large_value, respond, value_body};
-use crate::api::{Code, CompatResponse, Role};
-use crate::base::Key;
-use crate::runtime::http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::Response;
-use crate::runtime::http::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
-use crate::runtime::service::{
+use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
+use crate::protocol::problem::Problem;
+use crate::protocol::response::Response;
+use crate::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
+use dunlin_api::{Code, CompatResponse, Role};
+use dunlin_model::base::Key;
+use dunlin_runtime::service::{
     EntityTags, GetRequest, ListDetail, ListRequest, Preconditions, RequestOptions, Selection, ServiceError,
     ValueAttributes, WriteRequest,
 };

@@ -1,16 +1,16 @@
 //! Reads the key, the value and the user from the query or the JSON body of a request.
 
-use crate::api::header::TRANSACTION;
-use crate::api::{Code, Role};
-use crate::base::Key;
-use crate::runtime::auth::{Caller, Credentials};
-use crate::runtime::http::limits::MAX_BATCH_BYTES;
-use crate::runtime::http::protocol::body::Received;
-use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::path::{parse_key, percent_decoded};
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::routing::ApiRequest;
+use crate::limits::MAX_BATCH_BYTES;
+use crate::protocol::body::Received;
+use crate::protocol::endpoint::Endpoint;
+use crate::protocol::path::{parse_key, percent_decoded};
+use crate::protocol::problem::Problem;
+use crate::routing::ApiRequest;
 use bytes::Bytes;
+use dunlin_api::header::TRANSACTION;
+use dunlin_api::{Code, Role};
+use dunlin_model::base::Key;
+use dunlin_runtime::auth::{Caller, Credentials};
 use serde::Deserialize;
 use utoipa::ToSchema;
 

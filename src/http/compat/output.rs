@@ -1,14 +1,14 @@
 //! The JSON responses of the compatibility routes. Those that can be large are streamed.
 
-use crate::api::{CompatResponse, text_or_base64};
-use crate::base::Key;
-use crate::causal::Content;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response, to_json};
-use crate::runtime::large::ValueReader;
-use crate::runtime::service::{ListItem, Listing, ServiceError};
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response, to_json};
 use axum::body::Body;
 use bytes::Bytes;
+use dunlin_api::{CompatResponse, text_or_base64};
+use dunlin_model::base::Key;
+use dunlin_model::causal::Content;
+use dunlin_runtime::large::ValueReader;
+use dunlin_runtime::service::{ListItem, Listing, ServiceError};
 use futures_util::stream::{self, Stream, StreamExt};
 use hyper::StatusCode;
 use percent_encoding::{CONTROLS, percent_encode};

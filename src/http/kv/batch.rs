@@ -4,20 +4,19 @@ use super::key_response::{KeyResponse, Payload};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
-use crate::api::MAX_BATCH_OPERATIONS;
-use crate::api::{Batch, BatchOperation, BatchResult, BatchResults, Code, TimeToLive};
-use crate::runtime::http::limits::MAX_BATCH_BYTES;
-use crate::runtime::http::protocol::accept::Accept;
-use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::service::{
+use crate::limits::MAX_BATCH_BYTES;
+use crate::protocol::accept::Accept;
+use crate::protocol::path;
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::routing::ApiRequest;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, MAX_BATCH_OPERATIONS, TimeToLive};
+use dunlin_runtime::service::{
     GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, Ttl,
     ValueAttributes, WriteRequest,
 };
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use serde_json::json;
 use std::sync::{Mutex, PoisonError};

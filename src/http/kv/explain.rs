@@ -1,10 +1,10 @@
 //! The `Dunlin-Explain` header, which lists the calls to replicas that a request made.
 
-use crate::api::header::EXPLAIN;
-use crate::api::{Call, ClusterStatus, ExplainHeader};
-use crate::replication::{CallKind, CallResult, Explanation, ReplicaCall};
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::service::KeyValueService;
+use crate::protocol::response::{self, Response};
+use dunlin_api::header::EXPLAIN;
+use dunlin_api::{Call, ClusterStatus, ExplainHeader};
+use dunlin_core::replication::{CallKind, CallResult, Explanation, ReplicaCall};
+use dunlin_runtime::service::KeyValueService;
 
 /// Sets the header if there is an explanation.
 pub(super) fn set(response: &mut Response, explanation: Option<Explanation>, service: &KeyValueService) {

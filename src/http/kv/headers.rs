@@ -1,13 +1,13 @@
 //! Parsing of the request headers of a key: context, conditions and value attributes.
 
 use super::query;
-use crate::api::Code;
-use crate::api::header::{CONTEXT, META_PREFIX, TRANSACTION, TTL};
-use crate::replication::TransactionId;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::service::RequestOptions;
-use crate::runtime::service::{
-    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, Ttl, ValueAttributes,
+use crate::protocol::problem::Problem;
+use dunlin_api::Code;
+use dunlin_api::header::{CONTEXT, META_PREFIX, TRANSACTION, TTL};
+use dunlin_core::replication::TransactionId;
+use dunlin_runtime::service::{
+    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, RequestOptions, Ttl,
+    ValueAttributes,
 };
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use std::borrow::Cow;

@@ -1,13 +1,13 @@
 //! The response for one key, before it is encoded as an HTTP response or as a batch result.
 
-use crate::api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, SIBLINGS};
-use crate::api::{BatchResult, Timestamp};
-use crate::causal::Content;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::protocol::values::{inline_value, metadata_of};
-use crate::runtime::service::{Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse};
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::protocol::values::{inline_value, metadata_of};
 use axum::response::IntoResponse;
+use dunlin_api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, SIBLINGS};
+use dunlin_api::{BatchResult, Timestamp};
+use dunlin_model::causal::Content;
+use dunlin_runtime::service::{Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse};
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName, HeaderValue, LAST_MODIFIED};
 use std::sync::Arc;

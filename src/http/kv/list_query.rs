@@ -2,17 +2,17 @@
 
 use super::parameters::LIST;
 use super::query::{digits, invalid_value, set_option};
-use crate::api::Code;
-use crate::base::Key;
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::filter::Filter;
-use crate::replication::MAX_PAGE_KEYS;
-use crate::runtime::http::protocol::conditions::{Conditions, invalid_at};
-use crate::runtime::http::protocol::path::percent_decoded;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::service::{ListDetail, ListRequest, RequestOptions, successor};
+use crate::protocol::conditions::{Conditions, invalid_at};
+use crate::protocol::path::percent_decoded;
+use crate::protocol::problem::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use dunlin_api::Code;
+use dunlin_core::replication::MAX_PAGE_KEYS;
+use dunlin_model::base::Key;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::filter::Filter;
+use dunlin_runtime::service::{ListDetail, ListRequest, RequestOptions, successor};
 use serde_json::{Map, Value};
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -168,7 +168,7 @@ fn parse_limit(text: &str) -> Result<usize, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::Quorum;
+    use dunlin_core::replication::Quorum;
 
     fn parse(query: &str) -> Result<ListQuery, Problem> {
         ListQuery::parse(Some(query))

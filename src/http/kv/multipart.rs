@@ -1,7 +1,7 @@
 //! The `multipart/mixed` encoding of siblings (RFC 2046).
 
-use crate::api::Timestamp;
-use crate::runtime::service::Sibling;
+use dunlin_api::Timestamp;
+use dunlin_runtime::service::Sibling;
 
 /// Encodes one part per sibling. Returns the content type, which includes the boundary, and the body.
 pub(super) fn encode(siblings: &[&Sibling], boundary_seed: u64) -> (String, Vec<u8>) {
@@ -52,8 +52,8 @@ fn boundary(siblings: &[&Sibling], seed: u64) -> String {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::base::{HybridTime, WallTime};
-    use crate::causal::{Actor, Content, Dot, WriteMode};
+    use dunlin_model::base::{HybridTime, WallTime};
+    use dunlin_model::causal::{Actor, Content, Dot, WriteMode};
 
     pub(crate) fn sibling(counter: u64, value: &[u8]) -> Sibling {
         let dot = Dot { actor: Actor(1), counter };

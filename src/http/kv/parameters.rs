@@ -1,9 +1,9 @@
 //! The access rule and the accepted parameters of each key-value endpoint.
 
-use crate::api::Role;
-use crate::replication::MAX_PAGE_KEYS;
-use crate::runtime::http::protocol::endpoint::Example::{FromResponse, Value};
-use crate::runtime::http::protocol::endpoint::{Endpoint, Example, KEY, Kind, Location, Parameter, Scope};
+use crate::protocol::endpoint::Example::{FromResponse, Value};
+use crate::protocol::endpoint::{Endpoint, Example, KEY, Kind, Location, Parameter, Scope};
+use dunlin_api::Role;
+use dunlin_core::replication::MAX_PAGE_KEYS;
 
 pub(super) const GET: Endpoint = per_key(
     "get",

@@ -1,13 +1,13 @@
 //! Parsing of the query parameters of key and batch requests.
 
-use crate::api::Limit;
-use crate::base::limits::MAX_TIMEOUT_MS;
-use crate::replication::{Explain, Quorum, Sloppiness};
-use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::path::percent_decoded;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::service::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
-use crate::runtime::watch::MAX_WAIT_MS;
+use crate::protocol::endpoint::Endpoint;
+use crate::protocol::path::percent_decoded;
+use crate::protocol::problem::Problem;
+use dunlin_api::Limit;
+use dunlin_core::replication::{Explain, Quorum, Sloppiness};
+use dunlin_model::base::limits::MAX_TIMEOUT_MS;
+use dunlin_runtime::service::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
+use dunlin_runtime::watch::MAX_WAIT_MS;
 use std::time::Duration;
 
 /// The parsed query of a key or batch request.
@@ -112,8 +112,8 @@ pub(super) fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u
 mod tests {
     use super::super::parameters::{DELETE, GET, PUT};
     use super::*;
-    use crate::api::Code;
-    use crate::api::Role;
+    use dunlin_api::Code;
+    use dunlin_api::Role;
 
     fn parse(query: &str, endpoint: Endpoint) -> Result<KeyQuery, Code> {
         KeyQuery::parse(&endpoint, Some(query)).map_err(|problem| problem.code)

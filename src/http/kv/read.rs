@@ -2,12 +2,12 @@
 
 use super::key_response::{KeyResponse, Payload, ResponseToken, content_type_of};
 use super::multipart;
-use crate::api::{Code, Siblings, Timestamp};
-use crate::runtime::http::protocol::accept::{Accept, Format, MULTIPART, SIBLINGS_JSON};
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::to_json;
-use crate::runtime::http::protocol::values::{ValueEncoding, siblings_of};
-use crate::runtime::service::{KeyValueService, ReadResponse, ReadStatus, Selection, Sibling};
+use crate::protocol::accept::{Accept, Format, MULTIPART, SIBLINGS_JSON};
+use crate::protocol::problem::Problem;
+use crate::protocol::response::to_json;
+use crate::protocol::values::{ValueEncoding, siblings_of};
+use dunlin_api::{Code, Siblings, Timestamp};
+use dunlin_runtime::service::{KeyValueService, ReadResponse, ReadStatus, Selection, Sibling};
 use hyper::StatusCode;
 
 /// Maximum total size of the values in a 409 response, in bytes. It is small because clients read an error body in full
@@ -127,8 +127,8 @@ fn within_limit(siblings: &[Sibling], max_bytes: usize) -> Vec<&Sibling> {
 mod tests {
     use super::super::multipart::tests::sibling;
     use super::*;
-    use crate::base::Key;
-    use crate::causal::Actor;
+    use dunlin_model::base::Key;
+    use dunlin_model::causal::Actor;
     use serde_json::{Value, json};
     use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 
 use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, QUERY, TRANSACTIONS, TXN};
 use super::{batch, list, transactions, txn, value};
-use crate::api::Code;
-use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
+use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
+use dunlin_api::Code;
 use utoipa_axum::routes;
 
 const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, Code::PreconditionFailed];

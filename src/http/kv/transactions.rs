@@ -3,16 +3,16 @@
 use super::batch::decode;
 use super::parameters::TRANSACTIONS;
 use super::query::{KeyQuery, duration_ms};
-use crate::api::{
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::routing::ApiRequest;
+use dunlin_api::{
     BeginRequest, Begun, Code, Depth, OpenTransactions, TimeToLive, Timestamp, TransactionInfo, text_or_base64,
 };
-use crate::base::KeyPrefix;
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::replication::{OpenTransaction, TransactionId};
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::service::{TransactionStep, Transactions};
+use dunlin_core::replication::{OpenTransaction, TransactionId};
+use dunlin_model::base::KeyPrefix;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_runtime::service::{TransactionStep, Transactions};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, LOCATION, TRANSFER_ENCODING};
 use serde_json::json;

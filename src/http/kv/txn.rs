@@ -5,18 +5,17 @@ use super::key_response::KeyResponse;
 use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
-use crate::api::MAX_BATCH_OPERATIONS;
-use crate::api::header::TRANSACTION;
-use crate::api::{BatchOperation, BatchResult, Code, Txn, TxnComparison, TxnResults};
-use crate::base::Key;
-use crate::replication::Comparison;
-use crate::runtime::http::limits::MAX_BATCH_BYTES;
-use crate::runtime::http::protocol::accept::Accept;
-use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::service::{
+use crate::limits::MAX_BATCH_BYTES;
+use crate::protocol::accept::Accept;
+use crate::protocol::path;
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::routing::ApiRequest;
+use dunlin_api::header::TRANSACTION;
+use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
+use dunlin_core::replication::Comparison;
+use dunlin_model::base::Key;
+use dunlin_runtime::service::{
     Operation, OperationReply, RequestOptions, TransactionRequest, TransactionResponse, Transactions,
 };
 use hyper::StatusCode;

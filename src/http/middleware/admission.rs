@@ -1,14 +1,14 @@
 //! The checks that run before a handler: cross-site protection, shutdown, authentication and authorization.
 
 use super::host::check_host;
-use crate::api::{Code, Role};
-use crate::runtime::auth::{Caller, Credentials};
-use crate::runtime::http::peer::Peer;
-use crate::runtime::http::protocol::endpoint::{Endpoint, Scope};
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::state::HttpState;
+use crate::peer::Peer;
+use crate::protocol::endpoint::{Endpoint, Scope};
+use crate::protocol::problem::Problem;
+use crate::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dunlin_api::{Code, Role};
+use dunlin_runtime::auth::{Caller, Credentials};
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
 

@@ -3,9 +3,9 @@
 //! A web page can make its own host name resolve to a node's address. The browser then treats the node as part of that
 //! page's site and lets the page use the API. Such a request has no credentials, and its `Host` is the attacker's name.
 
-use crate::api::Code;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::state::HttpState;
+use crate::protocol::problem::Problem;
+use crate::state::HttpState;
+use dunlin_api::Code;
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::request::Parts;
 use std::net::{Ipv4Addr, Ipv6Addr};

@@ -1,6 +1,6 @@
 //! OpenTelemetry tracing with one server span per request, exported over OTLP (docs/guide/monitoring.md).
 
-use crate::runtime::http::protocol::response::Response;
+use crate::protocol::response::Response;
 use hyper::Request;
 use hyper::body::Incoming;
 use opentelemetry::trace::{FutureExt, SpanKind, Status, TraceContextExt, Tracer};

@@ -25,13 +25,13 @@ pub(crate) enum Format {
 
 /// The media ranges of the `Accept` header, each with its quality value in thousandths.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Accept {
+pub struct Accept {
     ranges: Vec<(String, u32)>,
 }
 
 impl Accept {
     /// Parses the header. If it is absent or has no valid range, every type is acceptable.
-    pub(crate) fn parse(headers: &HeaderMap) -> Accept {
+    pub fn parse(headers: &HeaderMap) -> Accept {
         let lines = headers.get_all(ACCEPT);
         // Fast path: curl and most libraries send `*/*`, which is equivalent to no header.
         if lines.iter().all(|line| line == "*/*") {
@@ -56,7 +56,7 @@ impl Accept {
     }
 
     /// Returns whether `media_type` is listed explicitly, with a nonzero quality.
-    pub(crate) fn names(&self, media_type: &str) -> bool {
+    pub fn names(&self, media_type: &str) -> bool {
         self.ranges.iter().any(|(range, weight)| range == media_type && *weight > 0)
     }
 

@@ -2,10 +2,10 @@
 
 use super::body_budget::{BodyBudget, PartialBodyGuard};
 use super::problem::Problem;
-use crate::api::Code;
-use crate::runtime::http::connections::{Stage, in_stage};
-use crate::runtime::service::ServiceError;
+use crate::connections::{Stage, in_stage};
 use bytes::{Bytes, BytesMut};
+use dunlin_api::Code;
+use dunlin_runtime::service::ServiceError;
 use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
@@ -33,8 +33,8 @@ pub(crate) struct BodyLimits {
 
 /// A complete body. It holds its share of the [`BodyBudget`] until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Received<'a> {
-    pub(crate) value: Bytes,
+pub struct Received<'a> {
+    pub value: Bytes,
     _permit: SemaphorePermit<'a>,
 }
 

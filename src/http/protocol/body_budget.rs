@@ -1,8 +1,8 @@
 //! A memory budget for request bodies. When it is exhausted, stalled uploads are evicted in favor of active ones.
 
 use super::problem::Problem;
-use crate::api::Code;
-use crate::replication::Failure;
+use dunlin_api::Code;
+use dunlin_core::replication::Failure;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};

@@ -1,8 +1,8 @@
 //! Parsing of the `where` list of a query.
 
 use super::problem::Problem;
-use crate::api::Code;
-use crate::filter::{MAX_CONDITIONS, Operator, Pointer, ValueCondition};
+use dunlin_api::Code;
+use dunlin_model::filter::{MAX_CONDITIONS, Operator, Pointer, ValueCondition};
 use serde_json::Value;
 
 /// Maximum size of a regular expression, or of an array or object as an operand. Every replica parses them for each page.

@@ -1,23 +1,24 @@
 //! The properties of an endpoint that apply before its handler runs: required role, metrics label and accepted parameters.
 
 use super::problem::Problem;
-use crate::api::{Code, Role};
+use dunlin_api::{Code, Role};
 
 /// The access rule, metrics label and parameters of a route.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     /// The `operation` label in metrics, and the span name in traces.
-    pub(crate) operation: &'static str,
+    pub operation: &'static str,
     /// The minimum role.
-    pub(crate) role: Role,
-    pub(crate) scope: Scope,
+    pub role: Role,
+    /// The keys for which the caller needs the role.
+    pub scope: Scope,
     /// Any query parameter that is not listed here is rejected.
-    pub(crate) parameters: &'static [Parameter],
+    pub parameters: &'static [Parameter],
 }
 
 /// The keys for which the caller needs the role of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub enum Scope {
     /// The grant must not be limited to a prefix.
     AllKeys,
     /// A grant for any prefix admits the request. The service then authorizes each key.
@@ -29,46 +30,63 @@ pub(crate) enum Scope {
 
 /// A request parameter, with its description for the OpenAPI document.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Parameter {
+pub struct Parameter {
     /// A trailing `*` in a header name stands for any suffix.
-    pub(crate) name: &'static str,
-    pub(crate) location: Location,
-    pub(crate) kind: Kind,
-    pub(crate) example: Example,
-    pub(crate) description: &'static str,
+    pub name: &'static str,
+    /// The part of the request that carries the parameter.
+    pub location: Location,
+    /// The accepted values.
+    pub kind: Kind,
+    /// The example in the OpenAPI document.
+    pub example: Example,
+    /// The description in the OpenAPI document.
+    pub description: &'static str,
 }
 
+/// The part of a request that carries a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Location {
+pub enum Location {
+    /// A segment of the path.
     Path,
+    /// An optional query parameter.
     Query,
     /// A query parameter without which the request is invalid.
     RequiredQuery,
+    /// A header.
     Header,
 }
 
 /// The type of a parameter's value.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// A key.
     Key,
+    /// A number of replicas, `one`, `quorum` or `all`.
     Quorum,
+    /// `true` or `false`.
     Boolean,
+    /// A duration such as `2s`.
     Duration,
     /// A duration, or `none`.
     Ttl,
     /// An integer with an inclusive minimum and maximum.
     Integer(usize, usize),
+    /// One of these words.
     OneOf(&'static [&'static str]),
+    /// Any text.
     Text,
 }
 
 /// A valid value for a parameter. The integration tests send every example to a real cluster.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Example {
+pub enum Example {
+    /// A literal value.
     Value(&'static str),
     /// The value comes from an earlier response. Documented as an OpenAPI link.
     FromResponse {
+        /// The operation whose response has the value.
         operation_id: &'static str,
+        /// The status of that response.
         status: u16,
         /// An OpenAPI runtime expression that locates the value in that response.
         expression: &'static str,
@@ -76,7 +94,7 @@ pub(crate) enum Example {
 }
 
 /// The raw key in a path. It includes any slashes.
-pub(crate) const KEY: Parameter = Parameter {
+pub const KEY: Parameter = Parameter {
     name: "key",
     location: Location::Path,
     kind: Kind::Key,
@@ -86,7 +104,7 @@ pub(crate) const KEY: Parameter = Parameter {
 
 impl Endpoint {
     /// Returns an endpoint that takes no parameters and is not specific to a key.
-    pub(crate) const fn new(operation: &'static str, role: Role) -> Endpoint {
+    pub const fn new(operation: &'static str, role: Role) -> Endpoint {
         Endpoint { operation, role, scope: Scope::AllKeys, parameters: &[] }
     }
 

@@ -1,12 +1,12 @@
 //! Decoding of keys in request paths.
 
 use super::problem::Problem;
-use crate::api::Code;
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::base::{Key, KeyError};
+use dunlin_api::Code;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::base::{Key, KeyError};
 
 /// Percent-decodes `raw` once into a key. Nothing is normalized: `+`, `//` and `..` are ordinary characters.
-pub(crate) fn decode_key(raw: &str) -> Result<Key, Problem> {
+pub fn decode_key(raw: &str) -> Result<Key, Problem> {
     if !raw.contains('%') {
         return parse_key(raw);
     }
@@ -27,7 +27,7 @@ pub(crate) fn parse_key(bytes: impl AsRef<[u8]>) -> Result<Key, Problem> {
 
 /// Decodes percent escapes (RFC 3986, section 2.1). Returns `None` for a malformed escape, which the `percent-encoding`
 /// crate would pass through.
-pub(crate) fn percent_decoded(raw: &str) -> Option<Vec<u8>> {
+pub fn percent_decoded(raw: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(raw.len());
     let mut rest = raw.as_bytes();
     while let Some((first, after)) = rest.split_first() {

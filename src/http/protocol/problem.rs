@@ -1,16 +1,17 @@
 //! Error responses, and the mapping of service errors to them.
 
 use super::response::{self, RETRY_AFTER_SECONDS, Response};
-use crate::api::{Code, Limit, ProblemDetails, Role, Siblings};
-use crate::base::KeyPrefix;
-use crate::base::limits::{
+use axum::response::IntoResponse;
+use dunlin_api::{Code, Limit, ProblemDetails, Role, Siblings};
+use dunlin_core::large::UploadError;
+use dunlin_core::replication::{Failure, TransactionError};
+use dunlin_model::base::KeyPrefix;
+use dunlin_model::base::limits::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, MAX_UPLOAD_PARTS,
 };
-use crate::large::UploadError;
-use crate::replication::{Failure, TransactionError};
-use crate::runtime::auth::{AccessDenied, AuthError};
-use crate::runtime::service::ServiceError;
-use axum::response::IntoResponse;
+use dunlin_model::policy::PolicyError;
+use dunlin_runtime::auth::{AccessDenied, AuthError};
+use dunlin_runtime::service::{AccessError, ServiceError};
 use hyper::StatusCode;
 use hyper::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Value, json};
@@ -23,23 +24,24 @@ const SAFE_TO_RETRY: &str = "it is safe to retry the request";
 
 /// An error that is sent to the client as `application/problem+json`. Boxed to keep `Result`s small.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Problem {
+pub struct Problem {
     pub(crate) code: Code,
     pub(crate) details: Box<ProblemDetails>,
 }
 
 impl Problem {
-    pub(crate) fn new(code: Code, detail: impl Into<String>) -> Problem {
+    /// Creates a problem without any optional field.
+    pub fn new(code: Code, detail: impl Into<String>) -> Problem {
         Problem { code, details: Box::new(ProblemDetails::new(code, detail.into())) }
     }
 
     /// Returns a problem for a request that had no effect and may succeed if it is sent again.
-    pub(crate) fn transient(code: Code, detail: impl Into<String>) -> Problem {
+    pub fn transient(code: Code, detail: impl Into<String>) -> Problem {
         Problem::new(code, detail).not_applied().retryable()
     }
 
     /// Returns a `parameter_invalid` problem. `reason` completes a sentence that starts with `name`.
-    pub(crate) fn invalid_parameter(name: &str, reason: &str, allowed: &[&str]) -> Problem {
+    pub fn invalid_parameter(name: &str, reason: &str, allowed: &[&str]) -> Problem {
         let detail = format!("{name} {reason}; allowed: {}", allowed.join(", "));
         Problem::new(Code::ParameterInvalid, detail)
             .with(|details| details.parameter = Some(name.into()))
@@ -51,12 +53,13 @@ impl Problem {
     }
 
     /// Sets optional fields.
-    pub(crate) fn with(mut self, set: impl FnOnce(&mut ProblemDetails)) -> Problem {
+    pub fn with(mut self, set: impl FnOnce(&mut ProblemDetails)) -> Problem {
         set(&mut self.details);
         self
     }
 
-    pub(crate) fn retryable(self) -> Problem {
+    /// States that the request can safely be sent again.
+    pub fn retryable(self) -> Problem {
         self.with(|details| details.retryable = Some(true))
     }
 
@@ -64,7 +67,8 @@ impl Problem {
         self.with(|details| details.retryable = Some(false))
     }
 
-    pub(crate) fn in_doubt(self) -> Problem {
+    /// States that the write may have been applied.
+    pub fn in_doubt(self) -> Problem {
         self.with(|details| details.in_doubt = Some(true))
     }
 
@@ -76,7 +80,8 @@ impl Problem {
         self.with(|details| details.limit = Some(Limit::Number(limit)))
     }
 
-    pub(crate) fn allowed(self, allowed: impl Into<Value>) -> Problem {
+    /// Lists the accepted values or formats.
+    pub fn allowed(self, allowed: impl Into<Value>) -> Problem {
         self.with(|details| details.allowed = Some(allowed.into()))
     }
 
@@ -274,6 +279,21 @@ fn sibling_limit(limit: usize, unit: &str) -> Problem {
     let detail =
         format!("the key would exceed its limit of {limit} {unit}; read the key and write with the returned context");
     Problem::new(Code::Siblings, detail).not_applied().not_retryable().limit(limit)
+}
+
+impl From<AccessError> for Problem {
+    fn from(error: AccessError) -> Problem {
+        let code = match &error {
+            AccessError::NotFound(_) => Code::NotFound,
+            AccessError::Invalid(_) | AccessError::Policy(PolicyError::Name(_) | PolicyError::Value(_)) => {
+                Code::ParameterInvalid
+            }
+            AccessError::LastAdmin(_) => Code::PreconditionFailed,
+            AccessError::Policy(PolicyError::Full | PolicyError::DiskFull) => Code::DiskFull,
+            AccessError::ShuttingDown => Code::NotReady,
+        };
+        Problem::new(code, error.to_string())
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Response constructors.
 
-use crate::runtime::service::DEFAULT_CONTENT_TYPE;
 use axum::body::Body;
-pub(crate) use axum::response::Response;
+pub use axum::response::Response;
+use dunlin_runtime::service::DEFAULT_CONTENT_TYPE;
 use hyper::StatusCode;
 use hyper::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
@@ -10,18 +10,18 @@ use hyper::header::{
 use serde::Serialize;
 
 /// The `Retry-After` value in seconds. One second is the shortest delay that the header can express.
-pub(crate) const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
+pub const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
 
 /// The number of headers in a typical GET response. Reserving them avoids growing the map.
 const TYPICAL_HEADERS: usize = 10;
 
 /// Returns a response without a body.
-pub(crate) fn empty(status: StatusCode) -> Response {
+pub fn empty(status: StatusCode) -> Response {
     new(status, Body::empty())
 }
 
 /// Returns a response with a body. A content type that is not a valid header value is replaced by the default type.
-pub(crate) fn with_body(status: StatusCode, content_type: &str, body: impl Into<Body>) -> Response {
+pub fn with_body(status: StatusCode, content_type: &str, body: impl Into<Body>) -> Response {
     let mut response = new(status, body.into());
     let custom = (content_type != DEFAULT_CONTENT_TYPE).then(|| HeaderValue::from_str(content_type).ok()).flatten();
     let content_type = custom.unwrap_or(const { HeaderValue::from_static(DEFAULT_CONTENT_TYPE) });
@@ -30,7 +30,7 @@ pub(crate) fn with_body(status: StatusCode, content_type: &str, body: impl Into<
 }
 
 /// Returns an `application/json` response.
-pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
+pub fn json(status: StatusCode, value: &impl Serialize) -> Response {
     with_body(status, "application/json", to_json(value))
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Sets a header, unless `value` is not a valid header value.
-pub(crate) fn set(response: &mut Response, name: HeaderName, value: impl TryInto<HeaderValue>) {
+pub fn set(response: &mut Response, name: HeaderName, value: impl TryInto<HeaderValue>) {
     if let Ok(value) = value.try_into() {
         response.headers_mut().insert(name, value);
     }
@@ -54,7 +54,7 @@ pub(crate) fn set_untrusted(response: &mut Response) {
 }
 
 /// Makes caches revalidate a negotiated response. Otherwise they may infer a lifetime from `Last-Modified`.
-pub(crate) fn set_revalidate(response: &mut Response) {
+pub fn set_revalidate(response: &mut Response) {
     let headers = response.headers_mut();
     headers.insert(VARY, const { HeaderValue::from_static("accept") });
     headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-cache") });

@@ -1,11 +1,11 @@
 //! Converts the values that the service returns to their JSON types.
 
-use crate::api::{Item, Sibling, Siblings, Timestamp, text_or_base64};
-use crate::base::Key;
-use crate::causal::{Actor, Content};
-use crate::runtime::service::{self, ListedValues};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dunlin_api::{Item, Sibling, Siblings, Timestamp, text_or_base64};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, Content};
+use dunlin_runtime::service::{self, ListedValues};
 use std::collections::BTreeMap;
 
 /// The name of the node that uses each actor.

@@ -1,11 +1,11 @@
 //! The extractor that gives a handler its admitted request.
 
-use crate::api::Code;
-use crate::runtime::auth::Caller;
-use crate::runtime::http::protocol::body::Received;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::state::HttpState;
+use crate::protocol::body::Received;
+use crate::protocol::problem::Problem;
+use crate::state::HttpState;
 use axum::extract::FromRequestParts;
+use dunlin_api::Code;
+use dunlin_runtime::auth::Caller;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use std::net::IpAddr;
@@ -20,12 +20,15 @@ pub(crate) type SharedBody = Arc<Mutex<Incoming>>;
 /// Handlers must read the body with [`ApiRequest::read_body`], which enforces the size, time and memory limits. The body that
 /// axum's own extractors see is empty.
 #[derive(Debug, Clone)]
-pub(crate) struct ApiRequest {
-    pub(crate) state: Arc<HttpState>,
-    pub(crate) caller: Caller,
+pub struct ApiRequest {
+    /// The node's services and limits.
+    pub state: Arc<HttpState>,
+    /// The sender of the request.
+    pub caller: Caller,
     /// The client's IP address.
     pub(crate) address: Option<IpAddr>,
-    pub(crate) head: Arc<Parts>,
+    /// The method, URI and headers.
+    pub head: Arc<Parts>,
     pub(crate) body: SharedBody,
     /// The length of the fixed part of the path.
     pub(super) prefix_len: usize,
@@ -34,12 +37,12 @@ pub(crate) struct ApiRequest {
 impl ApiRequest {
     /// Returns the part of the path from the `{name}` parameter to its end, still percent-encoded. axum's `Path` extractor is
     /// unsuitable because it requires UTF-8 and accepts malformed escapes.
-    pub(crate) fn raw_path_parameter(&self) -> &str {
+    pub fn raw_path_parameter(&self) -> &str {
         self.head.uri.path().get(self.prefix_len..).unwrap_or_default()
     }
 
     /// Reads the whole body, which must not exceed `max_bytes`.
-    pub(crate) async fn read_body(&self, max_bytes: usize) -> Result<Received<'_>, Problem> {
+    pub async fn read_body(&self, max_bytes: usize) -> Result<Received<'_>, Problem> {
         self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await
     }
 }

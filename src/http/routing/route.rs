@@ -1,45 +1,46 @@
 //! The description of one route.
 
-use crate::api::Code;
-use crate::runtime::http::protocol::endpoint::Endpoint;
+use crate::protocol::endpoint::Endpoint;
 use axum::routing::MethodRouter;
-use bytes::Bytes;
+use dunlin_api::Code;
 use utoipa::openapi::{HttpMethod, RefOr, Schema, path::Operation};
 use utoipa_axum::router::UtoipaMethodRouter;
 
 /// The errors of a route that has a key in its path.
-pub(crate) const KEY_ERRORS: &[Code] = &[Code::KeyEmpty, Code::KeyEncoding, Code::KeyTooLong];
+pub const KEY_ERRORS: &[Code] = &[Code::KeyEmpty, Code::KeyEncoding, Code::KeyTooLong];
 
 /// The errors of a route that reads a request body.
-pub(crate) const BODY_ERRORS: &[Code] =
+pub const BODY_ERRORS: &[Code] =
     &[Code::LengthRequired, Code::ValueTooLarge, Code::RequestTimeout, Code::RequestMalformed, Code::Overloaded];
 
-/// The serialized OpenAPI document. It is the state of the router, so that a handler can serve it.
-#[derive(Debug, Clone)]
-pub(crate) struct OpenApiDocument(pub(crate) Bytes);
-
 /// One method on one path. A GET route also serves HEAD.
-pub(crate) struct Route {
+pub struct Route {
     /// The OpenAPI path template. A trailing `{name}` matches the rest of the raw path, which may be empty, unless
     /// a route continues after that parameter. It then matches one segment.
-    pub(super) path: String,
+    pub path: String,
     pub(super) method: &'static str,
-    pub(super) endpoint: Endpoint,
-    pub(super) handler: Option<MethodRouter<OpenApiDocument>>,
-    pub(super) operation: Operation,
-    pub(super) schemas: Vec<(String, RefOr<Schema>)>,
-    pub(super) errors: Vec<Code>,
-    pub(super) headers: &'static [ResponseHeader],
+    /// The access rule and the parameters.
+    pub endpoint: Endpoint,
+    pub(super) handler: Option<MethodRouter>,
+    /// The OpenAPI operation that the handler declares.
+    pub operation: Operation,
+    /// The schemas that `operation` refers to.
+    pub schemas: Vec<(String, RefOr<Schema>)>,
+    /// The error codes, besides those of every route.
+    pub errors: Vec<Code>,
+    /// The response headers, besides those of every route.
+    pub headers: &'static [ResponseHeader],
 }
 
 /// A response header, as described in the OpenAPI document.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ResponseHeader {
+pub struct ResponseHeader {
     /// A trailing `*` stands for any suffix.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The statuses that can carry the header. Empty means all statuses.
-    pub(crate) statuses: &'static [u16],
-    pub(crate) description: &'static str,
+    pub statuses: &'static [u16],
+    /// The description in the OpenAPI document.
+    pub description: &'static str,
 }
 
 impl Route {
@@ -48,7 +49,7 @@ impl Route {
     /// # Panics
     ///
     /// Panics if the handler's method is not GET, PUT, POST or DELETE.
-    pub(crate) fn new(endpoint: Endpoint, (schemas, paths, handler): UtoipaMethodRouter<OpenApiDocument>) -> Route {
+    pub fn new(endpoint: Endpoint, (schemas, paths, handler): UtoipaMethodRouter) -> Route {
         let operations = paths.paths.into_iter().flat_map(|(path, item)| {
             [("GET", item.get), ("PUT", item.put), ("POST", item.post), ("DELETE", item.delete)]
                 .map(|(method, operation)| Some((path.clone(), method, operation?)))
@@ -66,18 +67,18 @@ impl Route {
     }
 
     /// Documents error codes, in addition to those that every route can return.
-    pub(crate) fn errors(mut self, groups: &[&[Code]]) -> Route {
+    pub fn errors(mut self, groups: &[&[Code]]) -> Route {
         self.errors.extend(groups.concat());
         self
     }
 
     /// Documents response headers, in addition to those that every route can return.
-    pub(crate) fn headers(self, headers: &'static [ResponseHeader]) -> Route {
+    pub fn headers(self, headers: &'static [ResponseHeader]) -> Route {
         Route { headers, ..self }
     }
 
     /// Returns the methods that the route serves.
-    pub(super) fn methods(&self) -> impl Iterator<Item = &'static str> + use<> {
+    pub fn methods(&self) -> impl Iterator<Item = &'static str> + use<> {
         std::iter::once(self.method).chain((self.method == "GET").then_some("HEAD"))
     }
 }

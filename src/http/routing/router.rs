@@ -1,21 +1,20 @@
 //! The axum router, with admission in front of every handler.
 
-use super::openapi;
 use super::request::{ApiRequest, SharedBody};
-use super::route::{OpenApiDocument, Route};
-use crate::api::{Code, Role};
-use crate::runtime::auth::Caller;
-use crate::runtime::http::middleware::admission;
-use crate::runtime::http::peer::Peer;
-use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::state::HttpState;
+use super::route::Route;
+use crate::middleware::admission;
+use crate::peer::Peer;
+use crate::protocol::endpoint::Endpoint;
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::state::HttpState;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::IntoResponse;
 use axum::{Extension, Router};
+use dunlin_api::{Code, Role};
+use dunlin_runtime::auth::Caller;
 use hyper::header::ALLOW;
 use hyper::http::request::Parts;
 use std::sync::Arc;
@@ -23,7 +22,7 @@ use tower_service::Service;
 
 /// The router over all routes. It holds no node state, so one instance serves the whole process.
 #[derive(Debug)]
-pub(crate) struct Api {
+pub struct Api {
     router: Router,
     /// The method, path template and minimum role of every route.
     permissions: Vec<(&'static str, String, Role)>,
@@ -46,8 +45,8 @@ struct Unadmitted {
 }
 
 impl Api {
-    pub(crate) fn new(routes: Vec<Route>) -> Api {
-        let document = OpenApiDocument(openapi::document(&routes).to_string().into());
+    /// Builds the router. Panics if two routes have the same method and path.
+    pub fn new(routes: Vec<Route>) -> Api {
         let (mut router, mut permissions) = (Router::new(), Vec::new());
         let templates: Vec<String> = routes.iter().map(|route| route.path.clone()).collect();
         for route in routes {
@@ -65,10 +64,11 @@ impl Api {
             }
             router = router.route(prefix, handler);
         }
-        Api { router: router.with_state(document), permissions }
+        Api { router, permissions }
     }
 
-    pub(crate) fn permissions(&self) -> &[(&'static str, String, Role)] {
+    /// Returns the method, OpenAPI path template and minimum role of every route.
+    pub fn permissions(&self) -> &[(&'static str, String, Role)] {
         &self.permissions
     }
 

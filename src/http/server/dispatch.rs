@@ -1,65 +1,48 @@
 //! Takes one request to its handler, and does the work that follows every response.
 
-use crate::api::Role;
-use crate::api::header::NODE;
-use crate::runtime::auth::Caller;
-use crate::runtime::http::audit::{AuditEntry, Change};
-use crate::runtime::http::middleware::admission;
+use crate::audit::{AuditEntry, Change};
+use crate::middleware::admission;
 #[cfg(feature = "otlp")]
-use crate::runtime::http::middleware::traces;
-use crate::runtime::http::peer::Peer;
-use crate::runtime::http::protocol::body;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::{Api, Routed, SharedBody};
-use crate::runtime::http::state::HttpState;
-use crate::runtime::http::{admin, compat, console, docs, kv, uploads, watch};
+use crate::middleware::traces;
+use crate::peer::Peer;
+use crate::protocol::body;
+use crate::protocol::response::{self, Response};
+use crate::routing::{Api, Route, Routed, SharedBody};
+use crate::state::HttpState;
+use crate::{compat, kv, uploads, watch};
 use axum::response::IntoResponse;
+use dunlin_api::Role;
+use dunlin_api::header::NODE;
+use dunlin_runtime::auth::Caller;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, TRANSFER_ENCODING, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Instant;
 
-static API: LazyLock<Api> = LazyLock::new(|| {
-    Api::new(
-        [
-            kv::routes(),
-            kv::transaction_routes(),
-            uploads::routes(),
-            watch::routes(),
-            compat::routes(),
-            admin::routes(),
-            console::routes(),
-            docs::routes(),
-        ]
-        .into_iter()
-        .flatten()
-        .collect(),
-    )
-});
-
-/// Returns the method, OpenAPI path template and minimum role of every route.
-pub fn permissions() -> &'static [(&'static str, String, Role)] {
-    API.permissions()
+/// Returns the routes that read and write keys.
+pub fn routes() -> Vec<Route> {
+    let groups = [kv::routes(), kv::transaction_routes(), uploads::routes(), watch::routes(), compat::routes()];
+    groups.into_iter().flatten().collect()
 }
 
 /// Handles one request. Errors are returned as responses.
-pub(super) async fn handle(state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
+pub(super) async fn handle(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
     #[cfg(feature = "otlp")]
-    return traces::traced(request, async |request| respond(state, request, peer).await).await;
+    return traces::traced(request, async |request| respond(api, state, request, peer).await).await;
     #[cfg(not(feature = "otlp"))]
-    respond(state, request, peer).await
+    respond(api, state, request, peer).await
 }
 
-async fn respond(state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
+async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
     let started = Instant::now();
     let (head, body) = request.into_parts();
     // Nearly all requests are for one key. They bypass the router, which costs several allocations per request. The router's
     // future is boxed so that it does not enlarge theirs.
     let (mut response, routed) = match head.uri.path().strip_prefix("/kv/") {
-        Some(raw_key) => dispatch_key(state, peer, &head, raw_key, body).await,
-        None => Box::pin(dispatch_routed(state, peer, &head, body)).await,
+        Some(raw_key) => dispatch_key(api, state, peer, &head, raw_key, body).await,
+        None => Box::pin(dispatch_routed(api, state, peer, &head, body)).await,
     };
     response::set(&mut response, NODE, state.name.as_str());
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the
@@ -80,6 +63,7 @@ async fn respond(state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer
 }
 
 async fn dispatch_key(
+    api: &Api,
     state: &HttpState,
     peer: &Peer,
     head: &Parts,
@@ -95,20 +79,21 @@ async fn dispatch_key(
             };
             (result.into_response(), Some(Routed { endpoint, caller }))
         }
-        None => (API.no_route(state, head), None),
+        None => (api.no_route(state, head), None),
     };
     drain(head, &mut body, response.status()).await;
     (response, routed)
 }
 
 async fn dispatch_routed(
+    api: &Api,
     state: &Arc<HttpState>,
     peer: &Peer,
     head: &Parts,
     body: Incoming,
 ) -> (Response, Option<Routed>) {
     let body = SharedBody::new(body.into());
-    let (response, routed) = API.call(state, peer, head, Arc::clone(&body)).await;
+    let (response, routed) = api.call(state, peer, head, Arc::clone(&body)).await;
     drain(head, &mut *body.lock().await, response.status()).await;
     (response, routed)
 }

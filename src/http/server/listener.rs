@@ -9,18 +9,21 @@
 
 use super::connection::{refuse, serve_socket};
 use super::wake_queue::WakeQueue;
-use crate::runtime::http::connections::{Connection, ConnectionTable};
-use crate::runtime::http::state::HttpState;
-use crate::runtime::platform::platform;
-use crate::runtime::process::error::kind_of;
-use crate::runtime::process::log_throttle::LogThrottle;
-use crate::store::DiskErrorKind;
+use crate::connections::{Connection, ConnectionTable};
+use crate::routing::Api;
+use crate::state::HttpState;
+use dunlin_core::store::DiskErrorKind;
+use dunlin_host::platform::platform;
+use dunlin_host::process::error::kind_of;
+use dunlin_host::process::listener::BACKLOG;
+use dunlin_host::process::log_throttle::LogThrottle;
+use dunlin_runtime::service::AccessAdmin;
+use futures_util::future::BoxFuture;
 use socket2::SockRef;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -38,67 +41,45 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Delay after a failed `accept`, which usually means that the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// The listen backlog, equal to Linux's default `net.core.somaxconn`. A burst of clients overflows Tokio's default of
-/// 128, and each dropped connection attempt is retried only after a second.
-const BACKLOG: u32 = 4096;
-
 /// Limit on the unsent bytes that the kernel buffers per connection. Without it, a client that does not read
 /// makes the node generate and buffer megabytes of responses.
 const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
-/// Binds a listener with a large backlog. `[::]` also accepts IPv4, and only IPv4 on a system without IPv6. Must be
-/// called within a Tokio runtime.
-pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let is_dual_stack = address.ip() == Ipv6Addr::UNSPECIFIED;
-    let socket = match if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() } {
-        Err(_) if is_dual_stack => return listen((Ipv4Addr::UNSPECIFIED, address.port()).into()),
-        socket => socket?,
-    };
-    if is_dual_stack {
-        SockRef::from(&socket).set_only_v6(false)?;
-    }
-    // Lets a restarted node bind while its previous connections are in TIME_WAIT.
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
-}
-
-/// Serves clients on the current runtime until `shutdown` resolves, and then shuts down gracefully.
-pub async fn serve(listener: TcpListener, state: Arc<HttpState>, shutdown: impl Future<Output = ()>) {
-    serve_shared(listener, state, Vec::new(), shutdown).await;
-}
-
-/// Like [`serve`], but distributes the connections round-robin over this thread and `others`, each of which must run
-/// [`serve_assigned`].
+/// Serves clients until `shutdown` resolves, and then shuts down gracefully. The connections are distributed round-robin
+/// over this thread and `others`, each of which must run [`serve_assigned`].
 ///
 /// `SO_REUSEPORT` with one socket per thread is not used, because two nodes could then bind the same address without an
 /// error.
-pub async fn serve_shared(
+pub fn serve(
     listener: TcpListener,
+    api: &'static Api,
     state: Arc<HttpState>,
     others: Vec<mpsc::Sender<AssignedConnection>>,
-    shutdown: impl Future<Output = ()>,
-) {
-    limit_unsent(&listener);
-    let maintenance = tokio::spawn(run_maintenance(Arc::clone(&state)));
-    let mut acceptor = Acceptor { table: new_table(&state), others, next_thread: 0, warnings: LogThrottle::default() };
-    let mut connections = Connections::new(Arc::clone(&state));
-    tokio::pin!(shutdown);
-    loop {
-        tokio::select! {
-            () = &mut shutdown => break,
-            () = connections.join_next() => {}
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => acceptor.admit(stream, &mut connections).await,
-                Err(error) => acceptor.on_accept_failed(&error).await,
+    mut shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
+    Box::pin(async move {
+        limit_unsent(&listener);
+        let maintenance = tokio::spawn(run_maintenance(Arc::clone(&state)));
+        let mut acceptor =
+            Acceptor { table: new_table(&state), others, next_thread: 0, warnings: LogThrottle::default() };
+        let mut connections = Connections::new(api, Arc::clone(&state));
+        loop {
+            tokio::select! {
+                () = &mut shutdown => break,
+                () = connections.join_next() => {}
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, _)) => acceptor.admit(stream, &mut connections).await,
+                    Err(error) => acceptor.on_accept_failed(&error).await,
+                }
             }
         }
-    }
-    state.start_draining();
-    acceptor.drain(listener, &mut connections).await;
-    drop(acceptor);
-    connections.finish().await;
-    maintenance.abort();
+        state.start_draining();
+        acceptor.drain(listener, &mut connections).await;
+        drop(acceptor);
+        connections.finish().await;
+        maintenance.abort();
+    })
 }
 
 fn new_table(state: &HttpState) -> Arc<ConnectionTable> {
@@ -203,32 +184,38 @@ async fn run_maintenance(state: Arc<HttpState>) {
         }
     };
     let sweep_tokens = async {
-        if let Some(access) = &state.access {
+        if let Ok(access) = state.admin_service::<AccessAdmin>() {
             access.sweep_expired_tokens(state.service.clock()).await;
         }
     };
     tokio::join!(reload_certificates, sweep_tokens);
 }
 
-/// Serves the connections that [`serve_shared`] assigns to this thread. When the channel closes, waits up to five
+/// Serves the connections that [`serve`] assigns to this thread. When the channel closes, waits up to five
 /// seconds for requests in progress.
-pub async fn serve_assigned(mut assigned: mpsc::Receiver<AssignedConnection>, state: Arc<HttpState>) {
-    let mut connections = Connections::new(state);
-    loop {
-        tokio::select! {
-            () = connections.join_next() => {}
-            next = assigned.recv() => match next {
-                Some(AssignedConnection { stream, connection }) => {
-                    // If the socket cannot be registered with this thread's runtime, dropping it closes the connection.
-                    if let Ok(stream) = TcpStream::from_std(stream) {
-                        connections.spawn(stream, connection);
+pub fn serve_assigned(
+    mut assigned: mpsc::Receiver<AssignedConnection>,
+    api: &'static Api,
+    state: Arc<HttpState>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut connections = Connections::new(api, state);
+        loop {
+            tokio::select! {
+                () = connections.join_next() => {}
+                next = assigned.recv() => match next {
+                    Some(AssignedConnection { stream, connection }) => {
+                        // If the socket cannot be registered with this thread's runtime, dropping it closes the connection.
+                        if let Ok(stream) = TcpStream::from_std(stream) {
+                            connections.spawn(stream, connection);
+                        }
                     }
+                    None => break,
                 }
-                None => break,
             }
         }
-    }
-    connections.finish().await;
+        connections.finish().await;
+    })
 }
 
 /// An accepted connection that is being handed to another thread.
@@ -250,6 +237,7 @@ async fn assign(stream: TcpStream, connection: Arc<Connection>, other: &mpsc::Se
 
 /// The open connections of one thread.
 struct Connections {
+    api: &'static Api,
     state: Arc<HttpState>,
     open: JoinSet<()>,
     stop: watch::Sender<bool>,
@@ -259,17 +247,18 @@ struct Connections {
 }
 
 impl Connections {
-    fn new(state: Arc<HttpState>) -> Connections {
+    fn new(api: &'static Api, state: Arc<HttpState>) -> Connections {
         let (wakes, mut waking) = (WakeQueue::new(), JoinSet::new());
         waking.spawn(Arc::clone(&wakes).run());
-        Connections { state, open: JoinSet::new(), stop: watch::Sender::new(false), wakes, _waking: waking }
+        Connections { api, state, open: JoinSet::new(), stop: watch::Sender::new(false), wakes, _waking: waking }
     }
 
     fn spawn(&mut self, stream: TcpStream, connection: Arc<Connection>) {
         let (state, stopped, wakes) = (Arc::clone(&self.state), self.stop.subscribe(), Arc::clone(&self.wakes));
+        let api = self.api;
         self.open.spawn(async move {
             // The socket is closed before `connection` frees its place.
-            wakes.drive(pin!(serve_socket(stream, &connection, &state, stopped))).await;
+            wakes.drive(pin!(serve_socket(stream, &connection, api, &state, stopped))).await;
         });
     }
 
@@ -285,20 +274,5 @@ impl Connections {
         self.stop.send_replace(true);
         let finished = async { while self.open.join_next().await.is_some() {} };
         let _ = tokio::time::timeout(SHUTDOWN_GRACE, finished).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn backlog_holds_a_burst_of_connections() {
-        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
-        let listener = super::listen(([127, 0, 0, 1], 0).into()).unwrap();
-        let address = listener.local_addr().unwrap();
-        for _ in 0..allowed.trim().parse::<u32>().unwrap().min(300) {
-            // A closed connection stays in the backlog. If the backlog were full, this would time out.
-            std::net::TcpStream::connect_timeout(&address, std::time::Duration::from_secs(30)).unwrap();
-        }
     }
 }

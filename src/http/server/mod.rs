@@ -6,5 +6,5 @@ mod listener;
 mod wake_queue;
 
 pub use connection::serve_stream;
-pub use dispatch::permissions;
-pub use listener::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, listen, serve, serve_assigned, serve_shared};
+pub use dispatch::routes;
+pub use listener::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, serve, serve_assigned};

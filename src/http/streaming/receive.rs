@@ -1,11 +1,11 @@
 //! Stores a request body chunk by chunk while it arrives.
 
-use crate::causal::Part;
-use crate::runtime::http::protocol::body::{BodyLimits, Pieces, Received};
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::state::HttpState;
-use crate::runtime::large::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
-use crate::runtime::service::{PreparedPut, Reply, ServiceError, ValueAttributes, WriteResponse};
+use crate::protocol::body::{BodyLimits, Pieces, Received};
+use crate::protocol::problem::Problem;
+use crate::state::HttpState;
+use dunlin_model::causal::Part;
+use dunlin_runtime::large::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
+use dunlin_runtime::service::{PreparedPut, Reply, ServiceError, ValueAttributes, WriteResponse};
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 

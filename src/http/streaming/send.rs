@@ -1,14 +1,14 @@
 //! Sends a large value, or a range of any value.
 
 use super::range::{Selected, select};
-use crate::api::Code;
-use crate::causal::Content;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::state::HttpState;
-use crate::runtime::service::ReadResponse;
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::state::HttpState;
 use axum::body::Body;
 use axum::response::IntoResponse;
+use dunlin_api::Code;
+use dunlin_model::causal::Content;
+use dunlin_runtime::service::ReadResponse;
 use futures_util::stream;
 use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, IF_RANGE, LAST_MODIFIED, RANGE};
 use hyper::http::request::Parts;

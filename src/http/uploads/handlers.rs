@@ -1,19 +1,19 @@
 //! The handlers of `/uploads`. Each requires write access to the key of the upload.
 
-use crate::api::header::{TRANSACTION, TTL};
-use crate::api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or_base64};
-use crate::base::limits::MAX_UPLOAD_PARTS;
-use crate::causal::UploadId;
-use crate::large::{Upload, UploadError};
-use crate::replication::Quorum;
-use crate::runtime::http::kv::{self, COMPLETE_UPLOAD, KeyQuery, UPLOADS};
-use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::http::streaming;
-use crate::runtime::large::ClusterStore;
-use crate::runtime::service::{ValueAttributes, WriteRequest};
+use crate::kv::{self, COMPLETE_UPLOAD, KeyQuery, UPLOADS};
+use crate::protocol::path;
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::routing::ApiRequest;
+use crate::streaming;
+use dunlin_api::header::{TRANSACTION, TTL};
+use dunlin_api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or_base64};
+use dunlin_core::large::{Upload, UploadError};
+use dunlin_core::replication::Quorum;
+use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
+use dunlin_model::causal::UploadId;
+use dunlin_runtime::large::ClusterStore;
+use dunlin_runtime::service::{ValueAttributes, WriteRequest};
 use hyper::StatusCode;
 use hyper::header::LOCATION;
 use serde_json::json;

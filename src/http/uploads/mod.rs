@@ -4,7 +4,7 @@ mod handlers;
 
 use super::kv::{COMPLETE_UPLOAD, QUORUM_ERRORS, UPLOADS, WRITE_ERRORS, WRITE_HEADERS};
 use super::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
-use crate::api::Code;
+use dunlin_api::Code;
 use utoipa_axum::routes;
 
 const LOCATION: ResponseHeader =

@@ -1,12 +1,12 @@
 //! Encodes a watch in the `text/event-stream` format (HTML Living Standard, section 9.2).
 
-use crate::api::{DeletedKey, text_or_base64};
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::to_json;
-use crate::runtime::http::protocol::values::{NodeNames, item_with_expiry};
-use crate::runtime::http::state::HttpState;
-use crate::runtime::watch::{Event, EventStream};
+use crate::protocol::problem::Problem;
+use crate::protocol::response::to_json;
+use crate::protocol::values::{NodeNames, item_with_expiry};
+use crate::state::HttpState;
 use bytes::Bytes;
+use dunlin_api::{DeletedKey, text_or_base64};
+use dunlin_runtime::watch::{Event, EventStream};
 use futures_util::{Stream, StreamExt, stream};
 use serde_json::json;
 use std::convert::Infallible;

@@ -1,18 +1,18 @@
 //! The route `GET /watch` and its parameters.
 
 use super::events::EventBody;
-use crate::api::{Code, Role};
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::node::{WatchCursor, WatchStart};
-use crate::runtime::http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
-use crate::runtime::http::protocol::path::percent_decoded;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::{ApiRequest, Route};
-use crate::runtime::service::ListDetail;
-use crate::runtime::watch::{EventStream, StreamRequest};
+use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
+use crate::protocol::path::percent_decoded;
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::routing::{ApiRequest, Route};
 use axum::body::Body;
 use bytes::Bytes;
+use dunlin_api::{Code, Role};
+use dunlin_core::node::{WatchCursor, WatchStart};
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_runtime::service::ListDetail;
+use dunlin_runtime::watch::{EventStream, StreamRequest};
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderName};
 use hyper::http::request::Parts;

@@ -9,7 +9,7 @@ mod node_map;
 mod prefix;
 mod random;
 mod time;
-pub(crate) mod varint;
+pub mod varint;
 
 pub use id::{ClusterId, IdError, NodeId};
 pub use key::{Key, KeyError, Keyspace};

@@ -4,7 +4,7 @@
 const MAX_VARINT_BYTES: usize = 10;
 
 /// Appends `number` as a varint.
-pub(crate) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
+pub fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
         number >>= 7;
@@ -13,7 +13,7 @@ pub(crate) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
 }
 
 /// Consumes a varint from the front of `bytes`. Returns `None` if it is truncated or exceeds 64 bits.
-pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+pub fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for (at, byte) in bytes.iter().enumerate().take(MAX_VARINT_BYTES) {
         let seven = u64::from(byte & 0x7f);
@@ -31,14 +31,14 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// Consumes `count` bytes from the front of `bytes`. Returns `None` if there are fewer.
-pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
+pub fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
     let (taken, rest) = bytes.split_at_checked(count)?;
     *bytes = rest;
     Some(taken)
 }
 
 /// Consumes a little-endian `u64` from the front of `bytes`. Returns `None` if there are fewer than eight.
-pub(crate) fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
+pub fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
     let (number, rest) = bytes.split_first_chunk::<8>()?;
     *bytes = rest;
     Some(u64::from_le_bytes(*number))

@@ -14,5 +14,4 @@ mod tests;
 pub use condition::{Filter, MAX_CONDITIONS, OperandError, Operator, ValueCondition};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
 pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};
-pub(crate) use term::TERM_BYTES;
-pub use term::{IndexDefinition, Term};
+pub use term::{IndexDefinition, TERM_BYTES, Term};

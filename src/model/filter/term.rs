@@ -5,7 +5,7 @@ use crate::base::KeyPrefix;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The size of a [`Term`].
-pub(crate) const TERM_BYTES: usize = 8;
+pub const TERM_BYTES: usize = 8;
 
 /// The hash of an indexed value or field. Different values can have the same term, so a match must be verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,8 @@ impl Term {
         Term(hash.to_le_bytes())
     }
 
-    pub(crate) fn as_bytes(&self) -> &[u8] {
+    /// Returns the term as it is stored in an index.
+    pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 }
@@ -41,12 +42,12 @@ impl IndexDefinition {
     }
 
     /// Returns a hash that identifies the definition.
-    pub(crate) fn id(&self) -> u64 {
+    pub fn id(&self) -> u64 {
         xxh3_64_with_seed(self.field.as_ref().map_or("", Pointer::as_str).as_bytes(), xxh3_64(self.prefix()))
     }
 
     /// Returns the term of a value, or `None` if the value lacks the field.
-    pub(crate) fn term_of(&self, value: &[u8]) -> Option<Term> {
+    pub fn term_of(&self, value: &[u8]) -> Option<Term> {
         match &self.field {
             None => Some(Term::new(xxh3_64(value))),
             Some(field) => field.select(value).ok()?.map(|found| Term::new(json::hash(&found))),

@@ -4,7 +4,7 @@
 //! logs", 2018). The register numbers the partition's strong writes and holds each one until a majority has stored it
 //! as an ordinary object. It also holds the locks and records of transactions in progress.
 //!
-//! This module contains only data. The protocol is in `crate::node`. See docs/internals/strong-consistency.md.
+//! This module contains only data. The protocol is in `dunlin_core::node`. See docs/internals/strong-consistency.md.
 
 mod state;
 mod transaction;

@@ -65,10 +65,9 @@ pub struct LayoutNode {
     pub membership_address: String,
 }
 
-#[cfg(test)]
 impl LayoutNode {
-    /// Returns a node without a zone and with capacity 1, whose name and addresses derive from `id`.
-    pub(crate) fn numbered(id: u64) -> Self {
+    /// Returns an example node for tests. It has no zone and capacity 1, and its name and addresses derive from `id`.
+    pub fn numbered(id: u64) -> Self {
         let (name, address, membership_address) = (format!("n{id}"), format!("n{id}:7400"), format!("n{id}:7401"));
         Self { id: NodeId(id), name, zone: String::new(), capacity: 1, address, membership_address }
     }

@@ -1,13 +1,11 @@
 //! The placement table and the top level of its planner.
 
-use super::balance;
 use super::group::{self, ReplicaGroup};
-use super::leader;
 use super::order::RingOrder;
 use super::quota::quotas;
 use super::spread::Spread;
 use super::table::Table;
-use super::{LayoutError, LayoutNode, PartitionId, Partitioning};
+use super::{LayoutError, LayoutNode, PartitionId, Partitioning, balance, leader};
 use crate::base::NodeId;
 
 /// Maximum number of fallbacks per partition. A write needs only a few, and listing all of 100 nodes would make the

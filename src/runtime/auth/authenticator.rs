@@ -4,10 +4,10 @@ use super::caller::{AccessDenied, Caller, RulesFreshness};
 use super::password::{PasswordCheck, PasswordVerifierCache, Requester};
 use super::rules::AccessRules;
 use super::token::BearerToken;
-use crate::api::{Grant, Role};
-use crate::base::WallTime;
-use crate::policy::{KeyPrefix, Policies};
 use arc_swap::{ArcSwap, Guard};
+use dunlin_api::{Grant, Role};
+use dunlin_model::base::WallTime;
+use dunlin_model::policy::{KeyPrefix, Policies};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -93,7 +93,7 @@ impl Authenticator {
     }
 
     /// Returns whether clients get final decisions: the node has users or tokens, or may assume that none exist.
-    pub(crate) fn can_authenticate(&self) -> bool {
+    pub fn can_authenticate(&self) -> bool {
         self.freshness() != RulesFreshness::PossiblyStale || self.rules.load().requires_authentication
     }
 

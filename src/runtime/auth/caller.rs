@@ -1,8 +1,8 @@
 //! The identity of a request's sender, and the check of its permissions.
 
 use super::password::PasswordHash;
-use crate::api::{Grant, Role};
-use crate::policy::KeyPrefix;
+use dunlin_api::{Grant, Role};
+use dunlin_model::policy::KeyPrefix;
 use std::sync::Arc;
 
 /// The sender of a request.

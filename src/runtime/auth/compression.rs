@@ -1,8 +1,8 @@
 //! Chooses the compression of a record from the namespace of its key.
 
 use super::authenticator::Authenticator;
-use crate::base::Key;
-use crate::store::{Compression, CompressionChoice, CompressionRules};
+use dunlin_core::store::{Compression, CompressionChoice, CompressionRules};
+use dunlin_model::base::Key;
 use std::sync::Arc;
 
 /// Uses the compression of the key's namespace if it sets one, and otherwise the node's setting.
@@ -25,9 +25,9 @@ impl CompressionChoice for NamespaceCompression {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{NodeId, WallTime};
-    use crate::policy::Policies;
-    use crate::runtime::auth::AnonymousAccess;
+    use crate::auth::AnonymousAccess;
+    use dunlin_model::base::{NodeId, WallTime};
+    use dunlin_model::policy::Policies;
 
     #[test]
     fn namespace_compression_overrides_the_node_setting() {

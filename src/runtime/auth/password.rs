@@ -1,8 +1,7 @@
 //! Password hashing with Argon2id, and a cache that avoids repeating it for every request.
 
 use argon2::Argon2;
-use argon2::password_hash::phc;
-use argon2::password_hash::{PasswordHasher, PasswordVerifier};
+use argon2::password_hash::{PasswordHasher, PasswordVerifier, phc};
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use std::fmt;

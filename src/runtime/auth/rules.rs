@@ -1,9 +1,9 @@
 //! The users, tokens and namespaces parsed from the cluster's policies.
 
 use super::password::PasswordHash;
-use crate::api::{Grant, Role};
-use crate::base::WallTime;
-use crate::policy::{KeyPrefix, Namespaces, Policies, parse_namespaces};
+use dunlin_api::{Grant, Role};
+use dunlin_model::base::WallTime;
+use dunlin_model::policy::{KeyPrefix, Namespaces, Policies, parse_namespaces};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,7 +131,7 @@ pub(crate) fn policy_of_token(id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::NodeId;
+    use dunlin_model::base::NodeId;
 
     fn policies(entries: &[(&str, &str)]) -> Policies {
         let mut policies = Policies::default();

@@ -2,14 +2,14 @@
 
 use super::authenticator::{AnonymousAccess, Authenticator};
 use super::token::BearerToken;
-use crate::runtime::data_dir::ADMIN_TOKEN_FILE;
-use crate::runtime::data_dir::identity::{NodeIdentity, write_durably};
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::Settings;
+use dunlin_host::data_dir::ADMIN_TOKEN_FILE;
+use dunlin_host::data_dir::identity::{NodeIdentity, write_durably};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::Settings;
 use std::sync::Arc;
 
 /// Returns the node's authenticator and the newly generated admin token that it accepts.
-pub(crate) fn create_authenticator(settings: &Settings, identity: &NodeIdentity) -> (Arc<Authenticator>, BearerToken) {
+pub fn create_authenticator(settings: &Settings, identity: &NodeIdentity) -> (Arc<Authenticator>, BearerToken) {
     let admin = BearerToken::generate();
     let authenticator = Authenticator::new(&identity.policies, anonymous_access(settings), Some(admin.clone()));
     // Users and tokens may have changed on other nodes while this node was down.
@@ -19,7 +19,7 @@ pub(crate) fn create_authenticator(settings: &Settings, identity: &NodeIdentity)
 
 /// Writes the admin token to the data directory, where an operator can read it to create the first user. Call this only after
 /// the process has locked the directory.
-pub(crate) fn write_admin_token(settings: &Settings, admin: &BearerToken) -> Result<(), ServeError> {
+pub fn write_admin_token(settings: &Settings, admin: &BearerToken) -> Result<(), ServeError> {
     write_durably(&settings.node.data_dir, ADMIN_TOKEN_FILE, format!("{}\n", admin.reveal()).as_bytes())?;
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! The clock that all threads of a node share.
 
-use crate::base::{Now, Time, WallTime};
-use crate::control::ClusterTime;
-use crate::runtime::process::wall_clock::WallClock;
 use arc_swap::ArcSwap;
+use dunlin_core::control::ClusterTime;
+use dunlin_host::process::wall_clock::WallClock;
+use dunlin_model::base::{Now, Time, WallTime};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -34,16 +34,17 @@ impl ClusterClock {
     }
 
     /// Returns the readings of the local clocks. The core applies the correction itself.
-    pub(crate) fn uncorrected(&self) -> Now {
+    pub fn uncorrected(&self) -> Now {
         Now { time: Time(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)), wall: (self.local)() }
     }
 
     /// Returns the origin of the core's monotonic time.
-    pub(crate) fn started(&self) -> Instant {
+    pub fn started(&self) -> Instant {
         self.started
     }
 
-    pub(crate) fn set_estimate(&self, estimate: ClusterTime) {
+    /// Replaces the estimate of the cluster time.
+    pub fn set_estimate(&self, estimate: ClusterTime) {
         self.estimate.store(Arc::new(estimate));
     }
 }

@@ -1,8 +1,8 @@
 //! The channel from shard drivers and admin requests to the control thread.
 
-use crate::control::{ApplyError, ControlInput, RunInput, TransferMode};
-use crate::policy::PolicyError;
-use crate::ring::Layout;
+use dunlin_core::control::{ApplyError, ControlInput, RunInput, TransferMode};
+use dunlin_model::policy::PolicyError;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -16,7 +16,7 @@ const LOG_POSITION_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A request to the control thread.
 #[derive(Debug)]
-pub(crate) enum ControlRequest {
+pub enum ControlRequest {
     /// An input that needs no response.
     Input(ControlInput),
     /// Commits a new layout.
@@ -46,7 +46,7 @@ pub(crate) enum ControlRequest {
 
 /// The sending side of the channel. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct ControlHandle {
+pub struct ControlHandle {
     messages: mpsc::Sender<ControlRequest>,
     /// Unbounded because each shard reports a revision only once, so a report must not be dropped. Reports are rare.
     reports: mpsc::UnboundedSender<ControlInput>,
@@ -55,7 +55,7 @@ pub(crate) struct ControlHandle {
 
 /// The receiving side, owned by the control thread.
 #[derive(Debug)]
-pub(crate) struct ControlInbox {
+pub struct ControlInbox {
     messages: mpsc::Receiver<ControlRequest>,
     reports: mpsc::UnboundedReceiver<ControlInput>,
     log_position: watch::Receiver<u64>,
@@ -63,7 +63,7 @@ pub(crate) struct ControlInbox {
 }
 
 /// Creates the channel to the control thread.
-pub(crate) fn control_channel() -> (ControlHandle, ControlInbox) {
+pub fn control_channel() -> (ControlHandle, ControlInbox) {
     let (to_messages, messages) = mpsc::channel(MAX_WAITING_MESSAGES);
     let (to_reports, reports) = mpsc::unbounded_channel();
     let (to_log_position, log_position) = watch::channel(0);
@@ -90,14 +90,14 @@ impl ControlHandle {
     }
 
     /// Pauses or resumes data transfers. Returns `None` if the control thread has exited.
-    pub(crate) async fn set_transfers(&self, mode: TransferMode) -> Option<Result<(), ApplyError>> {
+    pub async fn set_transfers(&self, mode: TransferMode) -> Option<Result<(), ApplyError>> {
         let (response, receiver) = oneshot::channel();
         self.messages.send(ControlRequest::SetTransfers { mode, response }).await.ok()?;
         receiver.await.ok()
     }
 
     /// Proposes `layout` as the successor of version `expected`. Returns `None` if the control thread has exited.
-    pub(crate) async fn apply(&self, expected: u64, layout: Layout) -> Option<Result<(), ApplyError>> {
+    pub async fn apply(&self, expected: u64, layout: Layout) -> Option<Result<(), ApplyError>> {
         let (response, receiver) = oneshot::channel();
         self.messages.send(ControlRequest::Apply { expected, layout: Arc::new(layout), response }).await.ok()?;
         receiver.await.ok()
@@ -118,7 +118,7 @@ impl ControlHandle {
 
 impl ControlInbox {
     /// Waits for the next request. Returns `None` once all senders are dropped.
-    pub(crate) async fn next(&mut self) -> Option<ControlRequest> {
+    pub async fn next(&mut self) -> Option<ControlRequest> {
         let log_position = async {
             if let Some(at) = self.next_log_position {
                 tokio::time::sleep_until(at).await;

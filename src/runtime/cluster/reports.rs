@@ -1,11 +1,11 @@
 //! Collects the status reports of all nodes on demand. Nothing is sent while no client asks.
 
-use crate::api::{ClusterStatus, MemberState, NodeReport, NodeReports};
-use crate::base::NodeId;
-use crate::replication::{Message, ReportMessage};
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::telemetry::metrics::report::{node_report, node_reports};
-use crate::runtime::transport::Transport;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::metrics::report::{node_report, node_reports};
+use crate::transport::Transport;
+use dunlin_api::{ClusterStatus, MemberState, NodeReport, NodeReports};
+use dunlin_core::replication::{Message, ReportMessage};
+use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_RESULT_AGE: Duration = Duration::from_millis(250);
 
 /// Requests reports from the other members, and responds to their requests.
-pub(crate) struct ReportExchange {
+pub struct ReportExchange {
     transport: Arc<Transport>,
     status: watch::Receiver<Arc<ClusterStatus>>,
     metrics: Arc<Metrics>,
@@ -49,7 +49,7 @@ impl ReportExchange {
     }
 
     /// Returns the reports of this node and of the members that respond within [`ROUND_TIMEOUT`].
-    pub(crate) async fn collect(&self) -> Arc<NodeReports> {
+    pub async fn collect(&self) -> Arc<NodeReports> {
         let mut last = self.last.lock().await;
         if let Some((_, reports)) = last.as_ref().filter(|(ended, _)| ended.elapsed() < MAX_RESULT_AGE) {
             return Arc::clone(reports);

@@ -1,17 +1,17 @@
 //! The cluster state that the control thread publishes to the rest of the node.
 
-use crate::base::NodeId;
-use crate::control::View;
-use crate::membership::MemberTable;
-use crate::policy::Policies;
-use crate::replication::LayoutTracker;
-use crate::runtime::process::error::ServeError;
+use dunlin_core::control::View;
+use dunlin_core::membership::MemberTable;
+use dunlin_core::replication::LayoutTracker;
+use dunlin_host::process::error::ServeError;
+use dunlin_model::base::NodeId;
+use dunlin_model::policy::Policies;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The node's shutdown phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lifecycle {
+pub enum Lifecycle {
     /// The node is a normal member.
     Running,
     /// The node is announcing its departure, so that peers stop sending it new requests.
@@ -22,20 +22,21 @@ pub(crate) enum Lifecycle {
 
 /// An immutable snapshot of membership, layouts and policies.
 #[derive(Debug, Clone)]
-pub(crate) struct ClusterSnapshot {
-    pub(crate) members: MemberTable,
+pub struct ClusterSnapshot {
+    /// The members according to the failure detector.
+    pub members: MemberTable,
     /// The layouts and peer states used to route requests.
-    pub(crate) view: Arc<View>,
+    pub view: Arc<View>,
     /// The layout change progress of each node in the live layouts.
-    pub(crate) trackers: BTreeMap<NodeId, LayoutTracker>,
+    pub trackers: BTreeMap<NodeId, LayoutTracker>,
     /// The error that requires this node to stop, if any.
-    pub(crate) halted: Option<ServeError>,
+    pub halted: Option<ServeError>,
     /// The error that currently prevents saving the layouts, if any.
-    pub(crate) persist_stall: Option<String>,
+    pub persist_stall: Option<String>,
     /// This node's copy of the policies.
-    pub(crate) policies: Arc<Policies>,
+    pub policies: Arc<Policies>,
     /// Whether the node can authenticate clients: it has users or tokens, or may assume that none exist.
-    pub(crate) credentials_synced: bool,
+    pub credentials_synced: bool,
 }
 
 impl ClusterSnapshot {
@@ -48,7 +49,7 @@ impl ClusterSnapshot {
     }
 
     /// Returns the snapshot used at startup, before any member is known.
-    pub(crate) fn initial(view: Arc<View>) -> Self {
+    pub fn initial(view: Arc<View>) -> Self {
         let knows_clients = view.layout().nodes.iter().all(|node| node.id == view.me);
         Self {
             members: MemberTable::default(),

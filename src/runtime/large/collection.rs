@@ -1,8 +1,8 @@
 //! Runs the chunk collector in the background.
 
 use super::store::ClusterStore;
-use crate::large::{Collector, Pass};
-use crate::runtime::telemetry::metrics::LargeValueMetrics;
+use crate::telemetry::metrics::LargeValueMetrics;
+use dunlin_core::large::{Collector, Pass};
 use std::time::Duration;
 
 /// The pause between two passes is a quarter of the grace period, within these bounds.

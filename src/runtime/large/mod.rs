@@ -1,4 +1,4 @@
-//! Large values for a protocol front end: access checks, memory limits and background tasks around [`crate::large`].
+//! Large values for a protocol front end: access checks, memory limits and background tasks around [`dunlin_core::large`].
 
 mod collection;
 mod reader;

@@ -1,11 +1,11 @@
 //! Reads a byte range of a value, with read-ahead.
 
 use super::store::ClusterStore;
-use crate::causal::Content;
-use crate::large::{ChunkRanges, UploadError};
-use crate::runtime::service::ServiceError;
-use crate::runtime::telemetry::metrics::LargeValueMetrics;
+use crate::service::ServiceError;
+use crate::telemetry::metrics::LargeValueMetrics;
 use bytes::Bytes;
+use dunlin_core::large::{ChunkRanges, UploadError};
+use dunlin_model::causal::Content;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use std::ops::Range;

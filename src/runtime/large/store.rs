@@ -1,11 +1,11 @@
 //! Gives the upload protocol access to the cluster.
 
-use crate::api::Consistency;
-use crate::base::{Key, Now};
-use crate::large::ObjectStore;
-use crate::replication::{Command, ListCommand, Outcome};
-use crate::runtime::cluster::clock::ClusterClock;
-use crate::runtime::service::CoreHandle;
+use crate::cluster::clock::ClusterClock;
+use crate::service::CoreHandle;
+use dunlin_api::Consistency;
+use dunlin_core::large::ObjectStore;
+use dunlin_core::replication::{Command, ListCommand, Outcome};
+use dunlin_model::base::{Key, Now};
 use std::time::Duration;
 
 /// Executes commands through this node's shards, without access checks.

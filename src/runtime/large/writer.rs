@@ -1,13 +1,13 @@
 //! Writes chunks within the node's memory limit.
 
 use super::store::ClusterStore;
-use crate::base::limits::MAX_INLINE_VALUE_BYTES;
-use crate::causal::Part;
-use crate::large::{PartWriter, Upload, UploadError};
-use crate::replication::Failure;
-use crate::runtime::service::ServiceError;
-use crate::runtime::telemetry::metrics::LargeValueMetrics;
+use crate::service::ServiceError;
+use crate::telemetry::metrics::LargeValueMetrics;
 use bytes::Bytes;
+use dunlin_core::large::{PartWriter, Upload, UploadError};
+use dunlin_core::replication::Failure;
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
+use dunlin_model::causal::Part;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;

@@ -1,11 +1,11 @@
 //! Backs up the data directory of a running or stopped node. See docs/guide/backup.md.
 
-use crate::runtime::data_dir::IN_MEMORY_FILE;
-use crate::runtime::data_dir::identity::BACKED_UP_FILES;
-use crate::runtime::data_dir::join_files::JOINED_FILES;
-use crate::runtime::process::error::kind_of;
-use crate::runtime::storage::disk::RealDisk;
-use crate::store::{self, BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
+use crate::storage::disk::RealDisk;
+use dunlin_core::store::{self, BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
+use dunlin_host::data_dir::IN_MEMORY_FILE;
+use dunlin_host::data_dir::identity::BACKED_UP_FILES;
+use dunlin_host::data_dir::join_files::JOINED_FILES;
+use dunlin_host::process::error::kind_of;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;

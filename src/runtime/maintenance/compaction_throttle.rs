@@ -1,6 +1,6 @@
 //! Throttles compaction: full speed on an idle node, and only as fast as necessary while clients are active.
 
-use crate::node::{Clients, DiskSpace};
+use dunlin_core::node::{Clients, DiskSpace};
 use std::time::{Duration, Instant};
 
 /// Bytes compacted per byte written while clients are active. A record is copied about 2.3 times, so this rate keeps

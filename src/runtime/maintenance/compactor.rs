@@ -4,13 +4,12 @@
 
 use super::compaction_throttle::CompactionThrottle;
 use super::handle::{MaintenanceHandle, Stopped};
-use crate::base::Time;
-use crate::node::{ClientActivity, DiskSpace, Input};
-use crate::runtime::memory::MemoryBudget;
-use crate::runtime::storage::backend::{NodeDisk, NodeFile};
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::store::Progress;
-use crate::store::{AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE};
+use crate::memory::MemoryBudget;
+use crate::storage::backend::{NodeDisk, NodeFile};
+use crate::telemetry::metrics::Metrics;
+use dunlin_core::node::{ClientActivity, DiskSpace, Input};
+use dunlin_core::store::{AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, Progress};
+use dunlin_model::base::Time;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;

@@ -3,10 +3,10 @@
 //! These threads own no shared state. Log operations run on the flusher between two batches, and shard operations run
 //! on the drivers.
 
-use crate::node::{Input, Sharding};
-use crate::runtime::storage::backend::NodeDisk;
-use crate::runtime::storage::flusher::FlushRequest;
-use crate::store::{Log, RecordRef};
+use crate::storage::backend::NodeDisk;
+use crate::storage::flusher::FlushRequest;
+use dunlin_core::node::{Input, Sharding};
+use dunlin_core::store::{Log, RecordRef};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -119,9 +119,9 @@ impl MaintenanceHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Key;
-    use crate::ring::{PartitionId, Partitioning};
-    use crate::store::{RecordLocation, RecordOwner};
+    use dunlin_core::store::{RecordLocation, RecordOwner};
+    use dunlin_model::base::Key;
+    use dunlin_model::ring::{PartitionId, Partitioning};
 
     /// The test drivers report a record as live if its number is even.
     fn query(number: u32) -> RecordRef {

@@ -1,8 +1,8 @@
 //! The indexer thread, which builds and deletes the indexes of values. See docs/internals/find.md.
 
 use super::handle::{MaintenanceHandle, Stopped};
-use crate::runtime::storage::listing_pool::NodeFinder;
-use crate::runtime::telemetry::metrics::Metrics;
+use crate::storage::listing_pool::NodeFinder;
+use crate::telemetry::metrics::Metrics;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -5,6 +5,6 @@ mod compaction_throttle;
 pub(crate) mod compactor;
 pub(crate) mod handle;
 pub(crate) mod indexer;
-pub(crate) mod restore;
+pub mod restore;
 pub(crate) mod scrubber;
-pub(crate) mod unknown_files;
+pub mod unknown_files;

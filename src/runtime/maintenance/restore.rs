@@ -1,10 +1,10 @@
 //! Restores the backup of one node into a data directory. See docs/guide/backup.md.
 
-use crate::runtime::data_dir::identity::load_node_id;
-use crate::runtime::data_dir::layouts::load_layouts;
-use crate::runtime::data_dir::policies::load_policies;
-use crate::runtime::storage::disk::RealDisk;
-use crate::store::{self, Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
+use crate::storage::disk::RealDisk;
+use dunlin_core::store::{self, Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
+use dunlin_host::data_dir::identity::load_node_id;
+use dunlin_host::data_dir::layouts::load_layouts;
+use dunlin_host::data_dir::policies::load_policies;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -23,14 +23,16 @@ const GENESIS_FILE: &str = "genesis";
 
 /// What to do if the target of a backup or restore already has contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Existing {
+pub enum Existing {
+    /// The restore fails.
     Refuse,
+    /// The restore replaces the existing data.
     Overwrite,
 }
 
 /// Checks that `backup` is a complete and intact node backup. Without `encryption`, encrypted records are checked only
 /// against their checksums.
-pub(crate) fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io::Result<()> {
+pub fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io::Result<()> {
     if load_node_id(backup).map_err(io::Error::other)?.is_none() {
         return Err(io::Error::other("the directory is not a node backup"));
     }
@@ -50,7 +52,7 @@ pub(crate) fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io:
 
 /// Copies a verified backup into the data directory `data`. Returns the directory to which the previous files were
 /// moved, if there were any. No node starts on `data` until the copy is durable, and an interrupted call can be repeated.
-pub(crate) fn restore_node(backup: &Path, data: &Path, existing: Existing) -> io::Result<Option<PathBuf>> {
+pub fn restore_node(backup: &Path, data: &Path, existing: Existing) -> io::Result<Option<PathBuf>> {
     DirBuilder::new().recursive(true).mode(0o700).create(data)?;
     if fs::canonicalize(data)?.starts_with(fs::canonicalize(backup)?) {
         return Err(io::Error::other("the data directory must be outside the backup"));

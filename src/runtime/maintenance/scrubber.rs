@@ -3,11 +3,11 @@
 //! Segments in which a reader has found corruption are verified first. See docs/internals/corruption.md.
 
 use super::handle::{MaintenanceHandle, Stopped};
-use crate::node::Input;
-use crate::runtime::data_dir::SCRUB_POSITION_FILE;
-use crate::runtime::storage::backend::NodeDisk;
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::store::{CorruptRecords, LostRecord, Reader, RecordRef, ScrubProgress, SegmentScrub};
+use crate::storage::backend::NodeDisk;
+use crate::telemetry::metrics::Metrics;
+use dunlin_core::node::Input;
+use dunlin_core::store::{CorruptRecords, LostRecord, Reader, RecordRef, ScrubProgress, SegmentScrub};
+use dunlin_host::data_dir::SCRUB_POSITION_FILE;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;

@@ -1,15 +1,15 @@
 //! Reports unrecognized files in the data directory.
 
-use crate::runtime::data_dir::identity;
-use crate::runtime::storage::backend::NodeDisk;
-use crate::store::{Disk, FileName, is_store_file};
+use crate::storage::backend::NodeDisk;
+use dunlin_core::store::{Disk, FileName, is_store_file};
+use dunlin_host::data_dir::identity;
 
 /// Maximum number of file names in the log line.
 const MAX_NAMED: usize = 10;
 
 /// Logs the files that neither the store nor the runtime creates. They are not removed, because they may belong to an
 /// operator, the file system or a newer version.
-pub(crate) fn report(disk: &NodeDisk) {
+pub fn report(disk: &NodeDisk) {
     let names = unknown(disk.directory().list().unwrap_or_default());
     if names.is_empty() {
         return;

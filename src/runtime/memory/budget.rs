@@ -3,11 +3,11 @@
 //! The *data* is what a full compaction would leave, and `storage.max_memory_bytes` limits it by refusing puts. The
 //! *garbage* is the rest of the log. It starts compaction and then delays appends, so overwrites are not refused.
 
-use crate::api::MemoryStatus;
-use crate::node::{DiskSpace, NodeConfig};
-use crate::runtime::process::log_throttle::LogThrottle;
-use crate::runtime::settings::{Durability, Settings};
-use crate::store::MemoryDisk;
+use dunlin_api::MemoryStatus;
+use dunlin_core::node::{DiskSpace, NodeConfig};
+use dunlin_core::store::MemoryDisk;
+use dunlin_host::process::log_throttle::LogThrottle;
+use dunlin_host::settings::{Durability, Settings};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ const MIN_GARBAGE_SEGMENTS: u64 = 4;
 
 /// Scales the settings that take memory to the limit, and disables those that only make sense on a disk. Changes
 /// nothing in the other modes.
-pub(crate) fn fit_settings(mut settings: Settings) -> Settings {
+pub fn fit_settings(mut settings: Settings) -> Settings {
     let Settings { storage, repair, .. } = &mut settings;
     if storage.durability == Durability::Memory {
         let limit = storage.max_memory_bytes.0;
@@ -56,7 +56,7 @@ pub(crate) struct MemoryBudget {
     disk: Arc<MemoryDisk>,
     limit: u64,
     segment_bytes: u64,
-    /// The last [`crate::node::Node::stored_bytes`] of each shard.
+    /// The last [`dunlin_core::node::Node::stored_bytes`] of each shard.
     stored: Vec<AtomicU64>,
     /// Whether compaction has found nothing to reclaim, so that waiting for it is pointless.
     is_exhausted: AtomicBool,
@@ -213,8 +213,8 @@ impl MemoryMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::settings::Sources;
-    use crate::store::{Disk, FileName};
+    use dunlin_core::store::{Disk, FileName};
+    use dunlin_host::settings::Sources;
 
     const MIB: u64 = 1 << 20;
 

@@ -2,4 +2,5 @@
 
 mod budget;
 
-pub(crate) use budget::{MemoryBudget, MemoryMeter, fit_settings};
+pub use budget::fit_settings;
+pub(crate) use budget::{MemoryBudget, MemoryMeter};

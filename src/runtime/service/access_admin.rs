@@ -1,16 +1,16 @@
 //! Creates, changes and removes users, tokens and namespaces.
 
 use super::attributes::MAX_TTL_MS;
-use crate::api::{Grant, NewToken, Role, TokenRequest, UserRequest};
-use crate::base::WallTime;
-use crate::filter::Pointer;
-use crate::policy::{KeyPrefix, Namespace, PolicyError, namespace_entry_name};
-use crate::runtime::auth::{
+use crate::auth::{
     AccessRules, Authenticator, BearerToken, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Token, User,
     policy_of_token, policy_of_user,
 };
-use crate::runtime::cluster::clock::ClusterClock;
-use crate::runtime::cluster::control_handle::ControlHandle;
+use crate::cluster::clock::ClusterClock;
+use crate::cluster::control_handle::ControlHandle;
+use dunlin_api::{Grant, NewToken, Role, TokenRequest, UserRequest};
+use dunlin_model::base::WallTime;
+use dunlin_model::filter::Pointer;
+use dunlin_model::policy::{KeyPrefix, Namespace, PolicyError, namespace_entry_name};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,7 +86,8 @@ pub enum AccessError {
 }
 
 impl AccessAdmin {
-    pub(crate) fn new(control: ControlHandle, authenticator: Arc<Authenticator>) -> AccessAdmin {
+    /// Creates the service, which changes policies through `control`.
+    pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>) -> AccessAdmin {
         AccessAdmin { control, authenticator }
     }
 
@@ -198,7 +199,7 @@ impl AccessAdmin {
 
     /// Periodically removes tokens that expired more than a day ago. Never returns. Every node runs this; a removal by
     /// one node replicates to the others.
-    pub(crate) async fn sweep_expired_tokens(&self, clock: &ClusterClock) {
+    pub async fn sweep_expired_tokens(&self, clock: &ClusterClock) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

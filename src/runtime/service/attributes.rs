@@ -1,7 +1,7 @@
 //! The content type, metadata and time to live that are stored with a value.
 
-use crate::replication::NewContent;
 use bytes::Bytes;
+use dunlin_core::replication::NewContent;
 use std::collections::BTreeMap;
 
 /// Maximum length of a content type in bytes. The content type is stored in every record.

@@ -3,18 +3,18 @@
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::request::RequestOptions;
-use crate::api::Consistency;
-use crate::base::{Key, KeyPrefix, WallTime};
-use crate::causal::{Actor, Dot};
-use crate::control::LiveLayouts;
-use crate::replication::{
+use crate::auth::Caller;
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use dunlin_api::Consistency;
+use dunlin_core::control::LiveLayouts;
+use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, ListCommand, Operation, Outcome, Quorum, Sloppiness,
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
-use crate::runtime::auth::Caller;
-use crate::store::{KeyPage, KeyQuery, PageEnd};
-use arc_swap::ArcSwap;
-use bytes::Bytes;
+use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
+use dunlin_model::causal::{Actor, Dot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

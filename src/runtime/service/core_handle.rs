@@ -1,9 +1,9 @@
 //! The channel between the request handlers and the shard drivers.
 
 use super::consistency::ConsistencyMap;
-use crate::api::ClusterStatus;
-use crate::node::{Input, Sharding};
-use crate::replication::{
+use dunlin_api::ClusterStatus;
+use dunlin_core::node::{Input, Sharding};
+use dunlin_core::replication::{
     ChangesCommand, Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
 };
 use std::sync::Arc;
@@ -189,8 +189,8 @@ impl ClientRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Key;
-    use crate::replication::{Condition, Options};
+    use dunlin_core::replication::{Condition, Options};
+    use dunlin_model::base::Key;
 
     fn delete() -> Command {
         let operation = Operation::Write { content: None, seen: None, condition: Condition::Always };

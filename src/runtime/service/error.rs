@@ -1,11 +1,11 @@
 //! Errors of the key-value service.
 
 use super::core_handle::CoreHandle;
-use crate::causal::TokenError;
-use crate::filter::PatternError;
-use crate::large::UploadError;
-use crate::replication::Failure;
-use crate::runtime::auth::AccessDenied;
+use crate::auth::AccessDenied;
+use dunlin_core::large::UploadError;
+use dunlin_core::replication::Failure;
+use dunlin_model::causal::TokenError;
+use dunlin_model::filter::PatternError;
 
 /// The reason that a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

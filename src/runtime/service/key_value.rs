@@ -10,16 +10,18 @@ use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::token_secrets::TokenSecrets;
-use crate::api::{Consistency, Role};
-use crate::base::limits::MAX_INLINE_VALUE_BYTES;
-use crate::base::{Key, WallTime};
-use crate::causal::{DotSet, Token};
-use crate::policy::{BlindWrites, Namespace};
-use crate::replication::{self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult};
-use crate::runtime::auth::{Authenticator, Caller};
-use crate::runtime::cluster::clock::ClusterClock;
-use crate::runtime::telemetry::metrics::Metrics;
+use crate::auth::{Authenticator, Caller};
+use crate::cluster::clock::ClusterClock;
+use crate::telemetry::metrics::Metrics;
 use bytes::Bytes;
+use dunlin_api::{Consistency, Role};
+use dunlin_core::replication::{
+    self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult,
+};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::{DotSet, Token};
+use dunlin_model::policy::{BlindWrites, Namespace};
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;

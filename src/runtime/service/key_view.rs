@@ -1,8 +1,8 @@
 //! The client-visible state of a key, and the context tokens for it.
 
-use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version, WriteMode};
-use crate::policy::{Conflicts, Namespace};
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version, WriteMode};
+use dunlin_model::policy::{Conflicts, Namespace};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ impl Sibling {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::{Actor, Version};
+    use dunlin_model::causal::{Actor, Version};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }

@@ -1,10 +1,10 @@
 //! Causal contexts and conditions: their verification, and the namespace policies that apply to them.
 
 use super::error::ServiceError;
-use crate::base::Key;
-use crate::causal::{Dot, DotSet, Token, TokenError, TokenSecret};
-use crate::policy::{BlindWrites, Conflicts, Namespace};
-use crate::replication::Condition;
+use dunlin_core::replication::Condition;
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Dot, DotSet, Token, TokenError, TokenSecret};
+use dunlin_model::policy::{BlindWrites, Conflicts, Namespace};
 
 /// The suffixes that Jetty, Apache and Caddy append to the ETag of a response that they compress.
 const ENCODING_SUFFIXES: [&str; 5] = ["--gzip", "-gzip", "-br", "-zstd", "-deflate"];
@@ -158,7 +158,7 @@ fn union(tokens: &[Token]) -> DotSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::Actor;
+    use dunlin_model::causal::Actor;
 
     fn key() -> Key {
         Key::new("k").unwrap()

@@ -2,11 +2,11 @@
 
 use super::attributes::ValueAttributes;
 use super::preconditions::Preconditions;
-use crate::base::Key;
-use crate::filter::Filter;
-use crate::policy::{Conflicts, Namespace};
-use crate::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use bytes::Bytes;
+use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
+use dunlin_model::base::Key;
+use dunlin_model::filter::Filter;
+use dunlin_model::policy::{Conflicts, Namespace};
 use std::sync::Arc;
 
 /// Per-request overrides. An unset field takes the value of the key's namespace, or else the node's default.

@@ -5,10 +5,10 @@ use super::error::ServiceError;
 use super::key_view::{KeyView, Sibling};
 use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
-use crate::api::Consistency;
-use crate::base::{Key, WallTime};
-use crate::causal::{Actor, Token, TokenSecret};
-use crate::replication::{Explanation, WriteResult};
+use dunlin_api::Consistency;
+use dunlin_core::replication::{Explanation, WriteResult};
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::{Actor, Token, TokenSecret};
 use std::fmt;
 
 /// The result of a request for one key, with diagnostics that accompany both success and failure.
@@ -194,8 +194,8 @@ impl ReadResponse<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::HybridTime;
-    use crate::causal::Dot;
+    use dunlin_model::base::HybridTime;
+    use dunlin_model::causal::Dot;
 
     #[test]
     fn write_token_covers_only_the_write_and_its_context() {

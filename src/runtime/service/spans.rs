@@ -1,8 +1,8 @@
 //! OpenTelemetry spans for the calls that a coordinator makes to replicas.
 
 use super::core_handle::CoreHandle;
-use crate::api::ClusterStatus;
-use crate::replication::{CallKind, Command, Explain, Explanation, Outcome, ReplicaCall};
+use dunlin_api::ClusterStatus;
+use dunlin_core::replication::{CallKind, Command, Explain, Explanation, Outcome, ReplicaCall};
 use opentelemetry::trace::{Span, SpanKind, TraceContextExt, Tracer};
 use opentelemetry::{Context, KeyValue, global};
 use std::time::{Duration, SystemTime};

@@ -1,6 +1,6 @@
 //! The secrets that sign and verify context tokens.
 
-use crate::causal::TokenSecret;
+use dunlin_model::causal::TokenSecret;
 
 /// The cluster's current token secret and, during a rotation, the previous one.
 #[derive(Debug, Clone)]

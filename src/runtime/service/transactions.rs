@@ -7,13 +7,13 @@ use super::key_view::KeyView;
 use super::preconditions::Preconditions;
 use super::request::{Operation, Selection};
 use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
-use crate::api::{Consistency, Role};
-use crate::base::{Key, KeyPrefix};
-use crate::replication::{
+use crate::auth::Caller;
+use dunlin_api::{Consistency, Role};
+use dunlin_core::replication::{
     Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Outcome, StrongCommand,
     StrongOperation, StrongOutcome, Transaction, TransactionId,
 };
-use crate::runtime::auth::Caller;
+use dunlin_model::base::{Key, KeyPrefix};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Admission control: queues or sheds client requests while a shard is at its concurrency limit.
 
 use super::concurrency_limiter::ConcurrencyLimiter;
-use crate::base::Time;
-use crate::replication::{Failure, Outcome};
-use crate::runtime::service::CoreRequest;
+use crate::service::CoreRequest;
+use dunlin_core::replication::{Failure, Outcome};
+use dunlin_model::base::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -146,9 +146,9 @@ fn shed((_, client_tx): CoreRequest) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Key;
-    use crate::replication::{Command, Operation, Options};
-    use crate::runtime::service::ClientRequest;
+    use crate::service::ClientRequest;
+    use dunlin_core::replication::{Command, Operation, Options};
+    use dunlin_model::base::Key;
     use tokio::sync::oneshot;
 
     const NOW: Time = Time(5_000_000);

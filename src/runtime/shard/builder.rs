@@ -7,66 +7,81 @@ use super::loopback::Loopback;
 use super::status_aggregator::StatusAggregator;
 use super::status_builder::StatusBuilder;
 use super::supervisor::NodeSupervisor;
-use crate::api::ClusterStatus;
-use crate::control::View;
-use crate::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding};
-use crate::runtime::cluster::clock::ClusterClock;
-use crate::runtime::cluster::control_handle::ControlHandle;
-use crate::runtime::cluster::reports::ReportExchange;
-use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
-use crate::runtime::maintenance::compactor::{self, NodeLoad};
-use crate::runtime::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
-use crate::runtime::maintenance::{indexer, scrubber};
-use crate::runtime::memory::{MemoryBudget, MemoryMeter};
-use crate::runtime::process::error::ServeError;
-use crate::runtime::service::{ConsistencyMap, CoreHandle, REQUEST_QUEUE_CAPACITY};
-use crate::runtime::settings::Settings;
-use crate::runtime::storage::backend::NodeDisk;
-use crate::runtime::storage::flusher::FlushRequest;
-use crate::runtime::storage::handle::StorageHandle;
-use crate::runtime::storage::listing_pool::NodeFinder;
-use crate::runtime::storage::record_cache::CacheBudget;
-use crate::runtime::storage::space_monitor::SpaceMonitor;
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::transport::{Received, Transport};
-use crate::store::{KeyFinder, Opened, Reader};
+use crate::cluster::clock::ClusterClock;
+use crate::cluster::control_handle::ControlHandle;
+use crate::cluster::reports::ReportExchange;
+use crate::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use crate::maintenance::compactor::{self, NodeLoad};
+use crate::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
+use crate::maintenance::{indexer, scrubber};
+use crate::memory::{MemoryBudget, MemoryMeter};
+use crate::service::{ConsistencyMap, CoreHandle, REQUEST_QUEUE_CAPACITY};
+use crate::storage::backend::NodeDisk;
+use crate::storage::flusher::FlushRequest;
+use crate::storage::handle::StorageHandle;
+use crate::storage::listing_pool::NodeFinder;
+use crate::storage::record_cache::CacheBudget;
+use crate::storage::space_monitor::SpaceMonitor;
+use crate::telemetry::metrics::Metrics;
+use crate::transport::{Received, Transport};
+use dunlin_api::ClusterStatus;
+use dunlin_core::control::View;
+use dunlin_core::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding};
+use dunlin_core::store::{KeyFinder, Opened, Reader};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::Settings;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 /// The components that the drivers are built from.
-pub(crate) struct DriverParts<'a> {
-    pub(crate) settings: &'a Settings,
-    pub(crate) clock: ClusterClock,
+pub struct DriverParts<'a> {
+    /// The node's settings.
+    pub settings: &'a Settings,
+    /// The source of the cluster time.
+    pub clock: ClusterClock,
     /// The boot id.
-    pub(crate) boot_id: u64,
-    pub(crate) sharding: Sharding,
+    pub boot_id: u64,
+    /// The assignment of partitions to shards.
+    pub sharding: Sharding,
     /// The view at startup.
-    pub(crate) view: Arc<View>,
-    pub(crate) cluster: watch::Receiver<Arc<ClusterSnapshot>>,
-    pub(crate) lifecycle: watch::Receiver<Lifecycle>,
-    pub(crate) control: ControlHandle,
-    pub(crate) transport: Arc<Transport>,
+    pub view: Arc<View>,
+    /// The snapshots that the control thread publishes.
+    pub cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+    /// Signals the stages of a shutdown.
+    pub lifecycle: watch::Receiver<Lifecycle>,
+    /// Sends requests to the control thread.
+    pub control: ControlHandle,
+    /// The connections to peers.
+    pub transport: Arc<Transport>,
     /// The messages from peers, indexed by shard.
-    pub(crate) received: Vec<mpsc::Receiver<Received>>,
-    pub(crate) disk: Arc<NodeDisk>,
-    pub(crate) store: Opened<NodeDisk>,
-    pub(crate) metrics: Arc<Metrics>,
+    pub received: Vec<mpsc::Receiver<Received>>,
+    /// The files of the store.
+    pub disk: Arc<NodeDisk>,
+    /// The recovered store.
+    pub store: Opened<NodeDisk>,
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
 }
 
 /// The drivers of all shards, not yet running, and the handles for using them.
-pub(crate) struct Drivers {
+pub struct Drivers {
     /// The first shard's driver, which owns the [`NodeSupervisor`].
-    pub(crate) first: ShardDriver,
-    pub(crate) others: Vec<ShardDriver>,
-    pub(crate) core: CoreHandle,
-    pub(crate) status: watch::Receiver<Arc<ClusterStatus>>,
-    pub(crate) transport: Arc<Transport>,
-    pub(crate) reports: Arc<ReportExchange>,
+    pub first: ShardDriver,
+    /// The drivers of the remaining shards.
+    pub others: Vec<ShardDriver>,
+    /// Sends client requests to the drivers.
+    pub core: CoreHandle,
+    /// The status that the drivers publish.
+    pub status: watch::Receiver<Arc<ClusterStatus>>,
+    /// The connections to peers.
+    pub transport: Arc<Transport>,
+    /// Collects the reports of all nodes.
+    pub reports: Arc<ReportExchange>,
 }
 
 impl Drivers {
     /// Starts the storage and maintenance threads and creates the drivers.
-    pub(crate) fn new(parts: DriverParts<'_>) -> Result<Drivers, ServeError> {
+    pub fn new(parts: DriverParts<'_>) -> Result<Drivers, ServeError> {
         let DriverParts { settings, boot_id, sharding, view, transport, disk, store, metrics, .. } = parts;
         let Opened { log, reader, recovered } = store;
         let shards = sharding.shards();

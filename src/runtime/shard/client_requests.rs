@@ -1,11 +1,11 @@
 //! Tracks a shard's client requests from arrival to response.
 
 use super::admission::AdmissionQueue;
-use crate::base::Time;
-use crate::node::Input;
-use crate::replication::{Failure, Outcome};
-use crate::runtime::service::{ClientRequest, CoreRequest};
-use crate::runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
+use crate::service::{ClientRequest, CoreRequest};
+use crate::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
+use dunlin_core::node::Input;
+use dunlin_core::replication::{Failure, Outcome};
+use dunlin_model::base::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -120,8 +120,8 @@ impl ClientRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Key;
-    use crate::replication::{Command, Operation, Options};
+    use dunlin_core::replication::{Command, Operation, Options};
+    use dunlin_model::base::Key;
 
     fn get() -> (CoreRequest, oneshot::Receiver<Outcome>) {
         let command = Command { key: Key::new("k").unwrap(), operation: Operation::Get, options: Options::default() };

@@ -1,6 +1,6 @@
 //! Limits the number of requests that a shard works on concurrently.
 
-use crate::base::Time;
+use dunlin_model::base::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

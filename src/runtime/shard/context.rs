@@ -2,16 +2,16 @@
 
 use super::loopback::Loopback;
 use super::status_aggregator::StatusAggregator;
-use crate::base::Now;
-use crate::node::DiskSpace;
-use crate::runtime::cluster::clock::ClusterClock;
-use crate::runtime::cluster::control_handle::ControlHandle;
-use crate::runtime::cluster::reports::ReportExchange;
-use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
-use crate::runtime::memory::MemoryMeter;
-use crate::runtime::service::ConsistencyMap;
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::transport::Transport;
+use crate::cluster::clock::ClusterClock;
+use crate::cluster::control_handle::ControlHandle;
+use crate::cluster::reports::ReportExchange;
+use crate::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use crate::memory::MemoryMeter;
+use crate::service::ConsistencyMap;
+use crate::telemetry::metrics::Metrics;
+use crate::transport::Transport;
+use dunlin_core::node::DiskSpace;
+use dunlin_model::base::Now;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;

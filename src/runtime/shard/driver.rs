@@ -9,18 +9,19 @@ use super::deadline_timer::DeadlineTimer;
 use super::housekeeping::{HousekeepingTimer, is_routine};
 use super::status_builder::partition_status;
 use super::supervisor::NodeSupervisor;
-use crate::base::Time;
-use crate::causal::Actor;
-use crate::control::{ControlInput, PolicyInput, RunInput, View};
-use crate::node::{Effect, Input, Node, StoreResponse};
-use crate::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
-use crate::runtime::cluster::snapshot::Lifecycle;
-use crate::runtime::maintenance::handle::MaintenanceRequest;
-use crate::runtime::memory::MemoryMeter;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::storage::flusher::FlushResponse;
-use crate::runtime::storage::handle::{StorageEvent, StorageHandle};
-use crate::runtime::transport::Received;
+use crate::cluster::snapshot::Lifecycle;
+use crate::maintenance::handle::MaintenanceRequest;
+use crate::memory::MemoryMeter;
+use crate::storage::flusher::FlushResponse;
+use crate::storage::handle::{StorageEvent, StorageHandle};
+use crate::transport::Received;
+use dunlin_core::control::{ControlInput, PolicyInput, RunInput, View};
+use dunlin_core::node::{Effect, Input, Node, StoreResponse};
+use dunlin_core::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
+use dunlin_host::process::error::ServeError;
+use dunlin_model::base::Time;
+use dunlin_model::causal::Actor;
+use futures_util::future::LocalBoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ const BUSY_FROM_INPUTS: usize = 3;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Owns one shard of the core and performs its I/O.
-pub(crate) struct ShardDriver {
+pub struct ShardDriver {
     shard: usize,
     node: Node,
     context: ShardContext,
@@ -69,7 +70,7 @@ pub(super) struct ShardInputs {
 }
 
 /// The reason that a driver exited.
-pub(crate) enum DriverExit {
+pub enum DriverExit {
     /// Shutdown was requested and succeeded.
     Clean,
     /// A write or fsync failed, so the state of the store is unknown.
@@ -113,29 +114,32 @@ impl ShardDriver {
         }
     }
 
-    pub(super) fn shard(&self) -> usize {
+    /// Returns the number of the shard.
+    pub fn shard(&self) -> usize {
         self.shard
     }
 
     /// Runs until `shutdown` completes or a fatal error occurs, then fails all pending client requests.
     ///
     /// The first shard's driver must be shut down last, because it closes the log and the transport.
-    pub(crate) async fn run(mut self, shutdown: impl Future<Output = ()>) -> DriverExit {
-        let result = self.drive(shutdown).await;
-        self.clients.close();
-        if self.supervisor.is_none() {
-            return result.err().unwrap_or(DriverExit::Clean);
-        }
-        let exit = match result {
-            Ok(()) => self.close_log().await,
-            Err(exit) => exit,
-        };
-        self.context.transport.shutdown().await;
-        exit
+    pub fn run(mut self, shutdown: LocalBoxFuture<'static, ()>) -> LocalBoxFuture<'static, DriverExit> {
+        // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
+        Box::pin(async move {
+            let result = self.drive(shutdown).await;
+            self.clients.close();
+            if self.supervisor.is_none() {
+                return result.err().unwrap_or(DriverExit::Clean);
+            }
+            let exit = match result {
+                Ok(()) => self.close_log().await,
+                Err(exit) => exit,
+            };
+            self.context.transport.shutdown().await;
+            exit
+        })
     }
 
-    async fn drive(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), DriverExit> {
-        tokio::pin!(shutdown);
+    async fn drive(&mut self, mut shutdown: LocalBoxFuture<'_, ()>) -> Result<(), DriverExit> {
         let mut housekeeping = HousekeepingTimer::new();
         let mut timer = DeadlineTimer::new();
         let mut inputs = Vec::new();
@@ -423,23 +427,23 @@ impl ShardDriver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::ClusterStatus;
-    use crate::base::{ClusterId, NodeId, Random};
-    use crate::control::{LayoutReplicator, LayoutState, LayoutTimings};
-    use crate::node::Sharding;
-    use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
-    use crate::runtime::cluster::clock::ClusterClock;
-    use crate::runtime::cluster::control_handle::control_channel;
-    use crate::runtime::cluster::snapshot::ClusterSnapshot;
-    use crate::runtime::process::wall_clock::system_wall_clock;
-    use crate::runtime::settings::Sources;
-    use crate::runtime::shard::builder::{DriverParts, Drivers};
-    use crate::runtime::storage::backend::NodeDisk;
-    use crate::runtime::storage::flusher::FlushRequest;
-    use crate::runtime::telemetry::metrics::Metrics;
-    use crate::runtime::tls::certificates::{Authority, TlsFiles};
-    use crate::runtime::transport::{Transport, TransportConfig};
-    use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, open};
+    use crate::cluster::clock::ClusterClock;
+    use crate::cluster::control_handle::control_channel;
+    use crate::cluster::snapshot::ClusterSnapshot;
+    use crate::shard::builder::{DriverParts, Drivers};
+    use crate::storage::backend::NodeDisk;
+    use crate::storage::flusher::FlushRequest;
+    use crate::telemetry::metrics::Metrics;
+    use crate::transport::{Transport, TransportConfig};
+    use dunlin_api::ClusterStatus;
+    use dunlin_core::control::{LayoutReplicator, LayoutState, LayoutTimings};
+    use dunlin_core::node::Sharding;
+    use dunlin_core::store::{CodecOptions, Durability, InitialState, OpenOptions, open};
+    use dunlin_host::process::wall_clock::system_wall_clock;
+    use dunlin_host::settings::Sources;
+    use dunlin_host::tls::certificates::{Authority, TlsFiles};
+    use dunlin_model::base::{ClusterId, NodeId, Random};
+    use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
     use tokio::sync::watch;
     use tokio::time::sleep;
 
@@ -477,7 +481,7 @@ mod tests {
             let harness = Harness { requests, flushed, maintenance, metrics: Arc::clone(&driver.context.metrics) };
             // Keep the channels open even if the test drops its ends early, or the driver would exit.
             let _open = (harness.flushed.clone(), harness.maintenance.clone());
-            assert!(driver.drive(test(harness)).await.is_ok());
+            assert!(driver.drive(Box::pin(test(harness))).await.is_ok());
         }
 
         async fn notify(&self, input: Input) {

@@ -1,7 +1,7 @@
 //! Schedules a driver's periodic housekeeping: often while the shard is active, rarely while it is idle.
 
-use crate::node::{Input, StoreResponse};
-use crate::replication::{AntiEntropyMessage, Message};
+use dunlin_core::node::{Input, StoreResponse};
+use dunlin_core::replication::{AntiEntropyMessage, Message};
 use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior};
 

@@ -1,7 +1,7 @@
 //! Carries the messages that a node sends to itself from one shard to another.
 
-use crate::node::{Route, Sharding};
-use crate::replication::Message;
+use dunlin_core::node::{Route, Sharding};
+use dunlin_core::replication::Message;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

@@ -4,16 +4,15 @@
 //! of the HTTP connections. The driver of the first shard also performs the node-wide duties.
 
 mod admission;
-pub(crate) mod builder;
+pub mod builder;
 mod client_requests;
 mod concurrency_limiter;
 mod context;
 mod deadline_timer;
-pub(crate) mod driver;
+pub mod driver;
 mod housekeeping;
 mod loopback;
 mod status_aggregator;
 mod status_builder;
 mod supervisor;
-pub(crate) mod threads;
 mod vote_readiness;

@@ -1,7 +1,7 @@
 //! Merges the status of all shards into the status of the node.
 
-use crate::api::PartitionStatus;
-use crate::node::NodeStatus;
+use dunlin_api::PartitionStatus;
+use dunlin_core::node::NodeStatus;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
@@ -88,8 +88,8 @@ impl StatusAggregator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::NodeId;
-    use crate::ring::PartitionId;
+    use dunlin_model::base::NodeId;
+    use dunlin_model::ring::PartitionId;
     use futures_util::FutureExt;
 
     fn partition_status(partition: u32) -> PartitionStatus {

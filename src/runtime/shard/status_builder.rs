@@ -1,18 +1,18 @@
 //! Builds the [`ClusterStatus`] and decides whether the node is ready for clients.
 
 use super::vote_readiness::VoteReadiness;
-use crate::api::{
+use crate::cluster::snapshot::ClusterSnapshot;
+use crate::telemetry::progress::{ProgressTracker, time_left};
+use dunlin_api::{
     BootstrapStatus, ClusterStatus, Consistency, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
     PartitionStatus, TransferStatus,
 };
-use crate::base::NodeId;
-use crate::causal::Actor;
-use crate::control::{LayoutFreshness, StoreCheck, View};
-use crate::membership::Member;
-use crate::node::{PartitionReport, Transfer};
-use crate::ring::{LayoutNode, PartitionId};
-use crate::runtime::cluster::snapshot::ClusterSnapshot;
-use crate::runtime::telemetry::progress::{ProgressTracker, time_left};
+use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
+use dunlin_core::membership::Member;
+use dunlin_core::node::{PartitionReport, Transfer};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::{LayoutNode, PartitionId};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,7 @@ impl StatusBuilder {
     pub(super) fn status(
         &mut self,
         view: &View,
-        node: &crate::node::NodeStatus,
+        node: &dunlin_core::node::NodeStatus,
         local_partitions: Arc<Vec<PartitionStatus>>,
     ) -> ClusterStatus {
         if self.rows_version != view.layout().version {
@@ -126,7 +126,7 @@ impl StatusBuilder {
     fn reasons(
         &self,
         view: &View,
-        node: &crate::node::NodeStatus,
+        node: &dunlin_core::node::NodeStatus,
         transfers: &[TransferStatus],
         bootstrap: Option<BootstrapStatus>,
     ) -> Vec<String> {
@@ -224,10 +224,10 @@ fn member_status(member: &Member, view: &View) -> MemberStatus {
         name: identity.name.clone(),
         id: identity.node,
         state: match member.state {
-            crate::membership::MemberState::Alive => MemberState::Alive,
-            crate::membership::MemberState::Suspect => MemberState::Suspect,
-            crate::membership::MemberState::Down => MemberState::Down,
-            crate::membership::MemberState::Left => MemberState::Left,
+            dunlin_core::membership::MemberState::Alive => MemberState::Alive,
+            dunlin_core::membership::MemberState::Suspect => MemberState::Suspect,
+            dunlin_core::membership::MemberState::Down => MemberState::Down,
+            dunlin_core::membership::MemberState::Left => MemberState::Left,
         },
         incarnation: member.incarnation,
         addresses: MemberAddresses {
@@ -245,8 +245,8 @@ fn member_status(member: &Member, view: &View) -> MemberStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Random;
-    use crate::control::{LayoutReplicator, LayoutTimings};
+    use dunlin_core::control::{LayoutReplicator, LayoutTimings};
+    use dunlin_model::base::Random;
 
     #[test]
     fn stalled_transfer_message_includes_source_errors() {
@@ -262,7 +262,8 @@ mod tests {
         let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
         let view = Arc::new(View::initial(NodeId(1), &replicator));
         let alarms = |seconds| {
-            let node = crate::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
+            let node =
+                dunlin_core::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
             let status = StatusBuilder::new(&view, "a").status(&view, &node, Arc::default());
             status.reasons.iter().any(|reason| reason.starts_with("bootstrapping has made no progress"))
         };

@@ -2,15 +2,15 @@
 
 use super::context::ShardContext;
 use super::status_builder::StatusBuilder;
-use crate::api::ClusterStatus;
-use crate::causal::Actor;
-use crate::control::{ControlInput, View};
-use crate::node::DiskSpace;
-use crate::runtime::cluster::snapshot::ClusterSnapshot;
-use crate::runtime::maintenance::handle::StopOnDrop;
-use crate::runtime::memory::MemoryMeter;
-use crate::runtime::storage::backend::NodeDisk;
-use crate::runtime::storage::space_monitor::SpaceMonitor;
+use crate::cluster::snapshot::ClusterSnapshot;
+use crate::maintenance::handle::StopOnDrop;
+use crate::memory::MemoryMeter;
+use crate::storage::backend::NodeDisk;
+use crate::storage::space_monitor::SpaceMonitor;
+use dunlin_api::ClusterStatus;
+use dunlin_core::control::{ControlInput, View};
+use dunlin_core::node::DiskSpace;
+use dunlin_model::causal::Actor;
 use std::sync::Arc;
 use tokio::sync::watch;
 

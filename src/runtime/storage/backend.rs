@@ -2,22 +2,22 @@
 
 use super::encryption::{encryption, key_variable};
 pub use super::node_disk::{NodeDisk, NodeFile};
-use crate::causal::Actor;
-use crate::runtime::data_dir::identity::NodeIdentity;
-use crate::runtime::data_dir::storage_mode::{check_durable, claim_for_memory};
-use crate::runtime::platform::platform;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::process::open_files::OpenFiles;
-use crate::runtime::settings::{Durability, Settings};
-use crate::store::{
+use dunlin_core::store::{
     self, CodecOptions, CompressionChoice, Disk, DiskErrorKind, InitialState, OpenOptions, OpenOutcome, Opened,
     Recovered,
 };
+use dunlin_host::data_dir::identity::NodeIdentity;
+use dunlin_host::data_dir::storage_mode::{check_durable, claim_for_memory};
+use dunlin_host::platform::platform;
+use dunlin_host::process::error::ServeError;
+use dunlin_host::process::open_files::OpenFiles;
+use dunlin_host::settings::{Durability, Settings};
+use dunlin_model::causal::Actor;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::sync::Arc;
 
 /// Locks the data directory, and opens the disk that the settings select.
-pub(crate) fn open_disk(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError> {
+pub fn open_disk(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError> {
     let directory = &settings.node.data_dir;
     let disk = NodeDisk::open(directory).and_then(|disk| disk.lock().map(|()| disk));
     let disk = disk.map_err(|error| match error.kind {
@@ -38,7 +38,7 @@ pub(crate) fn open_disk(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError
 }
 
 /// Recovers the store on `disk`, or creates it. The store gets a new actor.
-pub(crate) fn open_store(
+pub fn open_store(
     settings: &Settings,
     disk: Arc<NodeDisk>,
     compression: Arc<dyn CompressionChoice>,

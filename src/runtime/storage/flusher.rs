@@ -6,11 +6,11 @@
 use super::backend::NodeDisk;
 use super::batch_yield::{BatchYield, timed_yield};
 use super::log_jobs::LogJobs;
-use crate::causal::Actor;
-use crate::node::StoreResponse;
-use crate::runtime::memory::MemoryBudget;
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::store::{AppendError, Body, DiskError, Log, Record};
+use crate::memory::MemoryBudget;
+use crate::telemetry::metrics::Metrics;
+use dunlin_core::node::StoreResponse;
+use dunlin_core::store::{AppendError, Body, DiskError, Log, Record};
+use dunlin_model::causal::Actor;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -350,10 +350,10 @@ pub(crate) fn value_bytes(record: &Record) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{HybridTime, Key};
-    use crate::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
-    use crate::ring::PartitionId;
-    use crate::store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
+    use dunlin_core::store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
+    use dunlin_model::base::{HybridTime, Key};
+    use dunlin_model::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
+    use dunlin_model::ring::PartitionId;
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
     /// The default partition count, which determines the size of a checkpoint.

@@ -8,10 +8,10 @@
 
 use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
-use crate::filter::IndexDefinition;
-use crate::policy::Namespaces;
-use crate::ring::PartitionId;
-use crate::store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
+use dunlin_core::store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
+use dunlin_model::filter::IndexDefinition;
+use dunlin_model::policy::Namespaces;
+use dunlin_model::ring::PartitionId;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};

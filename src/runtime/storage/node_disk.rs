@@ -1,7 +1,7 @@
 //! The disk of a running node, which is its data directory or memory.
 
 use super::disk::{RealDisk, RealFile};
-use crate::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile};
+use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile};
 use std::path::PathBuf;
 use std::sync::Arc;
 

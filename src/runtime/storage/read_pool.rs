@@ -2,8 +2,8 @@
 
 use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
-use crate::node::{Reuse, StoreResponse};
-use crate::store::{ReadError, Reader, Record, RecordLocation};
+use dunlin_core::node::{Reuse, StoreResponse};
+use dunlin_core::store::{ReadError, Reader, Record, RecordLocation};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -140,10 +140,10 @@ fn response(read: Result<Record, ReadError>) -> StoreResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{HybridTime, Key, WallTime};
-    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
-    use crate::ring::PartitionId;
-    use crate::store::{Body, CodecOptions, Durability, InitialState, Log, OpenOptions, Sequence, open};
+    use dunlin_core::store::{Body, CodecOptions, Durability, InitialState, Log, OpenOptions, Sequence, open};
+    use dunlin_model::base::{HybridTime, Key, WallTime};
+    use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
+    use dunlin_model::ring::PartitionId;
     use std::collections::BTreeMap;
 
     struct Harness {

@@ -4,10 +4,10 @@
 //! segment number, so no invalidation is needed. A superseded or relocated record is simply no longer requested and
 //! gets evicted.
 
-use crate::causal::bytes_of_all;
-use crate::node::NodeConfig;
-use crate::runtime::telemetry::metrics::{Lookup, Metrics};
-use crate::store::{Body, PackedRecord, Record, RecordLocation};
+use crate::telemetry::metrics::{Lookup, Metrics};
+use dunlin_core::node::NodeConfig;
+use dunlin_core::store::{Body, PackedRecord, Record, RecordLocation};
+use dunlin_model::causal::bytes_of_all;
 use quick_cache::Weighter;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
 use std::sync::Arc;
@@ -163,9 +163,9 @@ fn content_bytes(record: &Record) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{HybridTime, Key};
-    use crate::causal::{Actor, Content, Dot, Object, Version, WriteMode};
-    use crate::ring::PartitionId;
+    use dunlin_model::base::{HybridTime, Key};
+    use dunlin_model::causal::{Actor, Content, Dot, Object, Version, WriteMode};
+    use dunlin_model::ring::PartitionId;
 
     fn location(number: u32) -> RecordLocation {
         RecordLocation { segment: 1 + number / 1000, offset: 8 * (number % 1000), length: 200 }

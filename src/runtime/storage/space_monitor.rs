@@ -1,8 +1,8 @@
 //! Monitors free disk space, so that puts are refused before the disk is full.
 
-use crate::node::DiskSpace;
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::store::Disk;
+use crate::telemetry::metrics::Metrics;
+use dunlin_core::node::DiskSpace;
+use dunlin_core::store::Disk;
 use std::sync::Arc;
 
 /// Puts resume once free space exceeds the reserve by one part in this many, so that the state does not flap with every
@@ -59,7 +59,7 @@ impl<D: Disk> SpaceMonitor<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{DiskError, FileName};
+    use dunlin_core::store::{DiskError, FileName};
     use std::sync::atomic::{AtomicU64, Ordering};
 
     /// A disk that only reports its free space.

@@ -1,4 +1,4 @@
 //! Prometheus metrics and the cluster status that a node reports.
 
 pub mod metrics;
-pub(crate) mod progress;
+pub mod progress;

@@ -1,8 +1,8 @@
 //! Derives the speed and the time left of bootstrap and hinted handoff from successive statuses, and logs them.
 
-use crate::api::{BootstrapStatus, HintStatus};
-use crate::base::NodeId;
-use crate::node::{BootstrapProgress, NodeStatus, Volume, transfer_cost};
+use dunlin_api::{BootstrapStatus, HintStatus};
+use dunlin_core::node::{BootstrapProgress, NodeStatus, Volume, transfer_cost};
+use dunlin_model::base::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -135,7 +135,7 @@ fn seconds_left(left: u64, done: u64, elapsed: Duration) -> Option<u64> {
 }
 
 /// Formats an estimated duration, such as `90 s`, `5 min` or `2.5 h`.
-pub(crate) fn rounded_time(seconds: u64) -> String {
+pub fn rounded_time(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", seconds.div_ceil(60)),
@@ -144,7 +144,7 @@ pub(crate) fn rounded_time(seconds: u64) -> String {
 }
 
 /// Describes the time left, such as `about 5 min left`.
-pub(crate) fn time_left(seconds: Option<u64>) -> String {
+pub fn time_left(seconds: Option<u64>) -> String {
     seconds.map_or_else(|| "time left unknown".into(), |seconds| format!("about {} left", rounded_time(seconds)))
 }
 

@@ -7,11 +7,12 @@ use super::{
     Acceptor, Close, Counters, DialError, DualStackEndpoint, EndpointKeys, Purpose, TransportCounters, TransportError,
     advice, configs, dial_any, dial_at, limits, open, peer_of, resolve,
 };
-use crate::base::{ClusterId, NodeId};
-use crate::membership::{MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
-use crate::runtime::process::log_throttle::LogThrottle;
-use crate::runtime::tls::certificates::{CertificateError, TlsFiles, cluster_name};
 use bytes::Bytes;
+use dunlin_core::control::ControlInput;
+use dunlin_core::membership::{DetectorInput, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
+use dunlin_host::process::log_throttle::LogThrottle;
+use dunlin_host::tls::certificates::{CertificateError, TlsFiles, cluster_name};
+use dunlin_model::base::{ClusterId, NodeId};
 use quinn::{ClientConfig, Connection};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -86,6 +87,15 @@ pub enum DetectorPacket {
         /// The unvalidated payload, at most [`MAX_FULL_SYNC_BYTES`].
         bytes: Bytes,
     },
+}
+
+impl From<DetectorPacket> for ControlInput {
+    fn from(packet: DetectorPacket) -> Self {
+        ControlInput::Detector(match packet {
+            DetectorPacket::Datagram { sender, from, bytes } => DetectorInput::Datagram { sender, from, bytes },
+            DetectorPacket::FullSync { sender, from, bytes } => DetectorInput::FullSync { sender, from, bytes },
+        })
+    }
 }
 
 enum Payload {
@@ -518,7 +528,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::tls::certificates::Authority;
+    use dunlin_host::tls::certificates::Authority;
 
     const CLUSTER: ClusterId = ClusterId(7);
 

@@ -1,9 +1,8 @@
 //! The wire format of a stream: a preamble followed by length-prefixed MessagePack frames.
 
-use super::quic::limits::{MAX_DEPTH, READ_BYTES, RETAINED_BUFFER_BYTES};
-use crate::replication::Message;
+use super::quic::limits::{READ_BYTES, RETAINED_BUFFER_BYTES};
 use bytes::{Buf, Bytes, BytesMut};
-use serde::{Deserialize, Serialize};
+use dunlin_core::replication::Message;
 
 /// The wire protocol version. Peers with another version are disconnected.
 pub const PROTOCOL_VERSION: u16 = 8;
@@ -121,8 +120,7 @@ impl Encoder {
     pub fn encode(&mut self, message: &Message, max_frame_bytes: usize) -> Result<Bytes, FrameError> {
         self.buffer.clear();
         self.buffer.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
-        let mut serializer = rmp_serde::Serializer::new(&mut self.buffer);
-        message.serialize(&mut serializer).map_err(|error| FrameError::Body(error.to_string()))?;
+        message.encode(&mut self.buffer).map_err(|error| FrameError::Body(error.to_string()))?;
         let length = self.buffer.len() - FRAME_HEADER_BYTES;
         let header = u32::try_from(length).ok().filter(|_| length <= max_frame_bytes);
         let Some(header) = header else {
@@ -178,16 +176,10 @@ impl Decoder {
         }
         let end = FRAME_HEADER_BYTES + length;
         let Some(body) = self.buffer.get(FRAME_HEADER_BYTES..end) else { return Ok(None) };
-        let message = decode_body(body)?;
+        let message = Message::decode(body).map_err(|error| FrameError::Body(error.to_string()))?;
         self.buffer.advance(end);
         Ok(Some((message, end)))
     }
-}
-
-fn decode_body(body: &[u8]) -> Result<Message, FrameError> {
-    let mut deserializer = rmp_serde::Deserializer::from_read_ref(body);
-    deserializer.set_max_depth(MAX_DEPTH);
-    Message::deserialize(&mut deserializer).map_err(|error| FrameError::Body(error.to_string()))
 }
 
 #[cfg(test)]

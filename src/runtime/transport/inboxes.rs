@@ -1,9 +1,9 @@
 //! Routes received messages to their shards.
 
 use super::received::Received;
-use crate::base::NodeId;
-use crate::node::{Route, Sharding};
-use crate::replication::Message;
+use dunlin_core::node::{Route, Sharding};
+use dunlin_core::replication::Message;
+use dunlin_model::base::NodeId;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -61,8 +61,8 @@ impl Inboxes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::{AntiEntropyMessage, Refusal, RequestId, StoreReply, WriteId};
-    use crate::ring::Partitioning;
+    use dunlin_core::replication::{AntiEntropyMessage, Refusal, RequestId, StoreReply, WriteId};
+    use dunlin_model::ring::Partitioning;
     use tokio::sync::Semaphore;
 
     fn replicated(request: u64) -> Message {

@@ -24,18 +24,17 @@ pub use frame::{
 };
 pub use peers::{Transport, TransportConfig};
 pub use quic::counters::TransportCounters;
-pub use quic::endpoint::TransportError;
+pub use quic::endpoint::{DialError, JOIN_PROTOCOL, TransportError, dial, join_transport_config};
 pub use quic::limits;
 pub use received::Received;
 
-pub(super) use peer::Duplicate;
-pub(super) use quic::accept::{Acceptor, JoinHandler, peer_of};
-pub(super) use quic::close::Close;
+pub use peer::Duplicate;
+pub use quic::accept::JoinHandler;
+pub(super) use quic::accept::{Acceptor, peer_of};
+pub use quic::close::Close;
 pub(super) use quic::counters::Counters;
-pub(super) use quic::dual_stack::DualStackEndpoint;
-pub(super) use quic::endpoint::{
-    DialError, EndpointKeys, JOIN_PROTOCOL, Purpose, configs, dial, dial_any, dial_at, join_transport_config, open,
-    resolve,
-};
-pub(super) use quic::refusal::{NO_SUCH_PROTOCOL, advice, alert_of};
-pub(super) use quic::slots::Slots;
+pub use quic::dual_stack::DualStackEndpoint;
+pub(super) use quic::endpoint::{EndpointKeys, Purpose, configs, dial_any, dial_at, open, resolve};
+pub(super) use quic::refusal::advice;
+pub use quic::refusal::{NO_SUCH_PROTOCOL, alert_of};
+pub use quic::slots::Slots;

@@ -11,10 +11,10 @@ use super::quic::limits::{
     BULK_FROM_BYTES, BULK_QUEUE_BYTES, DUPLICATE_SEARCH_TIME, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT,
     INITIAL_BACKOFF, KEEP_ALIVE, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
 };
-use crate::base::NodeId;
-use crate::runtime::process::aligned_timer::next_tick;
-use crate::runtime::process::log_throttle::LogThrottle;
 use bytes::{Bytes, BytesMut};
+use dunlin_host::process::aligned_timer::next_tick;
+use dunlin_host::process::log_throttle::LogThrottle;
+use dunlin_model::base::NodeId;
 use quinn::{ClientConfig, Connection, ConnectionError, SendStream, WriteError};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -55,7 +55,7 @@ pub(crate) struct Dialler {
 
 /// Evidence that another process has this node's identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Duplicate {
+pub enum Duplicate {
     /// The peer at this address refused the connection.
     #[error("the node at {0} is connected to another process with this node's identity")]
     ConnectedToPeer(String),

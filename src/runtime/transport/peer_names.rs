@@ -1,6 +1,6 @@
 //! The names of peers, for log lines.
 
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -13,11 +13,11 @@ use super::quic::endpoint::{EndpointKeys, Purpose, TransportError, configs, open
 use super::quic::limits::{CLOSE_TIMEOUT, RECEIVED_BATCHES};
 use super::reader::StreamReader;
 use super::received::Received;
-use crate::base::{ClusterId, NodeId};
-use crate::node::Sharding;
-use crate::replication::{AntiEntropyMessage, Message, ReplicateRequest, RequestId};
-use crate::runtime::tls::certificates::{CertificateError, TlsFiles, node_name};
 use bytes::Bytes;
+use dunlin_core::node::Sharding;
+use dunlin_core::replication::{AntiEntropyMessage, Message, ReplicateRequest, RequestId};
+use dunlin_host::tls::certificates::{CertificateError, TlsFiles, node_name};
+use dunlin_model::base::{ClusterId, NodeId};
 use quinn::ClientConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -142,7 +142,7 @@ impl Transport {
     }
 
     /// Sets the handler for join connections. Only the first call has an effect.
-    pub(crate) fn set_join_handler(&self, join_handler: JoinHandler) {
+    pub fn set_join_handler(&self, join_handler: JoinHandler) {
         let _ = self.acceptor.join_handler().set(join_handler);
     }
 
@@ -208,13 +208,13 @@ impl Transport {
     }
 
     /// Returns a watch of the evidence that another process has this node's identity.
-    pub(crate) fn duplicate(&self) -> watch::Receiver<Option<Duplicate>> {
+    pub fn duplicate(&self) -> watch::Receiver<Option<Duplicate>> {
         self.duplicate.subscribe()
     }
 
     /// Checks in the background whether another process has this node's identity and listens on `address`. This finds
     /// a duplicate even while no peer is running.
-    pub(crate) fn look_for_duplicate(&self, address: String) {
+    pub fn look_for_duplicate(&self, address: String) {
         let acceptor = Arc::clone(&self.acceptor);
         acceptor.expect_own_dial();
         tokio::spawn(self.dialler(self.node).look_for_duplicate(address, move || !acceptor.awaits_own_dial()));

@@ -1,7 +1,7 @@
 //! A batch of received messages.
 
-use crate::base::NodeId;
-use crate::replication::Message;
+use dunlin_core::replication::Message;
+use dunlin_model::base::NodeId;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -1,8 +1,8 @@
 //! Long polling: a read that waits until its key differs from the client's copy.
 
-use crate::replication::{ChangesCommand, Outcome, Positions, Wait, WatchedKeys};
-use crate::runtime::auth::Caller;
-use crate::runtime::service::{GetRequest, KeyValueService, ReadResponse, ReadStatus, Reply};
+use crate::auth::Caller;
+use crate::service::{GetRequest, KeyValueService, ReadResponse, ReadStatus, Reply};
+use dunlin_core::replication::{ChangesCommand, Outcome, Positions, Wait, WatchedKeys};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 

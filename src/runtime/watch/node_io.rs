@@ -1,9 +1,9 @@
 //! Passes the requests of watches to the core, and lets watches of the same key share their reads.
 
-use crate::base::Key;
-use crate::node::{WatchIo, WatchRequest};
-use crate::replication::{Command, Failure, Outcome};
-use crate::runtime::service::CoreHandle;
+use crate::service::CoreHandle;
+use dunlin_core::node::{WatchIo, WatchRequest};
+use dunlin_core::replication::{Command, Failure, Outcome};
+use dunlin_model::base::Key;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, oneshot};

@@ -1,14 +1,14 @@
 //! An authorized watch of a prefix, with its events in the form of listing items.
 
 use super::node_io::NodeIo;
-use crate::api::Role;
-use crate::base::Key;
-use crate::node::{Watch, WatchEvent, WatchStart};
-use crate::replication::Failure;
-use crate::runtime::auth::Caller;
-use crate::runtime::service::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
-use crate::runtime::telemetry::metrics::ActiveWatcher;
+use crate::auth::Caller;
+use crate::service::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
+use crate::telemetry::metrics::ActiveWatcher;
 use bytes::Bytes;
+use dunlin_api::Role;
+use dunlin_core::node::{Watch, WatchEvent, WatchStart};
+use dunlin_core::replication::Failure;
+use dunlin_model::base::Key;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

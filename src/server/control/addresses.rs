@@ -2,13 +2,13 @@
 //!
 //! Without this file, the last node to move would only dial addresses that all other nodes have left.
 
-use crate::base::NodeId;
-use crate::membership::MemberTable;
-use crate::ring::Layout;
-use crate::runtime::cluster::snapshot::ClusterSnapshot;
-use crate::runtime::data_dir::ADDRESSES_FILE;
-use crate::runtime::data_dir::identity::write_durably;
-use crate::runtime::process::error::ServeError;
+use dunlin_core::membership::MemberTable;
+use dunlin_host::data_dir::ADDRESSES_FILE;
+use dunlin_host::data_dir::identity::write_durably;
+use dunlin_host::process::error::ServeError;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;

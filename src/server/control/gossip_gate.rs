@@ -1,7 +1,7 @@
 //! Holds back the gossip of a starting node until a peer has accepted it.
 
-use crate::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
 use bytes::Bytes;
+use dunlin_runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
 use std::time::{Duration, Instant};
 
 /// Maximum number of packets that are held. Further packets are dropped, and the detector repeats them.

@@ -1,7 +1,7 @@
 //! Rate-limited logging of membership changes.
 
-use crate::base::{NodeId, Time};
-use crate::membership::{MemberEvent, MemberTable};
+use dunlin_core::membership::{MemberEvent, MemberTable};
+use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
 
 /// Maximum routine events logged per period, so that a flapping link or a large cluster starting up does not flood the

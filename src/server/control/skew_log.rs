@@ -1,9 +1,9 @@
 //! Logs wall clocks that differ from the cluster time.
 
 use super::member_log::name_of;
-use crate::base::{NodeId, Time};
-use crate::control::{MAX_SKEW_MS, View};
-use crate::membership::MemberTable;
+use dunlin_core::control::{MAX_SKEW_MS, View};
+use dunlin_core::membership::MemberTable;
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

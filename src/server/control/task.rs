@@ -3,28 +3,28 @@
 use super::gossip_gate::GossipGate;
 use super::member_log::{MemberLog, name_of};
 use super::skew_log::SkewLog;
-use crate::base::NodeId;
-use crate::control::{
+use dunlin_core::control::{
     ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, ModeConflict, PolicyInput, RunInput,
     StoreCheck,
 };
-use crate::membership::{DetectorInput, MemberEvent, MemberTable};
-use crate::policy::{Policies, PolicyError};
-use crate::replication::Message;
-use crate::runtime::auth::Authenticator;
-use crate::runtime::cluster::clock::ClusterClock;
-use crate::runtime::cluster::control_handle::{ControlInbox, ControlRequest};
-use crate::runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
-use crate::runtime::data_dir::layouts::{PersistStall, save_layouts_with_retry};
-use crate::runtime::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
-use crate::runtime::data_dir::runs::save_runs_with_retry;
-use crate::runtime::data_dir::storage_mode::release_from_memory;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::process::log_throttle::LogThrottle;
-use crate::runtime::settings::{Durability, Settings};
-use crate::runtime::telemetry::metrics::Metrics;
-use crate::runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
-use crate::runtime::transport::{Duplicate, Transport};
+use dunlin_core::membership::{DetectorInput, MemberEvent, MemberTable};
+use dunlin_core::replication::Message;
+use dunlin_host::data_dir::layouts::{PersistStall, save_layouts_with_retry};
+use dunlin_host::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
+use dunlin_host::data_dir::runs::save_runs_with_retry;
+use dunlin_host::data_dir::storage_mode::release_from_memory;
+use dunlin_host::process::error::ServeError;
+use dunlin_host::process::log_throttle::LogThrottle;
+use dunlin_host::settings::{Durability, Settings};
+use dunlin_model::base::NodeId;
+use dunlin_model::policy::{Policies, PolicyError};
+use dunlin_runtime::auth::Authenticator;
+use dunlin_runtime::cluster::clock::ClusterClock;
+use dunlin_runtime::cluster::control_handle::{ControlInbox, ControlRequest};
+use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use dunlin_runtime::telemetry::metrics::Metrics;
+use dunlin_runtime::transport::detector::DetectorEndpoint;
+use dunlin_runtime::transport::{Duplicate, Transport};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -399,15 +399,6 @@ impl ControlTask {
             policies: Arc::clone(self.control.policies()),
             credentials_synced: self.context.authenticator.can_authenticate(),
         }));
-    }
-}
-
-impl From<DetectorPacket> for ControlInput {
-    fn from(packet: DetectorPacket) -> Self {
-        ControlInput::Detector(match packet {
-            DetectorPacket::Datagram { sender, from, bytes } => DetectorInput::Datagram { sender, from, bytes },
-            DetectorPacket::FullSync { sender, from, bytes } => DetectorInput::FullSync { sender, from, bytes },
-        })
     }
 }
 

@@ -2,16 +2,16 @@
 
 use super::addresses::{last_addresses, persist_addresses};
 use super::task::{ControlContext, ControlTask};
-use crate::base::Random;
-use crate::control::{ActorGcMode, Control, LayoutReplicator, PolicyReplicator, RunHistory};
-use crate::membership::{Detector, Identity};
-use crate::runtime::data_dir::identity::NodeIdentity;
-use crate::runtime::data_dir::policies::SavedPolicies;
-use crate::runtime::process::SHUTDOWN_TIMEOUT;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::Settings;
-use crate::runtime::tls::certificates::TlsFiles;
-use crate::runtime::transport::detector::{DetectorCertificates, DetectorEndpoint};
+use dunlin_core::control::{ActorGcMode, Control, LayoutReplicator, PolicyReplicator, RunHistory};
+use dunlin_core::membership::{Detector, Identity};
+use dunlin_host::data_dir::identity::NodeIdentity;
+use dunlin_host::data_dir::policies::SavedPolicies;
+use dunlin_host::process::SHUTDOWN_TIMEOUT;
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::Settings;
+use dunlin_host::tls::certificates::TlsFiles;
+use dunlin_model::base::Random;
+use dunlin_runtime::transport::detector::{DetectorCertificates, DetectorEndpoint};
 use std::thread::JoinHandle;
 use tokio::runtime::Runtime;
 

@@ -4,17 +4,17 @@ use super::client::{JoinClient, JoinClientError};
 use super::message::{Admission, JoinRequest, JoinResponse};
 use super::saved_settings::UnsavedSettings;
 use super::ticket::Ticket;
-use crate::base::NodeId;
-use crate::ring::Layout;
-use crate::runtime::data_dir::identity::{self, write_durably};
-use crate::runtime::data_dir::join_files::{
+use dunlin_host::data_dir::identity::{self, write_durably};
+use dunlin_host::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE,
     is_join_file, load_joined_settings, significant_files,
 };
-use crate::runtime::data_dir::policies::save_policies;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{HostPort, Settings, file_with};
-use crate::runtime::tls::certificates::TlsFiles;
+use dunlin_host::data_dir::policies::save_policies;
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::{HostPort, Settings, file_with};
+use dunlin_host::tls::certificates::TlsFiles;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use rcgen::{CertificateParams, KeyPair};
 use serde_bytes::ByteBuf;
 use std::fs;
@@ -149,7 +149,7 @@ impl Candidate {
     /// has been unreachable for 30 seconds. Cancel-safe.
     ///
     /// Returns the settings that complete the join once they are saved, and the addresses that other nodes use.
-    pub(crate) async fn join(&self, settings: &Settings) -> Result<(UnsavedSettings, Vec<String>), ServeError> {
+    pub async fn join(&self, settings: &Settings) -> Result<(UnsavedSettings, Vec<String>), ServeError> {
         self.check(settings)?;
         let failed = |error: JoinClientError| ServeError::Failed(error.to_string());
         let client = JoinClient::new(&self.ticket, settings.node.peer_address.ip()).map_err(failed)?;
@@ -299,10 +299,10 @@ impl Candidate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::join::ticket::Invitation;
-    use crate::runtime::join::ticket::tests::{CLUSTER, invitation};
-    use crate::runtime::settings::Sources;
-    use crate::runtime::tls::certificates::Authority;
+    use crate::join::ticket::Invitation;
+    use crate::join::ticket::tests::{CLUSTER, invitation};
+    use dunlin_host::settings::Sources;
+    use dunlin_host::tls::certificates::Authority;
 
     fn ticket(invitation: Invitation) -> String {
         let authority = Authority::generate(CLUSTER).unwrap();

@@ -3,8 +3,8 @@
 use super::message::{ExchangeError, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_RESPONSE_BYTES, decode, encode};
 use super::pinned_verifier::PinnedVerifier;
 use super::ticket::Ticket;
-use crate::runtime::tls::certificates::{node_name, provider};
-use crate::runtime::transport::{
+use dunlin_host::tls::certificates::{node_name, provider};
+use dunlin_runtime::transport::{
     DialError, DualStackEndpoint, JOIN_PROTOCOL, NO_SUCH_PROTOCOL, alert_of, dial, join_transport_config,
 };
 use quinn::crypto::rustls::QuicClientConfig;
@@ -90,7 +90,7 @@ impl JoinClient {
     pub(super) async fn close(self) {
         self.endpoint.close(VarInt::from_u32(0), b"done");
         // An issuer that misses the notification will time out.
-        let _ = timeout(crate::runtime::transport::limits::CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
+        let _ = timeout(dunlin_runtime::transport::limits::CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 }
 

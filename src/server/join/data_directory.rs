@@ -1,30 +1,30 @@
 //! Chooses and locks the data directory of a node that creates or joins its cluster.
 
-use crate::runtime::data_dir::identity::{create_data_dir, is_founder};
-use crate::runtime::data_dir::join_files::{PROCESS_LOCK_FILE, load_joined_settings};
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Settings, Sources};
+use dunlin_host::data_dir::identity::{create_data_dir, is_founder};
+use dunlin_host::data_dir::join_files::{PROCESS_LOCK_FILE, load_joined_settings};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::{Settings, Sources};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
 /// The data directory of a node without a configuration file.
-pub(crate) const DEFAULT_DIRECTORY: &str = "dunlin-data";
+pub const DEFAULT_DIRECTORY: &str = "dunlin-data";
 
 /// Maximum number of default data directories in one working directory.
 const MAX_DEFAULT_DIRECTORIES: usize = 64;
 
 /// Exclusive use of a data directory, until this value is dropped. The store has its own lock, but takes it only after
 /// the node has joined.
-pub(crate) struct DirectoryLock {
+pub struct DirectoryLock {
     directory: PathBuf,
     _file: File,
 }
 
 impl DirectoryLock {
     /// Creates the directory if necessary and locks it. Fails if another process has the lock.
-    pub(crate) fn acquire(directory: &Path) -> Result<Self, ServeError> {
+    pub fn acquire(directory: &Path) -> Result<Self, ServeError> {
         Self::try_acquire(directory)?.ok_or_else(|| {
             ServeError::Refused(format!(
                 "{} is locked by another process that runs this node. To add a node, pass --join with a ticket from \
@@ -36,7 +36,7 @@ impl DirectoryLock {
 
     /// Locks the default directory for a node without a ticket. Fails if the directory is missing although nodes next
     /// to it have joined a cluster.
-    pub(crate) fn default_without_ticket() -> Result<Self, ServeError> {
+    pub fn default_without_ticket() -> Result<Self, ServeError> {
         let directory = Path::new(DEFAULT_DIRECTORY);
         if saved_settings(directory)?.is_none()
             && let Some((other, _)) = joined_nodes()?.first()
@@ -53,7 +53,7 @@ impl DirectoryLock {
     /// Locks one of `dunlin-data`, `dunlin-data-2` and so on for a node with a ticket, so that the same command starts
     /// and restarts several nodes on one machine. A stopped node that joined earlier is preferred to a new directory,
     /// unless `wanted` has another name.
-    pub(crate) fn default_with_ticket(wanted: &Settings) -> Result<Self, ServeError> {
+    pub fn default_with_ticket(wanted: &Settings) -> Result<Self, ServeError> {
         let mut joined = joined_nodes()?;
         joined.retain(|(_, saved)| wanted.node.name.is_empty() || wanted.node.name == saved.node.name);
         joined.sort_by_key(|(_, saved)| saved.node.http_address != wanted.node.http_address);
@@ -77,7 +77,7 @@ impl DirectoryLock {
     }
 
     /// Returns the locked directory.
-    pub(crate) fn directory(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.directory
     }
 

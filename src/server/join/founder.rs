@@ -1,17 +1,17 @@
 //! Creates a one-node cluster in an empty data directory.
 
 use super::saved_settings::UnsavedSettings;
-use crate::base::{ClusterId, NodeId};
-use crate::ring::{Layout, LayoutNode, Partitioning};
-use crate::runtime::data_dir::identity::{mark_as_new_cluster, save_identity, write_durably};
-use crate::runtime::data_dir::join_files::{
+use dunlin_core::store::{FileName, is_store_file};
+use dunlin_host::data_dir::identity::{mark_as_new_cluster, save_identity, write_durably};
+use dunlin_host::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, FOUNDING_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES,
     SETTINGS_FILE, significant_files,
 };
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Settings, file_with};
-use crate::runtime::tls::certificates::Authority;
-use crate::store::{FileName, is_store_file};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::{Settings, file_with};
+use dunlin_host::tls::certificates::Authority;
+use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use std::fmt::Display;
 use std::path::PathBuf;
 
@@ -19,14 +19,14 @@ use std::path::PathBuf;
 const DEFAULT_NAME: &str = "node1";
 
 /// A node that is about to create a cluster.
-pub(crate) struct Founder {
+pub struct Founder {
     directory: PathBuf,
     cluster: ClusterId,
 }
 
 impl Founder {
     /// Checks that nothing in the settings or the data directory suggests that the node belongs to an existing cluster.
-    pub(crate) fn prepare(settings: &Settings) -> Result<Founder, ServeError> {
+    pub fn prepare(settings: &Settings) -> Result<Founder, ServeError> {
         let directory = &settings.node.data_dir;
         let refused = |why: String| Err(ServeError::Refused(format!("{}: {why}", directory.display())));
         let names = significant_files(directory).map_err(|error| ServeError::from_io(directory, &error))?;
@@ -59,7 +59,7 @@ impl Founder {
 
     /// Returns the path and text of provisional saved settings, so that the configuration can be validated before any
     /// file is written.
-    pub(crate) fn settings(&self) -> (PathBuf, String) {
+    pub fn settings(&self) -> (PathBuf, String) {
         let given = [
             ("node.name", DEFAULT_NAME.into()),
             ("cluster.id", self.cluster.to_string()),
@@ -71,7 +71,7 @@ impl Founder {
     /// Writes the cluster's CA, secret and first layout. The cluster exists once the returned settings are saved.
     ///
     /// The layout has the configured replication factor, so the number of replicas grows as nodes are added.
-    pub(crate) fn create_cluster(&self, settings: &Settings) -> Result<UnsavedSettings, ServeError> {
+    pub fn create_cluster(&self, settings: &Settings) -> Result<UnsavedSettings, ServeError> {
         let refused = |error: &dyn Display| ServeError::Refused(format!("cannot create a cluster: {error}"));
         let (directory, cluster, id) = (&self.directory, self.cluster, NodeId(rand::random()));
         let node = LayoutNode {

@@ -1,11 +1,11 @@
 //! Creates tickets, on a running issuer or from a cluster directory.
 
 use super::ticket::{Invitation, Ticket};
-use crate::api::{NewTicket, TicketRequest};
-use crate::base::{ClusterId, NodeId, WallTime};
-use crate::membership::MAX_ZONE_BYTES;
-use crate::runtime::settings::{NAME_RULE, is_name};
-use crate::runtime::tls::certificates::{Authority, CertificateError};
+use dunlin_api::{NewTicket, TicketRequest};
+use dunlin_core::membership::MAX_ZONE_BYTES;
+use dunlin_host::settings::{NAME_RULE, is_name};
+use dunlin_host::tls::certificates::{Authority, CertificateError};
+use dunlin_model::base::{ClusterId, NodeId, WallTime};
 
 /// Default lifetime of a ticket.
 const DEFAULT_VALID_SECONDS: u64 = 3600;
@@ -18,16 +18,18 @@ const MAX_SEEDS: usize = 4;
 
 /// The node that accepts a ticket.
 #[derive(Debug, Clone)]
-pub(crate) struct TicketIssuer {
-    pub(crate) id: NodeId,
-    pub(crate) name: String,
+pub struct TicketIssuer {
+    /// The node's id.
+    pub id: NodeId,
+    /// The node's name.
+    pub name: String,
     /// The peer address, as `host:port`.
-    pub(crate) address: String,
+    pub address: String,
 }
 
 /// The reason that a ticket cannot be created.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InviteError {
+pub enum InviteError {
     #[error("invalid node name: {NAME_RULE} are allowed")]
     Name,
     #[error("a zone name may have at most {MAX_ZONE_BYTES} bytes")]
@@ -45,7 +47,7 @@ pub(crate) enum InviteError {
 
 impl TicketIssuer {
     /// Validates the request and creates the ticket. `seeds` are membership addresses of some nodes.
-    pub(crate) fn issue(
+    pub fn issue(
         &self,
         authority: &Authority,
         cluster: ClusterId,

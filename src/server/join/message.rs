@@ -1,9 +1,9 @@
 //! Messages of the join protocol. A connection carries one request and one response, each on its own stream.
 
 use super::ticket::Invitation;
-use crate::base::NodeId;
-use crate::policy::Policies;
-use crate::store::Durability;
+use dunlin_core::store::Durability;
+use dunlin_model::base::NodeId;
+use dunlin_model::policy::Policies;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -115,7 +115,7 @@ pub(super) enum ExchangeError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::join::ticket::tests::invitation;
+    use crate::join::ticket::tests::invitation;
     use proptest::prelude::*;
 
     fn request() -> JoinRequest {

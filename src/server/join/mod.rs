@@ -22,12 +22,13 @@ mod server;
 mod ticket;
 mod used_tickets;
 
-pub use crate::runtime::data_dir::join_files::load_joined_settings;
 pub use candidate::{Candidate, Prepared, prepare};
+pub use dunlin_host::data_dir::join_files::load_joined_settings;
 pub use ticket::{Invitation, Ticket, TicketError};
 
-pub(crate) use data_directory::{DEFAULT_DIRECTORY, DirectoryLock};
-pub(crate) use founder::Founder;
-pub(crate) use invite::{InviteError, TicketIssuer};
-pub(crate) use saved_settings::{UnsavedSettings, save_peer_address};
+pub use data_directory::{DEFAULT_DIRECTORY, DirectoryLock};
+pub use founder::Founder;
+pub(crate) use invite::InviteError;
+pub use invite::TicketIssuer;
+pub use saved_settings::{UnsavedSettings, save_peer_address};
 pub(super) use server::JoinServer;

@@ -1,6 +1,6 @@
 //! TLS server verification for a client that has only the fingerprint of the cluster's CA.
 
-use crate::runtime::tls::certificates::{fingerprint, provider};
+use dunlin_host::tls::certificates::{fingerprint, provider};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};

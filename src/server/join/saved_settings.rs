@@ -1,14 +1,14 @@
 //! The settings that a node saves in its data directory when it creates or joins a cluster, so that later starts need
 //! no configuration.
 
-use crate::api::Consistency;
-use crate::ring::Layout;
-use crate::runtime::data_dir::identity::write_durably;
-use crate::runtime::data_dir::join_files::{
+use dunlin_api::Consistency;
+use dunlin_host::data_dir::identity::write_durably;
+use dunlin_host::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, FOUNDING_FILE, JOINING_FILE, KEY_FILE, SETTINGS_FILE,
 };
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Durability, Settings, file_with};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::{Durability, Settings, file_with};
+use dunlin_model::ring::Layout;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ const HEADING: &str = "Saved when this node created or joined its cluster. The c
      flags override these settings.";
 
 /// The settings that follow from the node's membership in a cluster.
-pub(crate) struct UnsavedSettings {
+pub struct UnsavedSettings {
     directory: PathBuf,
     node_name: String,
     given: Vec<(&'static str, String)>,
@@ -36,7 +36,8 @@ impl UnsavedSettings {
         Self { directory: directory.into(), node_name: name.into(), given }
     }
 
-    pub(crate) fn node_name(&self) -> &str {
+    /// Returns the name of the new node.
+    pub fn node_name(&self) -> &str {
         &self.node_name
     }
 
@@ -58,7 +59,7 @@ impl UnsavedSettings {
 
     /// Saves the settings, together with the addresses and placement in `settings`. This is the last step of creating
     /// or joining a cluster.
-    pub(crate) fn save(self, settings: &Settings) -> Result<(), ServeError> {
+    pub fn save(self, settings: &Settings) -> Result<(), ServeError> {
         let (node, tls, mut given) = (&settings.node, &settings.tls, self.given);
         given.extend([
             ("node.zone", node.zone.clone()),
@@ -84,7 +85,7 @@ impl UnsavedSettings {
 
 /// Updates the peer and advertised addresses in the saved settings if they differ from those in `settings`. The other
 /// nodes depend on them, so a later start without flags must not go back to earlier ones.
-pub(crate) fn save_peer_address(settings: &Settings) -> Result<(), ServeError> {
+pub fn save_peer_address(settings: &Settings) -> Result<(), ServeError> {
     let path = settings.node.data_dir.join(SETTINGS_FILE);
     let text = fs::read_to_string(&path).map_err(|error| ServeError::from_io(&path, &error))?;
     let saved: toml::Table =

@@ -7,14 +7,14 @@ use super::message::{
 };
 use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
-use crate::api::{NewTicket, TicketRequest};
-use crate::base::{ClusterId, NodeId, WallTime};
-use crate::ring::Layout;
-use crate::runtime::cluster::snapshot::ClusterSnapshot;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::settings::{Durability, Settings, is_name};
-use crate::runtime::tls::certificates::{Authority, CertificateError};
-use crate::runtime::transport::{Close, JoinHandler, Slots};
+use dunlin_api::{NewTicket, TicketRequest};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::{Durability, Settings, is_name};
+use dunlin_host::tls::certificates::{Authority, CertificateError};
+use dunlin_model::base::{ClusterId, NodeId, WallTime};
+use dunlin_model::ring::Layout;
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
+use dunlin_runtime::transport::{Close, JoinHandler, Slots};
 use quinn::{Connection, VarInt};
 use serde_bytes::ByteBuf;
 use std::path::PathBuf;
@@ -311,11 +311,11 @@ fn seeds(members: &ClusterSnapshot) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::{ClusterTime, Confirmation, LiveLayouts, View};
-    use crate::policy::Policies;
-    use crate::ring::{LayoutNode, Partitioning};
-    use crate::runtime::join::ticket::Invitation;
-    use crate::runtime::join::ticket::tests::{CLUSTER, invitation};
+    use crate::join::ticket::Invitation;
+    use crate::join::ticket::tests::{CLUSTER, invitation};
+    use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, View};
+    use dunlin_model::policy::Policies;
+    use dunlin_model::ring::{LayoutNode, Partitioning};
     use rcgen::{CertificateParams, KeyPair};
     use std::path::Path;
 
@@ -340,7 +340,7 @@ mod tests {
             namespaces: Arc::default(),
             confirmation: Confirmation::Confirmed,
             time: ClusterTime::default(),
-            store_check: crate::control::StoreCheck::Confirmed,
+            store_check: dunlin_core::control::StoreCheck::Confirmed,
             checked_by: Default::default(),
             layouts,
             peers: Default::default(),

@@ -1,9 +1,9 @@
 //! Join tickets: one line of text that an operator copies from a cluster to a new node.
 
-use crate::base::{ClusterId, NodeId};
-use crate::runtime::tls::certificates::{Authority, CertificateError};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use dunlin_host::tls::certificates::{Authority, CertificateError};
+use dunlin_model::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -175,9 +175,9 @@ pub(super) mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    pub(in crate::runtime::join) const CLUSTER: ClusterId = ClusterId(0xc1);
+    pub(in crate::join) const CLUSTER: ClusterId = ClusterId(0xc1);
 
-    pub(in crate::runtime::join) fn invitation(number: u64) -> Invitation {
+    pub(in crate::join) fn invitation(number: u64) -> Invitation {
         let expires = unix_seconds() + 600;
         Invitation { number, cluster: CLUSTER, issuer: NodeId(7), name: "d".into(), zone: "east".into(), expires }
     }

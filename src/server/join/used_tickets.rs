@@ -1,10 +1,10 @@
 //! The issuer's persistent record of the nodes that it has admitted with tickets.
 
 use super::ticket::Invitation;
-use crate::base::NodeId;
-use crate::runtime::data_dir::identity::write_durably;
-use crate::runtime::data_dir::join_files::USED_TICKETS_FILE;
-use crate::runtime::process::error::ServeError;
+use dunlin_host::data_dir::identity::write_durably;
+use dunlin_host::data_dir::join_files::USED_TICKETS_FILE;
+use dunlin_host::process::error::ServeError;
+use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
@@ -138,8 +138,8 @@ impl UsedTickets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::join::ticket::tests::invitation;
-    use crate::runtime::join::ticket::unix_seconds;
+    use crate::join::ticket::tests::invitation;
+    use crate::join::ticket::unix_seconds;
 
     #[test]
     fn named_invitation_is_bound_to_its_first_node_and_key_across_restarts() {

@@ -1,21 +1,21 @@
 //! The admin service for layout changes: staging, planning and applying them.
 
-use super::control_handle::ControlHandle;
-use super::snapshot::ClusterSnapshot;
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
-use crate::api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest};
-use crate::base::NodeId;
-use crate::control::{ApplyError, TransferMode};
-use crate::membership::Identity;
-use crate::register::revision_at;
-use crate::replication::{LayoutTracker, Quorum};
-use crate::ring::{
+use dunlin_api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest};
+use dunlin_core::control::{ApplyError, TransferMode};
+use dunlin_core::membership::Identity;
+use dunlin_core::replication::{LayoutTracker, Quorum};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::process::wall_clock::system_wall_clock;
+use dunlin_host::settings::Settings;
+use dunlin_model::base::NodeId;
+use dunlin_model::register::revision_at;
+use dunlin_model::ring::{
     ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, ReplicaGroup, StagedChanges,
 };
-use crate::runtime::process::error::ServeError;
-use crate::runtime::process::wall_clock::system_wall_clock;
-use crate::runtime::settings::Settings;
+use dunlin_runtime::cluster::control_handle::ControlHandle;
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -31,7 +31,7 @@ const MAX_ACTOR_GC_RETRIES: u32 = 20;
 /// Staged changes are local and durable, and last until they are applied or aborted. Operators can stage changes at
 /// different nodes independently. Once one of them applies, the others get a version conflict.
 #[derive(Debug)]
-pub struct LayoutService {
+pub(crate) struct LayoutService {
     control: ControlHandle,
     members: watch::Receiver<Arc<ClusterSnapshot>>,
     /// Provides the partition sizes for transfer estimates.
@@ -44,7 +44,7 @@ pub struct LayoutService {
 
 /// The reason that a layout request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum LayoutServiceError {
+pub(crate) enum LayoutServiceError {
     /// No node has the given name or id.
     #[error("unknown node {name:?}; candidates: {known}")]
     Unknown {
@@ -106,7 +106,7 @@ impl LayoutService {
     }
 
     /// Returns the current layouts and the progress of each node.
-    pub fn report(&self) -> LayoutReport {
+    pub(crate) fn report(&self) -> LayoutReport {
         let members = self.members();
         let layouts = &members.view.layouts;
         let waiting = if layouts.newest().groups.is_empty() { waiting_nodes(&members) } else { Vec::new() };
@@ -124,7 +124,7 @@ impl LayoutService {
     }
 
     /// Stages a change in addition to those already staged.
-    pub async fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
+    pub(crate) async fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
         let members = self.members();
         let layout = &with_current_addresses(&members);
         let change = change_of(&members, layout, request)?;
@@ -146,12 +146,12 @@ impl LayoutService {
     }
 
     /// Discards the staged changes.
-    pub async fn abort(&self) -> Result<(), LayoutServiceError> {
+    pub(crate) async fn abort(&self) -> Result<(), LayoutServiceError> {
         self.update_staged(Arc::clone(self.members().view.layouts.newest()), |_, _| Ok(None)).await
     }
 
     /// Returns the effects of the staged changes, including the estimated data transfer.
-    pub fn plan(&self) -> Result<ChangePlan, LayoutServiceError> {
+    pub(crate) fn plan(&self) -> Result<ChangePlan, LayoutServiceError> {
         let (layout, next) = self.planned()?;
         let members = self.members();
         let (view, trackers) = (&members.view, members.trackers.iter());
@@ -171,7 +171,7 @@ impl LayoutService {
 
     /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
     /// staged. Waits for a round of actor GC that is in the way.
-    pub async fn apply(&self) -> Result<u64, LayoutServiceError> {
+    pub(crate) async fn apply(&self) -> Result<u64, LayoutServiceError> {
         let mut retries = 0;
         loop {
             let (layout, next) = self.planned()?;
@@ -205,7 +205,7 @@ impl LayoutService {
     }
 
     /// Pauses or resumes the data transfers of layout changes in the whole cluster.
-    pub async fn set_transfers(&self, transfers: TransferMode) -> Result<(), LayoutServiceError> {
+    pub(crate) async fn set_transfers(&self, transfers: TransferMode) -> Result<(), LayoutServiceError> {
         unless_disk_full(self.members.clone(), self.control.set_transfers(transfers)).await
     }
 
@@ -411,8 +411,8 @@ fn layout_node(identity: &Identity) -> LayoutNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Random;
-    use crate::control::{LayoutReplicator, LayoutTimings, View};
+    use dunlin_core::control::{LayoutReplicator, LayoutTimings, View};
+    use dunlin_model::base::Random;
 
     #[tokio::test]
     async fn request_fails_instead_of_waiting_on_a_full_disk() {

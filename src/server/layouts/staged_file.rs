@@ -1,11 +1,11 @@
 //! Keeps the staged layout changes of a node across restarts.
 
-use crate::base::NodeId;
-use crate::ring::{Layout, StagedChanges};
-use crate::runtime::data_dir::STAGED_CHANGES_FILE;
-use crate::runtime::data_dir::identity::write_durably;
-use crate::runtime::process::error::ServeError;
 use arc_swap::ArcSwapOption;
+use dunlin_host::data_dir::STAGED_CHANGES_FILE;
+use dunlin_host::data_dir::identity::write_durably;
+use dunlin_host::process::error::ServeError;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::{Layout, StagedChanges};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -106,8 +106,8 @@ fn read(path: &Path) -> io::Result<Option<Saved>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::LayoutState;
-    use crate::ring::{Change, ChangeError};
+    use dunlin_core::control::LayoutState;
+    use dunlin_model::ring::{Change, ChangeError};
 
     #[test]
     fn staged_changes_outlast_actor_gc_but_not_another_change() {

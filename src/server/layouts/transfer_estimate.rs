@@ -1,8 +1,8 @@
 //! Estimates the size and speed of a layout change's data transfer from the partitions on this node.
 
-use crate::api::PartitionStatus;
-use crate::node::transfer_cost;
-use crate::ring::Estimates;
+use dunlin_api::PartitionStatus;
+use dunlin_core::node::transfer_cost;
+use dunlin_model::ring::Estimates;
 
 /// The assumed transfer cost per second, about 15,000 small keys. The real rate depends on hardware and clients.
 const TYPICAL_RATE: u64 = 64 << 20;

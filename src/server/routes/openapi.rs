@@ -3,10 +3,10 @@
 //! utoipa derives the operations and schemas. This module adds the parts that routes share: parameters, error responses,
 //! response headers, links and the HEAD variant of each GET.
 
-use super::route::{ResponseHeader, Route};
-use crate::api::{Code, ProblemDetails, Siblings};
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::runtime::http::protocol::endpoint::{Example, Kind, Location, Parameter};
+use dunlin_api::{Code, ProblemDetails, Siblings};
+use dunlin_http::protocol::endpoint::{Example, Kind, Location, Parameter};
+use dunlin_http::routing::{ResponseHeader, Route};
+use dunlin_model::base::limits::MAX_KEY_BYTES;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use utoipa::OpenApi;

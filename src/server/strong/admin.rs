@@ -1,20 +1,20 @@
 //! Proposes the layouts that change the strong keys.
 
 use super::error::StrongAdminError;
-use crate::api::Consistency;
-use crate::base::KeyPrefix;
-use crate::control::{ApplyError, View};
-use crate::register::revision_at;
-use crate::replication::{Outcome, Quorum, Sloppiness, StrongCommand, StrongOperation};
-use crate::ring::{Layout, LayoutError};
-use crate::runtime::auth::Caller;
-use crate::runtime::cluster::control_handle::ControlHandle;
-use crate::runtime::cluster::layout_service::{LayoutServiceError, unless_disk_full};
-use crate::runtime::cluster::snapshot::ClusterSnapshot;
-use crate::runtime::process::error::ServeError;
-use crate::runtime::service::{KeyValueService, ListItem, ListRequest, RequestOptions, ServiceError};
-use crate::runtime::settings::{Durability, Settings};
+use crate::layouts::service::{LayoutServiceError, unless_disk_full};
 use bytes::Bytes;
+use dunlin_api::Consistency;
+use dunlin_core::control::{ApplyError, View};
+use dunlin_core::replication::{Outcome, Quorum, Sloppiness, StrongCommand, StrongOperation};
+use dunlin_host::process::error::ServeError;
+use dunlin_host::settings::{Durability, Settings};
+use dunlin_model::base::KeyPrefix;
+use dunlin_model::register::revision_at;
+use dunlin_model::ring::{Layout, LayoutError};
+use dunlin_runtime::auth::Caller;
+use dunlin_runtime::cluster::control_handle::ControlHandle;
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
+use dunlin_runtime::service::{KeyValueService, ListItem, ListRequest, RequestOptions, ServiceError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -36,7 +36,7 @@ const MAX_CHECKED_KEYS: usize = 1_000;
 
 /// Makes prefixes strong, and forces recoveries.
 #[derive(Debug)]
-pub struct StrongAdmin {
+pub(crate) struct StrongAdmin {
     control: ControlHandle,
     cluster: watch::Receiver<Arc<ClusterSnapshot>>,
     durability: Durability,
@@ -54,7 +54,11 @@ impl StrongAdmin {
     }
 
     /// Makes all keys with `prefix` strong, and returns once they are usable. Succeeds if they are strong already.
-    pub async fn make_strong(&self, service: &KeyValueService, prefix: &KeyPrefix) -> Result<(), StrongAdminError> {
+    pub(crate) async fn make_strong(
+        &self,
+        service: &KeyValueService,
+        prefix: &KeyPrefix,
+    ) -> Result<(), StrongAdminError> {
         let is_strong = || self.view().layouts.newest().is_strong(prefix.as_bytes());
         let (was_strong, deadline) = (is_strong(), Instant::now() + PROPOSAL_TIMEOUT);
         while !is_strong() {
@@ -80,7 +84,7 @@ impl StrongAdmin {
     /// later writes exceed.
     ///
     /// This loses the acknowledged writes that were only on lost disks, and can leave transactions partially applied.
-    pub async fn force_recovery(&self, service: &KeyValueService) -> Result<u64, StrongAdminError> {
+    pub(crate) async fn force_recovery(&self, service: &KeyValueService) -> Result<u64, StrongAdminError> {
         let before = self.view().layouts.newest().strong.clone();
         let prefix = before.prefixes.first().ok_or(StrongAdminError::NothingToRecover)?;
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;

@@ -1,12 +1,12 @@
 //! Errors of the administration of strong keys.
 
-use crate::base::KeyPrefix;
-use crate::runtime::cluster::layout_service::LayoutServiceError;
-use crate::runtime::service::ServiceError;
+use crate::layouts::service::LayoutServiceError;
+use dunlin_model::base::KeyPrefix;
+use dunlin_runtime::service::ServiceError;
 
 /// The reason that a prefix did not become strong, or that a recovery failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StrongAdminError {
+pub(crate) enum StrongAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
         "only a prefix without keys can become strong, but the key {0:?} exists; choose another prefix, or export and delete its keys first"

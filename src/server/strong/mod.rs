@@ -5,5 +5,5 @@
 mod admin;
 mod error;
 
-pub use admin::StrongAdmin;
-pub use error::StrongAdminError;
+pub(crate) use admin::StrongAdmin;
+pub(crate) use error::StrongAdminError;

@@ -2,12 +2,12 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::wait_for;
-use dunlin::base::Key;
-use dunlin::causal::{Actor, Dot, DotSet};
-use dunlin::client::Request;
-use dunlin::ring::{PartitionId, Partitioning};
-use dunlin::runtime::storage::disk::RealDisk;
-use dunlin::store::{Body, OpenOptions, Record, open};
+use dunlin_client::Request;
+use dunlin_core::store::{Body, OpenOptions, Record, open};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, Dot, DotSet};
+use dunlin_model::ring::{PartitionId, Partitioning};
+use dunlin_runtime::storage::disk::RealDisk;
 use std::path::Path;
 use std::sync::Arc;
 

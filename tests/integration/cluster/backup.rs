@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{dunlin, wait_for};
-use dunlin::client::Request;
+use dunlin_client::Request;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

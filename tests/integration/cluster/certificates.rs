@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{BlockingClient, dunlin, wait_for};
-use dunlin::client::Request;
+use dunlin_client::Request;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 

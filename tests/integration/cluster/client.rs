@@ -3,7 +3,7 @@
 use crate::support::dev_cluster;
 use crate::support::manual_cluster::{Node, free_port_pair};
 use crate::support::process::{runtime, wait_for};
-use dunlin::client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy};
+use dunlin_client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -81,7 +81,7 @@ fn update_merges_concurrent_values() {
         let read = cluster.get(b"cart").await.unwrap();
         let values: Vec<_> = read.siblings.iter().map(|sibling| &sibling.value[..]).collect();
         assert_eq!((values, read.value()), (vec![&b"tea "[..], b"bread "], None));
-        let all = |siblings: &[dunlin::client::Sibling]| {
+        let all = |siblings: &[dunlin_client::Sibling]| {
             siblings.iter().map(|sibling| &sibling.value[..]).collect::<Vec<_>>().concat()
         };
         cluster.update(b"cart", all).await.unwrap();

@@ -2,8 +2,8 @@
 
 use crate::support::manual_cluster::{Node, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
-use dunlin::client::Request;
-use dunlin::runtime::tls::certificates::Authority;
+use dunlin_client::Request;
+use dunlin_host::tls::certificates::Authority;
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::symlink;

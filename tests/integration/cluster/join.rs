@@ -2,8 +2,8 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{dunlin, runtime, status_and_last_line, wait_for};
-use dunlin::client::{Method, Request};
-use dunlin::runtime::transport::limits::HANDSHAKE_TIMEOUT;
+use dunlin_client::{Method, Request};
+use dunlin_runtime::transport::limits::HANDSHAKE_TIMEOUT;
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -234,7 +234,10 @@ fn joined_node_can_get_a_new_certificate() {
     fs::write(cluster.home().join("d/node.toml"), "").unwrap();
     assert_eq!(issue(&["--url", &a.url()]).0, Some(0));
     assert!(
-        serde_json::from_slice::<dunlin::ring::Layout>(&fs::read(layout).unwrap()).unwrap().node_named("a").is_some()
+        serde_json::from_slice::<dunlin_model::ring::Layout>(&fs::read(layout).unwrap())
+            .unwrap()
+            .node_named("a")
+            .is_some()
     );
     d.stop();
     for name in ["certificate.pem", "key.pem"] {
@@ -329,8 +332,8 @@ fn anonymous_endpoint(cluster: &Cluster, protocol: &[u8]) -> quinn::Endpoint {
 fn unauthenticated_connections_cannot_block_joins() {
     let (cluster, a, port) = single_node_cluster();
     let layout = fs::read_to_string(cluster.home().join("layout.json")).unwrap();
-    let layout: dunlin::ring::Layout = serde_json::from_str(&layout).unwrap();
-    let name = dunlin::runtime::tls::certificates::cluster_name(layout.cluster);
+    let layout: dunlin_model::ring::Layout = serde_json::from_str(&layout).unwrap();
+    let name = dunlin_host::tls::certificates::cluster_name(layout.cluster);
     let address = format!("127.0.0.1:{port}").parse().unwrap();
     let runtime = runtime();
     let idle = runtime.block_on(async {

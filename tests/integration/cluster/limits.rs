@@ -3,8 +3,8 @@
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::wait_for;
 use crate::support::requests::status_and_code;
-use dunlin::base::limits::MAX_SIBLINGS;
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
+use dunlin_model::base::limits::MAX_SIBLINGS;
 use std::collections::BTreeMap;
 
 /// Starts the named nodes with the given flags and waits until they are ready.

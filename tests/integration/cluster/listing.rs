@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{BlockingClient, dunlin};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use hyper::header::HeaderName;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{BlockingClient, wait_for};
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use rustix::process::Signal;
 use std::fs;
 use std::ops::Range;

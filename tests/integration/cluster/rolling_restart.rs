@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{TIMEOUT, runtime, wait_for};
-use dunlin::client::{Client, ClientError, Request, Response, StatusCode};
+use dunlin_client::{Client, ClientError, Request, Response, StatusCode};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{BlockingClient, dunlin};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -28,7 +28,7 @@ fn all_keys() -> Vec<String> {
 }
 
 /// Runs `work` on one thread per client, passing the client's number and a function that sends a request.
-fn by_clients(cluster: &Cluster, work: impl Fn(usize, &dyn Fn(Request) -> dunlin::client::Response) + Sync) {
+fn by_clients(cluster: &Cluster, work: impl Fn(usize, &dyn Fn(Request) -> dunlin_client::Response) + Sync) {
     std::thread::scope(|scope| {
         for number in 0..CLIENTS {
             let work = &work;

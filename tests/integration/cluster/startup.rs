@@ -2,10 +2,10 @@
 
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line};
-use dunlin::causal::{Actor, DotSet};
-use dunlin::ring::PartitionId;
-use dunlin::runtime::storage::disk::RealDisk;
-use dunlin::store::{Body, CodecOptions, Disk, Encryption, OpenOptions, Record, SecretKey, open};
+use dunlin_core::store::{Body, CodecOptions, Disk, Encryption, OpenOptions, Record, SecretKey, open};
+use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::ring::PartitionId;
+use dunlin_runtime::storage::disk::RealDisk;
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -165,7 +165,7 @@ fn store_files(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = fs::read_dir(node.data()).unwrap().map(|entry| entry.unwrap().path());
     let is_store = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
-        dunlin::store::is_store_file(&dunlin::store::FileName(name.to_owned()))
+        dunlin_core::store::is_store_file(&dunlin_core::store::FileName(name.to_owned()))
     };
     entries.filter(is_store).map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }

@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::guide::run_examples;
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
 
 fn with_body(method: Method, route: &str, body: &Value) -> Request {

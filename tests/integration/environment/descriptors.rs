@@ -1,7 +1,7 @@
 //! Real nodes with few file descriptors.
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use std::net::TcpStream;
 use std::process::Command;
 

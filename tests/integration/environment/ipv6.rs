@@ -2,8 +2,8 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{BlockingClient, wait_for};
-use dunlin::client::{Method, Request};
-use dunlin::runtime::platform::PORTABLE_VARIABLE;
+use dunlin_client::{Method, Request};
+use dunlin_host::platform::PORTABLE_VARIABLE;
 use std::net::UdpSocket;
 
 /// Node a has only IPv4 and node b only IPv6. Node c listens on 0.0.0.0, as `cluster init` configures a node with a

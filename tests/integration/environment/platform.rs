@@ -1,6 +1,6 @@
 //! Each test runs against both the native platform and the portable defaults.
 
-use dunlin::runtime::platform::{NATIVE, Platform, Portable, ProcessInfo};
+use dunlin_host::platform::{NATIVE, Platform, Portable, ProcessInfo};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::{ErrorKind, Write};

@@ -1,7 +1,7 @@
 //! Shorthands for the requests of these tests.
 
 use crate::support::requests::with_long_timeout;
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use serde_json::Value;
 
 pub(super) fn post(path: &str, body: &Value) -> Request {

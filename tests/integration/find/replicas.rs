@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::wait_for;
 use crate::support::requests::{keys, set_namespace};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];

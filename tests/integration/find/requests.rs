@@ -4,7 +4,9 @@ use super::fixture::*;
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{runtime, wait_for};
 use crate::support::requests::{keys, set_namespace};
-use dunlin::client::{self, Condition, Method, Operator, Query, Request, RetryPolicy, Transaction, TransactionOptions};
+use dunlin_client::{
+    self as client, Condition, Method, Operator, Query, Request, RetryPolicy, Transaction, TransactionOptions,
+};
 use hyper::header::{ACCEPT, AUTHORIZATION};
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -5,14 +5,14 @@ use crate::support::dev_cluster::Cluster;
 use crate::support::fake_core::http_state;
 use crate::support::process::runtime;
 use crate::support::requests::status_and_code;
-use dunlin::api::{ClusterStatus, Role};
-use dunlin::base::{NodeId, WallTime};
-use dunlin::client::{Client, Method, Request, Security};
-use dunlin::policy::Policies;
-use dunlin::runtime::auth::{AnonymousAccess, Authenticator, BearerToken};
-use dunlin::runtime::http::{HttpLimits, HttpTls, HttpTlsFiles, permissions, serve};
-use dunlin::runtime::process::wall_clock::system_wall_clock;
-use dunlin::runtime::service::CoreHandle;
+use dunlin_api::{ClusterStatus, Role};
+use dunlin_client::{Client, Method, Request, Security};
+use dunlin_host::process::wall_clock::system_wall_clock;
+use dunlin_http::{HttpLimits, HttpTls, HttpTlsFiles, serve};
+use dunlin_model::base::{NodeId, WallTime};
+use dunlin_model::policy::Policies;
+use dunlin_runtime::auth::{AnonymousAccess, Authenticator, BearerToken};
+use dunlin_runtime::service::CoreHandle;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -54,7 +54,13 @@ fn with_server(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(So
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
-        let served = tokio::spawn(serve(listener, state, async { drop(stopped.await) }));
+        let served = tokio::spawn(serve(
+            listener,
+            dunlin_server::api(),
+            state,
+            Vec::new(),
+            Box::pin(async { drop(stopped.await) }),
+        ));
         test(address).await;
         drop(stop);
         served.await.unwrap();
@@ -86,7 +92,7 @@ fn bearer(address: SocketAddr, token: &str) -> Client {
 
 #[test]
 fn every_route_requires_its_role() {
-    let routes = permissions();
+    let routes = dunlin_server::api().permissions();
     assert!(routes.len() > 25 && routes.iter().any(|(_, _, role)| *role == Role::Admin));
     for granted in Role::GRANTABLE {
         let (authenticator, token) = authenticator(&format!(r#"[{{"role":"{}"}}]"#, granted.name()));

@@ -4,8 +4,8 @@
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::runtime;
 use crate::support::single_connection::SingleConnection;
-use dunlin::client::Method;
-use dunlin::runtime::process::open_files::OpenFiles;
+use dunlin_client::Method;
+use dunlin_host::process::open_files::OpenFiles;
 use futures_util::future::join_all;
 use std::cell::Cell;
 use std::collections::BTreeSet;

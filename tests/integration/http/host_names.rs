@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{BlockingClient, dunlin, wait_for};
-use dunlin::client::{Client, Method, Request, Security};
+use dunlin_client::{Client, Method, Request, Security};
 use hyper::header::HOST;
 
 #[test]

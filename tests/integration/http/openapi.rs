@@ -1,7 +1,7 @@
 //! Sends every example in the OpenAPI document to a real cluster, and validates the responses against the document.
 
 use crate::support::dev_cluster::Cluster;
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

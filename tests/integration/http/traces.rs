@@ -1,7 +1,7 @@
 //! Checks the spans that an OTLP collector receives. Requires `--features otlp`.
 
 use crate::support::dev_cluster::Cluster;
-use dunlin::client::Request;
+use dunlin_client::Request;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::mpsc;

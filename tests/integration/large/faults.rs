@@ -4,7 +4,7 @@ use super::fixture::{MIB, Transfer, expect_bytes, get, metric, sample, wait_for_
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{dunlin, wait_for};
 use crate::support::requests::expect;
-use dunlin::client::Request;
+use dunlin_client::Request;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const FLAGS: [&str; 4] = ["--storage-chunk-grace", "0", "--defaults-timeout", "60s"];

@@ -3,8 +3,8 @@
 use crate::support::process::{TIMEOUT, wait_for};
 use crate::support::requests::expect;
 use bytes::Bytes;
-use dunlin::base::Random;
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
+use dunlin_model::base::Random;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -4,7 +4,7 @@ use super::fixture::{MIB, expect_bytes, get, put, sample};
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{dunlin, runtime};
 use crate::support::requests::{expect, with_header};
-use dunlin::client::{self, Download, RequestError, Upload, UploadOptions};
+use dunlin_client::{self as client, Download, RequestError, Upload, UploadOptions};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;

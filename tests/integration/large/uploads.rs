@@ -4,7 +4,7 @@ use super::fixture::{MIB, Transfer, expect_bytes, get, post, put, sample, wait_f
 use crate::support::dev_cluster::Cluster;
 use crate::support::requests::{expect, expect_problem, with_header};
 use bytes::Bytes;
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 
 fn begin(cluster: &Cluster, settings: &Value) -> String {

@@ -6,7 +6,7 @@ use super::fixture::{
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, with_header};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 
 #[test]

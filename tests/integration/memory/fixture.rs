@@ -3,7 +3,7 @@
 use crate::support::manual_cluster::Node;
 use crate::support::process::wait_for;
 use crate::support::requests::with_long_timeout;
-use dunlin::client::{Request, Response};
+use dunlin_client::{Request, Response};
 
 pub(super) fn get(node: &Node, key: &str) -> Response {
     until_available(node, || Request::get(key.as_bytes()))

@@ -3,7 +3,7 @@
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{BlockingClient, wait_for};
 use crate::support::requests::with_long_timeout;
-use dunlin::client::Request;
+use dunlin_client::Request;
 
 const LIMIT: usize = 4 << 20;
 const VALUE_BYTES: usize = 30_000;

@@ -3,7 +3,7 @@
 use super::fixture::{expect_refusal, get, put};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
 use crate::support::requests::{expect, revision};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use hyper::header::HOST;
 use std::fs;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples};
 use crate::support::manual_cluster::{Cluster, free_port_pair, single_node};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 

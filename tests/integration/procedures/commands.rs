@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node};
 use crate::support::process::dunlin;
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use hyper::header::{CONTENT_TYPE, HeaderName};
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::commands::{contents, fails, path, send, set_namespace, succeeds, write_samples, write_siblings};
 use crate::support::manual_cluster::single_node;
-use dunlin::client::Request;
+use dunlin_client::Request;
 use serde_json::json;
 use std::fs;
 

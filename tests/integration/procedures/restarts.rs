@@ -3,7 +3,7 @@
 use super::commands::{fails, path, run, send, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::wait_for;
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 use std::fs;
 

@@ -3,7 +3,7 @@
 use crate::support::dev_cluster::Cluster;
 use crate::support::guide::run_examples;
 use crate::support::process::wait_for;
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs;

@@ -1,7 +1,7 @@
 //! The placement of partitions on replica groups, and the changes that a layout with groups allows.
 
-use dunlin::base::{ClusterId, NodeId};
-use dunlin::ring::{
+use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::ring::{
     Change, ChangeError, Departure, GroupError, Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup,
     StagedChanges, moves,
 };

@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::support::manual_cluster::Node;
 use crate::support::process::{Process, dunlin, runtime, wait_for};
 use crate::support::requests::expect;
-use dunlin::client::{Cluster, RequestError, RetryPolicy, Transaction, TransactionOptions};
+use dunlin_client::{Cluster, RequestError, RetryPolicy, Transaction, TransactionOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};

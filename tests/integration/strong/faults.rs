@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::support::manual_cluster::make_strong;
 use crate::support::process::{dunlin, runtime, wait_for};
 use crate::support::requests::{expect, revision};
-use dunlin::client::{Client, ClientError, Request};
+use dunlin_client::{Client, ClientError, Request};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, RwLock};

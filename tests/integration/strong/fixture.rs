@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::requests::{expect, keys, with_long_timeout};
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use serde_json::Value;
 
 pub(super) const NAMES: [&str; 3] = ["a", "b", "c"];

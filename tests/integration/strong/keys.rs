@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
 use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, revision, set_namespace, with_header};
-use dunlin::client::{Method, Request};
+use dunlin_client::{Method, Request};
 use serde_json::json;
 
 #[test]

@@ -4,7 +4,7 @@ use super::fixture::*;
 use crate::support::manual_cluster::{Node, make_strong};
 use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, revision, with_header};
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
 
 #[test]

@@ -1,6 +1,6 @@
 //! Checks the headers of responses against the node's own OpenAPI document.
 
-use dunlin::client::{Client, Method, Request, Response};
+use dunlin_client::{Client, Method, Request, Response};
 use serde_json::Value;
 use tokio::sync::OnceCell;
 

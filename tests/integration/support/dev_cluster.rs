@@ -1,7 +1,7 @@
 //! Clusters started by `dunlin dev`, for tests that do not control individual nodes.
 
 use super::process::{BlockingClient, Process, dunlin, wait_for};
-use dunlin::client::{Request, Response};
+use dunlin_client::{Request, Response};
 use std::process::Command;
 
 /// A running cluster. It shuts down gracefully on drop.

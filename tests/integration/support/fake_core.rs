@@ -1,15 +1,15 @@
 //! An in-memory replacement for a node's core, for tests of the HTTP API. The `hostile` crate includes this file too.
 
-use dunlin::base::{HybridTime, Key, WallTime};
-use dunlin::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
-use dunlin::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
-use dunlin::runtime::auth::Authenticator;
-use dunlin::runtime::cluster::clock::ClusterClock;
-use dunlin::runtime::http::{HttpLimits, HttpState};
-use dunlin::runtime::process::wall_clock::WallClock;
-use dunlin::runtime::service::{ClientRequest, CoreHandle, CoreRequest, KeyValueService, ServiceConfig, TokenSecrets};
-use dunlin::runtime::telemetry::metrics::Metrics;
-use dunlin::store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_core::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
+use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_host::process::wall_clock::WallClock;
+use dunlin_http::{HttpLimits, HttpState};
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
+use dunlin_runtime::auth::Authenticator;
+use dunlin_runtime::cluster::clock::ClusterClock;
+use dunlin_runtime::service::{ClientRequest, CoreHandle, CoreRequest, KeyValueService, ServiceConfig, TokenSecrets};
+use dunlin_runtime::telemetry::metrics::Metrics;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
@@ -67,7 +67,7 @@ impl FakeCore {
                     core.forced.pop_front().unwrap_or_else(|| core.execute(command, clock()))
                 }
                 ClientRequest::Strong(_) | ClientRequest::Changes(_) => {
-                    Outcome::Failed(dunlin::replication::Failure::NotReady)
+                    Outcome::Failed(dunlin_core::replication::Failure::NotReady)
                 }
                 ClientRequest::List(command) => {
                     core.listings.push(command.query.clone());

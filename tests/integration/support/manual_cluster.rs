@@ -2,7 +2,7 @@
 
 use super::process::{BlockingClient, Process, dunlin, status_and_last_line, wait_for};
 use super::requests::set_namespace;
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
 use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Runs the `dunlin` binary and waits for conditions. All tests that start nodes build on this module.
 
-use dunlin::client::{Client, Request, Response};
+use dunlin_client::{Client, Request, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! Shorthands for building requests and checking responses.
 
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use hyper::header::HeaderName;
 use serde_json::Value;
 

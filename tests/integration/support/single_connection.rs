@@ -1,7 +1,7 @@
 //! An HTTP client that uses exactly one connection, for tests that count a node's connections.
 
 use bytes::Bytes;
-use dunlin::client::{Method, Response};
+use dunlin_client::{Method, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;

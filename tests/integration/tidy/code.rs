@@ -37,7 +37,7 @@ fn banned_references(source: &Source, banned: &[&str], reason: &str) -> Vec<Stri
 }
 
 fn core_is_sans_io(source: &Source) -> Vec<String> {
-    if !source.path.starts_with("src/core/") {
+    if !["src/core/", "src/model/"].iter().any(|root| source.path.starts_with(root)) {
         return Vec::new();
     }
     let reason = "the core is deterministic and performs no I/O; the driver passes in time, randomness and results";
@@ -60,7 +60,8 @@ fn core_performs_no_io() {
         "fn f() { println!(\"{x}\"); }",
     ] {
         assert_reports(core_is_sans_io, "src/core/node/shard.rs", bad);
-        assert_allows(core_is_sans_io, "src/runtime/server.rs", bad);
+        assert_reports(core_is_sans_io, "src/model/base/key.rs", bad);
+        assert_allows(core_is_sans_io, "src/server/lifecycle.rs", bad);
         assert_allows(core_is_sans_io, "src/core/node/shard.rs", &format!("#[cfg(test)]\nmod tests {{ {bad} }}"));
     }
     assert_allows(core_is_sans_io, "src/core/node/shard.rs", "use std::time::Duration;\nuse a::InstantReply;");
@@ -109,8 +110,8 @@ fn product_does_not_panic(source: &Source) -> Vec<String> {
 #[test]
 fn product_code_has_no_panic_macro() {
     assert_repository_follows(product_does_not_panic);
-    assert_reports(product_does_not_panic, "src/cli/mod.rs", "fn f() { panic!(\"no\"); }");
-    assert_allows(product_does_not_panic, "src/cli/mod.rs", "#[cfg(test)]\nfn f() { panic!(\"no\"); }");
+    assert_reports(product_does_not_panic, "src/cli/lib.rs", "fn f() { panic!(\"no\"); }");
+    assert_allows(product_does_not_panic, "src/cli/lib.rs", "#[cfg(test)]\nfn f() { panic!(\"no\"); }");
 }
 
 fn file_is_short(source: &Source) -> Vec<String> {

@@ -3,7 +3,7 @@
 use super::{assert_no_violations, files, read};
 
 /// The platform modules and this file.
-const EXEMPT: &[&str] = &["src/runtime/platform/", "src/bench/platform.rs", "tests/integration/tidy/platform.rs"];
+const EXEMPT: &[&str] = &["src/host/platform/", "src/bench/platform.rs", "tests/integration/tidy/platform.rs"];
 
 /// Calls and paths that exist only on Linux, or that give weaker guarantees on macOS.
 const NOT_PORTABLE: &[&str] = &[
@@ -39,7 +39,7 @@ fn platform_calls(path: &str, text: &str) -> Vec<String> {
         is_test |= line == "mod tests {";
         let is_allowed = line.trim_start().starts_with("//") || (is_test && has_gate);
         for pattern in NOT_PORTABLE.iter().filter(|pattern| !is_allowed && line.contains(**pattern)) {
-            violations.push(format!("{path}:{number}: `{pattern}` is not portable; use src/runtime/platform/"));
+            violations.push(format!("{path}:{number}: `{pattern}` is not portable; use src/host/platform/"));
         }
     }
     violations
@@ -51,8 +51,8 @@ fn platform_calls_stay_in_the_platform_module() {
     assert_no_violations(&violations.collect::<Vec<_>>());
     let gated = "#[cfg(target_os = \"linux\")]\nfn f() { read(\"/proc/stat\"); }";
     for bad in ["use procfs::Current;", "fn f() { read(\"/proc/stat\"); }", gated] {
-        assert!(!platform_calls("src/cli/mod.rs", bad).is_empty(), "{bad}");
-        assert_no_violations(&platform_calls("src/runtime/platform/linux.rs", bad));
+        assert!(!platform_calls("src/cli/lib.rs", bad).is_empty(), "{bad}");
+        assert_no_violations(&platform_calls("src/host/platform/linux.rs", bad));
     }
     assert_eq!(platform_calls("tests/a.rs", "use procfs::Current;").len(), 1);
     assert_no_violations(&platform_calls("src/a.rs", &format!("// Uses preadv2.\nmod tests {{\n{gated}\n}}")));

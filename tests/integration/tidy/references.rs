@@ -76,5 +76,8 @@ fn has_heading(file: &Path, anchor: &str) -> bool {
 fn links_and_paths_exist() {
     assert_no_violations(&text_files().flat_map(|path| broken_links(&path, &read(&path))).collect::<Vec<_>>());
     assert_eq!(broken_links("docs/README.md", "[a](missing.md), [b](../README.md#missing), `src/missing.rs`").len(), 3);
-    assert_no_violations(&broken_links("docs/README.md", "[a](../README.md#dunlin) [b](https://a.example) src/lib.rs"));
+    assert_no_violations(&broken_links(
+        "docs/README.md",
+        "[a](../README.md#dunlin) [b](https://a.example) src/main.rs",
+    ));
 }

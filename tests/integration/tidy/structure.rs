@@ -5,20 +5,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const MAX_FILES_PER_FOLDER: usize = 15;
 
-/// The root directories of the crates whose imports are checked. A nested root precedes the root that contains it.
-const CRATE_ROOTS: &[&str] = &["src/core", "src", "chaos/sim", "chaos/src"];
+/// The root directories of the crates whose imports are checked, besides those in [`LAYERS`].
+const TEST_CRATES: &[&str] = &["chaos/sim", "chaos/src"];
 
-/// The modules of the product, from the lowest layer to the highest. A module may use only lower layers.
+/// The crates of the product and the modules of the two deterministic ones, from the lowest layer to the highest. Each
+/// may use only lower layers.
 const LAYERS: &[&[&str]] = &[
-    &["src/core/base"],
-    &["src/core/causal", "src/core/ring", "src/core/policy", "src/core/filter"],
-    &["src/core/register", "src/core/membership"],
-    &["src/core/store", "src/api"],
-    &["src/core/replication"],
+    &["src/model/base"],
+    &["src/model/causal", "src/model/ring", "src/model/policy", "src/model/filter"],
+    &["src/model/register"],
+    &["src/api", "src/core/membership"],
+    &["src/client", "src/core/store"],
+    &["src/bench", "src/core/replication"],
     &["src/core/control", "src/core/large"],
     &["src/core/node"],
-    &["src/runtime", "src/client"],
-    &["src/bench"],
+    &["src/host"],
+    &["src/runtime"],
+    &["src/http"],
+    &["src/server"],
     &["src/cli"],
 ];
 
@@ -34,14 +38,15 @@ struct Modules<'a>(BTreeMap<Vec<&'a str>, &'a Source>);
 impl<'a> Modules<'a> {
     fn new(sources: &'a [Source]) -> Self {
         let module_path = |source: &'a Source| {
-            let (root, rest) = CRATE_ROOTS.iter().find_map(|root| Some((*root, source.path.strip_prefix(root)?)))?;
+            let (root, rest) = source.path.split_at(source.path.match_indices('/').nth(1)?.0);
+            (root.starts_with("src/") || TEST_CRATES.contains(&root)).then_some(())?;
             let parts = rest.trim_end_matches(".rs").split('/').filter(|part| !["", "mod", "lib"].contains(part));
             Some(([root].into_iter().chain(parts).collect(), source))
         };
         Self(sources.iter().filter(|source| !source.is_test()).filter_map(module_path).collect())
     }
 
-    /// Returns the file that defines the item which `segments` names in `module`. `None` for other crates and locals.
+    /// Returns the file that defines the item which `segments` names in `module`. `None` for dependencies and locals.
     fn resolve(&self, module: &[&'a str], segments: &'a [String], depth: usize) -> Option<&'a Source> {
         let mut target = module.to_vec();
         for (index, segment) in segments.iter().enumerate() {
@@ -50,7 +55,10 @@ impl<'a> Modules<'a> {
                 "self" => {}
                 "super" => drop(target.pop()),
                 name if self.0.contains_key(&[&target[..], &[name]].concat()) => target.push(name),
-                _ if index == 0 => return None,
+                name if index == 0 => {
+                    let root = format!("src/{}", name.strip_prefix("dunlin_")?);
+                    target = self.0.keys().find(|module| **module == [root.as_str()])?.clone();
+                }
                 name => {
                     let source = *self.0.get(&target)?;
                     let import = source.references.iter().find(|import| import.imported_as.as_deref() == Some(name));
@@ -116,13 +124,13 @@ fn folders_have_no_import_cycles() {
     assert_no_violations(&import_cycles(sources()));
     let cycles = |last: &str| {
         import_cycles(&parse_all(&[
-            ("src/a/mod.rs", "mod b; mod file; pub use b::B; pub use file::A;"),
+            ("src/a/lib.rs", "mod b; mod file; pub use b::B; pub use file::A;"),
             ("src/a/file.rs", "use super::B; pub struct A;"),
             ("src/a/b/mod.rs", last),
         ]))
     };
     assert_no_violations(&cycles("pub struct B;"));
-    assert_eq!(cycles("use crate::a::A; pub struct B;").len(), 2);
+    assert_eq!(cycles("use crate::A; pub struct B;").len(), 2);
     assert_eq!(cycles("pub struct B(super::file::A);").len(), 2);
 }
 
@@ -133,7 +141,7 @@ fn layer_violations(sources: &[Source]) -> Vec<String> {
     };
     let mut violations = Vec::new();
     for (folder, used) in Modules::new(sources).dependencies() {
-        if CRATE_ROOTS.contains(&folder) || !folder.starts_with("src/") {
+        if !folder.starts_with("src/") {
             continue;
         }
         let Some(own) = layer_of(folder) else {
@@ -153,13 +161,14 @@ fn layer_violations(sources: &[Source]) -> Vec<String> {
 fn modules_use_only_lower_layers() {
     assert_no_violations(&layer_violations(sources()));
     let violations = |path: &str, text: &str| {
-        let others = ["src/core/base/mod.rs", "src/core/causal/mod.rs", "src/core/node/mod.rs"].map(|path| (path, ""));
+        let others = ["src/model/base/mod.rs", "src/model/causal/mod.rs", "src/core/lib.rs", "src/core/node/mod.rs"]
+            .map(|path| (path, ""));
         layer_violations(&parse_all(&[&others[..], &[(path, text)]].concat())).len()
     };
-    assert_eq!(violations("src/core/ring/layout.rs", "use crate::base::Key;"), 0);
-    assert_eq!(violations("src/core/ring/layout.rs", "use crate::{causal::Dot, node::Node};"), 2);
-    assert_eq!(violations("src/core/ring/layout.rs", "fn f(node: super::super::node::Node) {}"), 1);
-    assert_eq!(violations("src/core/unknown/mod.rs", "use crate::base::Key;"), 1);
+    assert_eq!(violations("src/model/ring/layout.rs", "use crate::base::Key;"), 0);
+    assert_eq!(violations("src/model/ring/layout.rs", "use {crate::causal::Dot, dunlin_core::node::Node};"), 2);
+    assert_eq!(violations("src/model/ring/layout.rs", "fn f(dot: super::super::causal::Dot) {}"), 1);
+    assert_eq!(violations("src/model/unknown/mod.rs", "use crate::base::Key;"), 1);
 }
 
 #[test]
@@ -168,6 +177,16 @@ fn architecture_page_names_every_module() {
     for module in LAYERS.concat() {
         assert!(super::root().join(module).is_dir(), "{module} is in LAYERS but does not exist");
         assert!(page.contains(&format!("{module}/")), "the architecture page does not name {module}/");
+    }
+}
+
+#[test]
+fn client_does_not_depend_on_the_storage_engine() {
+    for name in ["client", "api", "model"] {
+        let manifest = read(&format!("src/{name}/Cargo.toml"));
+        for dependency in manifest.lines().filter_map(|line| line.strip_prefix("dunlin-")) {
+            assert!(dependency.starts_with("api") || dependency.starts_with("model"), "{name} uses {dependency}");
+        }
     }
 }
 

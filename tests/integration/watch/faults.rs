@@ -3,7 +3,7 @@
 use super::fixture::succeed;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{TIMEOUT, runtime};
-use dunlin::client::{Method, Request, Watch, WatchEvent, WatchOptions};
+use dunlin_client::{Method, Request, Watch, WatchEvent, WatchOptions};
 use std::collections::BTreeSet;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -22,7 +22,7 @@ fn watch_continues_at_another_node_after_a_kill() {
     let urls: Vec<String> = nodes.iter().map(Node::url).collect();
     let mut watch = runtime.block_on(async {
         let options = WatchOptions { values: true, initial: true, after: None };
-        Watch::start(&dunlin::client::Cluster::connect(urls).await.unwrap(), b"", options).await.unwrap()
+        Watch::start(&dunlin_client::Cluster::connect(urls).await.unwrap(), b"", options).await.unwrap()
     });
     let mut keys = BTreeSet::<Vec<u8>>::new();
     let mut wait_for_only = |expected: &[u8]| {

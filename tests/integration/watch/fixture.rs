@@ -1,7 +1,7 @@
 //! A watcher that reads the raw event stream, and shorthands for the requests of these tests.
 
 use crate::support::process::{TIMEOUT, wait_for};
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

@@ -3,7 +3,7 @@
 use super::fixture::{Stream, succeed, wait_for_watchers};
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::BlockingClient;
-use dunlin::client::Request;
+use dunlin_client::Request;
 use hyper::header::IF_NONE_MATCH;
 
 #[test]

@@ -3,7 +3,7 @@
 use super::fixture::{Stream, succeed, wait_for_watchers};
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{BlockingClient, Process, dunlin, wait_for};
-use dunlin::client::{Method, Request, Response};
+use dunlin_client::{Method, Request, Response};
 use hyper::header::{AUTHORIZATION, HeaderName, IF_NONE_MATCH};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! Safe membership changes: all nodes agree on the layout of each version, and every layout change completes.
 
 use crate::checkers::{Property, Violation};
-use dunlin_core::ring::PartitionId;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// The hash of every layout version that has been durable on any node.

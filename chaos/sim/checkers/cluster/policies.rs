@@ -1,7 +1,7 @@
 //! Convergence of policies: all nodes have the same policies, and no acknowledged change is lost.
 
 use crate::checkers::{Property, Violation};
-use dunlin_core::policy::{Policies, PolicyVersion};
+use dunlin_model::policy::{Policies, PolicyVersion};
 use std::collections::BTreeMap;
 
 /// The policy state of one running node.
@@ -42,7 +42,7 @@ pub fn check_policies(nodes: &[NodePolicies<'_>]) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::base::{NodeId, WallTime};
+    use dunlin_model::base::{NodeId, WallTime};
 
     #[test]
     fn different_policies_and_lost_changes_are_reported() {

@@ -1,8 +1,8 @@
 //! Convergence of failure detection: after faults end, every node considers exactly the running nodes up.
 
 use crate::checkers::{Property, Violation};
-use dunlin_core::base::NodeId;
 use dunlin_core::control::View;
+use dunlin_model::base::NodeId;
 use std::collections::BTreeSet;
 
 /// Checks the view of each running node, given with its index. The nodes in `missing` must be down, and all others up.
@@ -21,7 +21,7 @@ pub fn check_views<'a>(views: impl Iterator<Item = (usize, &'a View)>, missing: 
 mod tests {
     use super::*;
     use crate::config::{RunConfig, full_layout, view_of};
-    use dunlin_core::base::Random;
+    use dunlin_model::base::Random;
 
     #[test]
     fn wrong_view_is_reported() {

@@ -22,7 +22,7 @@ mod tests {
     use super::super::histories::{acknowledged, set};
     use super::*;
     use crate::oracle::{Seen, WriteKind};
-    use dunlin_core::base::Time;
+    use dunlin_model::base::Time;
 
     #[test]
     fn visible_rejected_write_is_reported() {

@@ -5,7 +5,7 @@
 
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, Seen, WriteId, WriteSet, WriteStatus};
-use dunlin_core::causal::{Dot, DotSet};
+use dunlin_model::causal::{Dot, DotSet};
 use std::collections::BTreeMap;
 
 /// The known dots and contexts of one key.
@@ -80,7 +80,7 @@ mod tests {
     use super::super::histories::{acknowledged, set};
     use super::*;
     use crate::oracle::{Write, WriteKind};
-    use dunlin_core::causal::Actor;
+    use dunlin_model::causal::Actor;
 
     fn dots(counters: &[u64]) -> DotSet {
         counters.iter().map(|counter| Dot { actor: Actor(1), counter: *counter }).collect()
@@ -123,9 +123,9 @@ mod tests {
         let plain = acknowledged(&mut oracle, 20, WriteKind::Delete, Seen::Unknown);
         assert_eq!(check(&oracle), 1, "an acknowledged write replaces only the values in its context");
         let open = oracle.begin(Write { seen: Seen::Unknown, ..oracle.write(plain).clone() });
-        oracle.end(open, WriteStatus::Indeterminate, dunlin_core::base::Time(30));
+        oracle.end(open, WriteStatus::Indeterminate, dunlin_model::base::Time(30));
         assert_eq!(check(&oracle), 0);
-        oracle.end(open, WriteStatus::NotWritten, dunlin_core::base::Time(30));
+        oracle.end(open, WriteStatus::NotWritten, dunlin_model::base::Time(30));
         assert_eq!(check(&oracle), 1);
     }
 }

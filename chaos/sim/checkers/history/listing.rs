@@ -4,8 +4,8 @@
 use super::{ObservedRead, check_stale};
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteId, WriteKind, WriteSet, WriteStatus, write_of};
-use dunlin_core::base::{Key, Time};
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_model::base::{Key, Time};
 
 /// The result of a successful listing.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ mod tests {
     use super::super::histories::{acknowledged, set};
     use super::*;
     use crate::oracle::{Seen, value_of};
-    use dunlin_core::filter::Filter;
+    use dunlin_model::filter::Filter;
 
     fn key(text: &'static str) -> Key {
         Key::new(text).unwrap()

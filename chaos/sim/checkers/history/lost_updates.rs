@@ -2,7 +2,7 @@
 
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteKind, WriteSet};
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 
 /// Checks the final values of a key. Every acknowledged value must be live, or be superseded by a chain of writes that
 /// ends in a live value, a delete or an expired value.

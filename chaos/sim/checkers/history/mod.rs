@@ -21,7 +21,7 @@ pub use resurrection::{check_resurrected, check_resurrected_at_end};
 pub use siblings::check_siblings;
 
 use crate::oracle::WriteSet;
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 
 /// The result of a successful read.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ mod histories {
     use super::ObservedRead;
     use crate::oracle::{Oracle, Seen, Write, WriteKind, WriteStatus};
     use crate::oracle::{WriteId, WriteSet};
-    use dunlin_core::base::Time;
+    use dunlin_model::base::Time;
 
     pub(super) fn set(ids: &[WriteId]) -> WriteSet {
         ids.iter().copied().collect()

@@ -40,7 +40,7 @@ mod tests {
     use super::super::histories::{acknowledged, read, set};
     use super::*;
     use crate::oracle::{Seen, WriteKind};
-    use dunlin_core::base::Time;
+    use dunlin_model::base::Time;
 
     #[test]
     fn value_returned_with_its_successor_is_reported() {

@@ -2,10 +2,10 @@
 
 use crate::crash::model::{ACTOR, Model, delete, dot, hint, options, plain, put, workload};
 use crate::crash::power::{Run, check, check_repeatedly, crashes};
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
     AppendError, Body, CompactionError, Durability, FindingKind, OpenOptions, OpenOutcome, Record, RotationReason, open,
 };
+use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{JobRunner, JobSchedule, Stage, StoreHarness};
 use dunlin_sim::disk::CrashOutcome;

@@ -1,13 +1,13 @@
 //! Recovery from flipped bits, lost files and failed disk calls.
 
 use crate::crash::model::{ACTOR, Model, assert_same, dot, options, put, workload};
-use dunlin_core::base::Key;
-use dunlin_core::causal::{Actor, DotSet, Object};
-use dunlin_core::ring::PartitionId;
 use dunlin_core::store::{
     AppendError, Body, Durability, FindingKind, InspectDepth, OpenError, OpenOptions, OpenOutcome, Opened, Record,
     RecordLocation, RotationReason, inspect, open,
 };
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, DotSet, Object};
+use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::disk::CrashOutcome;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! Power cuts at every disk call of the standard workload, and behavior on a full disk.
 
 use crate::crash::model::{ACTOR, Model, assert_same, options, put, workload};
-use dunlin_core::causal::Actor;
 use dunlin_core::store::{AppendError, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason, open};
+use dunlin_model::causal::Actor;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{JobRunner, JobSchedule};
 use dunlin_sim::disk::CrashOutcome;

@@ -1,11 +1,11 @@
 //! Repeated restarts of one store, with random batches, compactions, backups and crashes.
 
 use crate::crash::model::{Model, delete_by, options, put_by};
-use dunlin_core::base::Random;
 use dunlin_core::store::{
     AppendError, CompactionError, Durability, InspectDepth, Linked, OpenOptions, OpenOutcome, Opened, Record,
     RotationReason, back_up as back_up_between, inspect, open,
 };
+use dunlin_model::base::Random;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{JobRunner, JobSchedule, StoreHarness};
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ fn run_session(disk: &Arc<SimDisk>, random: &mut Random, history: &mut History, 
     let actor = harness.store.recovered.actor.0;
     let mut next = [0u64; 2];
     for (partition, next) in next.iter_mut().enumerate() {
-        let table = harness.tables.get(&dunlin_core::ring::PartitionId(partition as u32));
+        let table = harness.tables.get(&dunlin_model::ring::PartitionId(partition as u32));
         *next = table.map_or(0, |table| table.allocated);
     }
     disk.cut_power_after(random.below(200));

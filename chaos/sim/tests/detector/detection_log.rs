@@ -1,6 +1,6 @@
 //! Records detection times and false positives.
 
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use super::links::Links;
 use bytes::Bytes;
-use dunlin_core::base::Time;
 use dunlin_core::membership::{Detector, DetectorInput};
+use dunlin_model::base::Time;
 use std::collections::VecDeque;
 
 /// The number of messages that queue up for a stalled process, as in the runtime. Further messages are dropped.
@@ -76,7 +76,7 @@ impl Host {
 
 impl Packet {
     /// Converts the packet to an input for the receiver's detector.
-    pub(super) fn input(self, sender: dunlin_core::base::NodeId, from: String) -> DetectorInput {
+    pub(super) fn input(self, sender: dunlin_model::base::NodeId, from: String) -> DetectorInput {
         match self {
             Packet::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },
             Packet::FullSync(bytes) => DetectorInput::FullSync { sender, from, bytes },

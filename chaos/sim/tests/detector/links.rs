@@ -1,6 +1,6 @@
 //! Models the runtime's gossip connections: one per pair of nodes, opened on demand and closed when idle.
 
-use dunlin_core::base::Time;
+use dunlin_model::base::Time;
 use std::time::Duration;
 
 /// The idle timeout of the runtime's gossip connections.

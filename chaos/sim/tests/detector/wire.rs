@@ -1,7 +1,7 @@
 //! Models the latency of messages and handshakes.
 
 use super::links::DIAL_LIMIT;
-use dunlin_core::base::Random;
+use dunlin_model::base::Random;
 use std::time::Duration;
 
 /// The number of handshake packets whose loss causes a retransmission timeout.

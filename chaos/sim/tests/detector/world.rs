@@ -5,10 +5,10 @@ use super::detection_log::{DetectionLog, Results};
 use super::host::{Host, Packet, Process};
 use super::links::{Peer, Route, Sender};
 use super::wire::{delay, handshake, stream_delay};
-use dunlin_core::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use dunlin_core::membership::{
     Detector, DetectorConfig, DetectorEffect, DetectorInput, Identity, Member, MemberEvent, MemberState, MemberTable,
 };
+use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Generates random sequences of layout changes.
 
-use dunlin_core::base::{ClusterId, NodeId, Random};
-use dunlin_core::ring::{Change, Departure, Layout, LayoutNode, Partitioning, StagedChanges};
+use dunlin_model::base::{ClusterId, NodeId, Random};
+use dunlin_model::ring::{Change, Departure, Layout, LayoutNode, Partitioning, StagedChanges};
 use std::ops::RangeInclusive;
 
 /// The distribution of node capacities.

@@ -7,7 +7,7 @@ mod history;
 mod optimum;
 mod shares;
 
-use dunlin_core::ring::{Layout, moves};
+use dunlin_model::ring::{Layout, moves};
 use history::History;
 use optimum::minimum_moves;
 use shares::{Shares, rounded_up};

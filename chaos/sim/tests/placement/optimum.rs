@@ -10,7 +10,7 @@
 //! zone, and likewise a zone to the hub.
 
 use super::shares::{Shares, rounded_down, rounded_up};
-use dunlin_core::ring::Layout;
+use dunlin_model::ring::Layout;
 
 /// The number of possible arc costs: -1, 0 and 1.
 const COSTS: usize = 3;
@@ -216,8 +216,8 @@ fn cycle_in(before: &[Option<usize>]) -> Option<Vec<usize>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::base::{ClusterId, NodeId};
-    use dunlin_core::ring::{LayoutNode, Partitioning, moves};
+    use dunlin_model::base::{ClusterId, NodeId};
+    use dunlin_model::ring::{LayoutNode, Partitioning, moves};
 
     fn nodes(ids: std::ops::Range<u64>) -> Vec<LayoutNode> {
         let node = |id: u64| LayoutNode {

@@ -1,6 +1,6 @@
 //! Computes fair shares by bisection, independently of the planner's exact algorithm.
 
-use dunlin_core::ring::Layout;
+use dunlin_model::ring::Layout;
 use std::collections::BTreeMap;
 
 /// The tolerance within which a share counts as a whole number.

@@ -3,8 +3,6 @@
 use super::task::{Output, SimStore};
 use crate::config::ChunkedWorkload;
 use bytes::Bytes;
-use dunlin_core::base::{Key, Keyspace, Random};
-use dunlin_core::causal::{Content, DotSet, Filled, Part, Version};
 use dunlin_core::large::{
     ChunkRanges, Collector, Entry, ObjectStore, Upload, UploadError, UploadSettings, UploadState,
 };
@@ -12,6 +10,8 @@ use dunlin_core::replication::{
     Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
 };
 use dunlin_core::store::KeyQuery;
+use dunlin_model::base::{Key, Keyspace, Random};
+use dunlin_model::causal::{Content, DotSet, Filled, Part, Version};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

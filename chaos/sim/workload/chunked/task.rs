@@ -1,10 +1,10 @@
 //! Runs the `async` code of large values as a client of a simulated node.
 
 use crate::checkers::{Property, Violation};
-use dunlin_core::base::{Key, Now, Random};
 use dunlin_core::control::View;
 use dunlin_core::large::ObjectStore;
 use dunlin_core::replication::{Command, Failure, ListCommand, Operation, Outcome};
+use dunlin_model::base::{Key, Now, Random};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};

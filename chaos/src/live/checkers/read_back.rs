@@ -3,8 +3,8 @@
 use crate::live::workload::records::{Record, Records, has_valid_hash};
 use crate::live::workload::stats::RecordState;
 use crate::live::workload::tracker::NodeTracker;
-use dunlin::api::header;
-use dunlin::client::{Client, ClientError, Request, Response};
+use dunlin_api::header;
+use dunlin_client::{Client, ClientError, Request, Response};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};

@@ -3,8 +3,8 @@
 //! The `dunlin` binary always uses the system clock, so the harness runs its own executable as the node instead.
 
 use clap::ValueEnum;
-use dunlin::base::WallTime;
-use dunlin::runtime::process::wall_clock::system_wall_clock;
+use dunlin_host::process::wall_clock::system_wall_clock;
+use dunlin_model::base::WallTime;
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::OnceLock;
@@ -75,7 +75,7 @@ impl ClockedNode {
     /// Runs the node until it exits.
     pub fn run(self) -> ExitCode {
         CLOCK.get_or_init(|| (self.clock, system_wall_clock()));
-        dunlin::cli::run(std::iter::once("dunlin".into()).chain(self.words), skewed_time)
+        dunlin_cli::run(std::iter::once("dunlin".into()).chain(self.words), skewed_time)
     }
 }
 

@@ -1,6 +1,6 @@
 //! A model of a one-way link between two nodes, with loss, duplication, delay, jitter and limited bandwidth.
 
-use dunlin::base::Random;
+use dunlin_model::base::Random;
 use std::fmt;
 use std::time::{Duration, Instant};
 

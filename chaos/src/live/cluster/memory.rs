@@ -1,6 +1,6 @@
 //! Tracks the resident memory of node processes and computes its documented upper bound.
 
-use dunlin::runtime::platform::platform;
+use dunlin_host::platform::platform;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,10 +1,10 @@
 //! Queries the status endpoints of nodes over HTTP.
 
-use dunlin::api::{
+use dunlin_api::{
     ClusterStatus, LayoutReport, MemberState, OpenTransactions, PartitionStatus, Partitions, Ring, TransferStatus,
 };
-use dunlin::client::{Client, Method, ReadResult, Request};
-use dunlin::ring::ChangePlan;
+use dunlin_client::{Client, Method, ReadResult, Request};
+use dunlin_model::ring::ChangePlan;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;

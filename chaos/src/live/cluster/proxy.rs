@@ -8,7 +8,7 @@
 //! identifies the sender by its source address, because nodes send from their listening sockets.
 
 use super::link::{Arrivals, Link, LinkState};
-use dunlin::base::Random;
+use dunlin_model::base::Random;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;

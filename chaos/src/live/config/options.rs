@@ -6,8 +6,8 @@ use crate::live::report::summary::{BuildReport, InputReport, Report};
 use crate::live::report::verdict::Strictness;
 use crate::live::workload::records::Records;
 use clap::Parser;
-use dunlin::cli::login::{LoginArgs, Secret};
-use dunlin::client::Client;
+use dunlin_cli::login::{LoginArgs, Secret};
+use dunlin_client::Client;
 use std::path::PathBuf;
 use std::time::Duration;
 

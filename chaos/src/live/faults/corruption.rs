@@ -1,6 +1,6 @@
 //! Corrupts the sealed segments of a running node by flipping bits or truncating files.
 
-use dunlin::base::Random;
+use dunlin_model::base::Random;
 use std::fs::{File, read_dir};
 use std::io;
 use std::os::unix::fs::FileExt;

@@ -55,7 +55,7 @@ mod tests {
     use std::process::{Child, Command};
 
     fn is_stopped(child: &Child) -> bool {
-        dunlin::runtime::platform::platform().process(child.id()).unwrap().is_stopped
+        dunlin_host::platform::platform().process(child.id()).unwrap().is_stopped
     }
 
     #[test]

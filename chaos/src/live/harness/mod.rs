@@ -23,7 +23,7 @@ use crate::live::workload::records::Records;
 use crate::live::workload::registers::Registers;
 use crate::live::workload::stats::{Latency, RecordState};
 use crate::live::workload::tracker::NodeTracker;
-use dunlin::base::Random;
+use dunlin_model::base::Random;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ use crate::live::report::summary::{BuildReport, Report};
 use crate::live::workload::history::History;
 use crate::live::workload::registers::{Disks, Registers};
 use crate::live::workload::tracker::NodeTracker;
-use dunlin::base::Random;
+use dunlin_model::base::Random;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 use super::faults::{Fault, FaultKind};
 use super::summary::{DisturbanceReport, Latencies, Report};
 use super::timeline::Interval;
-use dunlin::bench::plot::{self, Axis, Rgb, Scale, Series, Span, escape};
+use dunlin_bench::plot::{self, Axis, Rgb, Scale, Series, Span, escape};
 
 /// Colors of the verdict badge.
 const VERDICT_STYLE: &str = "<style>h1 span{padding:0 .6rem;border-radius:.3rem;color:#fff}\

@@ -23,7 +23,7 @@ use crate::live::faults::sync_injector::{SyncFault, SyncInjector};
 use crate::live::harness::Harness;
 use crate::live::report::summary::Report;
 use crate::live::workload::strong::StrongWorkload;
-use dunlin::runtime::process::open_files::OpenFiles;
+use dunlin_host::process::open_files::OpenFiles;
 use std::time::Duration;
 
 /// File descriptors that the harness needs in addition to the connections of its clients.

@@ -9,7 +9,7 @@ use crate::live::faults::sync_injector::require_strace;
 use crate::live::harness::single_node::{SingleNode, new_report};
 use crate::live::report::faults::FaultKind;
 use crate::live::report::summary::Report;
-use dunlin::base::Random;
+use dunlin_model::base::Random;
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;

@@ -3,9 +3,9 @@
 use crate::live::faults::{admin, network, process};
 use crate::live::harness::Harness;
 use bytes::Bytes;
-use dunlin::api::{Item, Page};
-use dunlin::base::Random;
-use dunlin::client::{Cluster, InDoubt, Method, Request, RetryPolicy, Watch, WatchEvent, WatchOptions};
+use dunlin_api::{Item, Page};
+use dunlin_client::{Cluster, InDoubt, Method, Request, RetryPolicy, Watch, WatchEvent, WatchOptions};
+use dunlin_model::base::Random;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::watch as latest;

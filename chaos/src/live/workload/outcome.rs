@@ -1,6 +1,6 @@
 //! Classifies the result of a request: whether a failure is expected, and whether the write may have happened.
 
-use dunlin::client::{ClientError, Response};
+use dunlin_client::{ClientError, Response};
 use serde::Serialize;
 
 /// The result of a request as the client observed it.

@@ -1,8 +1,8 @@
 //! The records that a load writes, read from a file or generated from the seed.
 
 use bytes::Bytes;
-use dunlin::base::Random;
-use dunlin::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_KEY_BYTES};
+use dunlin_model::base::Random;
+use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_KEY_BYTES};
 use std::collections::BTreeSet;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;

@@ -1,6 +1,6 @@
 //! Counts the requests to running nodes and their failures by cause.
 
-use dunlin::client::{ClientError, Response};
+use dunlin_client::{ClientError, Response};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -2,8 +2,8 @@
 
 use super::outcome::{NodeState, Observed, Outcome, classify};
 use super::tally::{Tally, cause_of};
-use dunlin::base::Random;
-use dunlin::client::{ClientError, Response};
+use dunlin_client::{ClientError, Response};
+use dunlin_model::base::Random;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
@@ -156,7 +156,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin::client::StatusCode;
+    use dunlin_client::StatusCode;
 
     #[test]
     fn request_spanning_a_kill_counts_as_killed_after_restart() {

@@ -4,8 +4,8 @@ use super::durable::{Deferred, DurableState};
 use super::effect::{LayoutEffect, LayoutEvent};
 use super::input::LayoutTimings;
 use super::state::{LayoutFreshness, LayoutState};
-use crate::base::{NodeId, Random, Time, WallTime};
 use crate::replication::LayoutMessage;
+use dunlin_model::base::{NodeId, Random, Time, WallTime};
 
 /// Time, randomness, persisted state and the effect buffer for one input.
 pub(super) struct Context<'a> {

@@ -3,8 +3,8 @@
 use super::effect::LayoutEffect;
 use super::state::{LayoutFreshness, LayoutState};
 use super::trackers;
-use crate::base::NodeId;
 use crate::replication::{Ballot, LayoutDigest, LayoutTracker, LayoutUpdate};
+use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
 
 /// Maximum number of actions waiting for the disk, which may be full for days. Above the limit, Paxos actions are

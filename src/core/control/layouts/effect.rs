@@ -2,9 +2,9 @@
 
 use super::live::LiveLayouts;
 use super::state::LayoutState;
-use crate::base::NodeId;
 use crate::replication::LayoutMessage;
-use crate::ring::LayoutError;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::LayoutError;
 use std::sync::Arc;
 
 /// An action for the driver to perform.

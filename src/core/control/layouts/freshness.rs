@@ -5,8 +5,8 @@ use super::input::LayoutTimings;
 use super::live::LiveLayouts;
 use super::state::{LayoutFreshness, LayoutState};
 use super::trackers;
-use crate::base::{NodeId, Time};
 use crate::replication::LayoutUpdate;
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeSet;
 
 /// In a cluster of at most this size, every majority contains all nodes.

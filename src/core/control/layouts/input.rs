@@ -1,9 +1,9 @@
 //! Inputs and timing parameters of the layout replicator.
 
 use super::live::TransferMode;
-use crate::base::NodeId;
 use crate::replication::LayoutMessage;
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

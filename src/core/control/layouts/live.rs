@@ -1,9 +1,9 @@
 //! The live layout versions, as published to the shards.
 
 use super::state::LayoutFreshness;
-use crate::base::{NodeId, Nodes};
-pub use crate::ring::TransferMode;
-use crate::ring::{Layout, PartitionId};
+use dunlin_model::base::{NodeId, Nodes};
+pub use dunlin_model::ring::TransferMode;
+use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -11,8 +11,8 @@ use super::proposer::Proposer;
 use super::state::LayoutState;
 use super::transition::Transition;
 use super::voter;
-use crate::base::{NodeId, Now, Random, Time};
 use crate::replication::{LayoutMessage, LayoutTracker};
+use dunlin_model::base::{NodeId, Now, Random, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::live::{MAX_LIVE_LAYOUTS, TransferMode, active_members, members};
 use super::trackers::Trackers;
-use crate::base::{NodeId, WallTime};
 use crate::control::paxos::Acceptor;
 use crate::replication::LayoutTracker;
-use crate::ring::{Layout, MAX_NODES};
+use dunlin_model::base::{NodeId, WallTime};
+use dunlin_model::ring::{Layout, MAX_NODES};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;

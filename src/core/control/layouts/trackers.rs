@@ -1,7 +1,7 @@
 //! The progress of all nodes through the layout versions.
 
-use crate::base::NodeId;
 use crate::replication::LayoutTracker;
+use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::Xxh3;

@@ -4,8 +4,8 @@ use super::context::Context;
 use super::effect::{LayoutEffect, LayoutEvent};
 use super::live::LiveLayouts;
 use super::state::LayoutState;
-use crate::base::NodeId;
 use crate::replication::LayoutTracker;
+use dunlin_model::base::NodeId;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 use super::durable::DurableState;
 use super::live::{MAX_LIVE_LAYOUTS, declared_dead};
 use super::state::{DiskLoss, LayoutState, MAX_CHANGE_TIME_MS, follows};
-use crate::base::NodeId;
 use crate::replication::{LayoutDigest, LayoutUpdate};
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 /// Upper bound on valid transfer stamps. Accepting a larger one could override all future changes.

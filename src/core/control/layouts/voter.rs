@@ -1,10 +1,10 @@
 //! Handles Paxos requests for the next layout. The acceptor itself is part of the persisted layout state.
 
 use super::context::Context;
-use crate::base::NodeId;
 use crate::control::paxos::Vote;
 use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 /// Handles phase 1. A voter that has lost its votes promises only to a proposer with complete voter coverage.

@@ -87,7 +87,7 @@ impl<V> Default for Acceptor<V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::NodeId;
+    use dunlin_model::base::NodeId;
 
     fn ballot(round: u64) -> Ballot {
         Ballot { round, proposer: NodeId(1) }

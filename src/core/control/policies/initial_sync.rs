@@ -1,6 +1,6 @@
 //! Decides when a node that has just started has seen enough peers to rely on its policies.
 
-use crate::base::{NodeId, Time};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

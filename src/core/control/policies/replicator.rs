@@ -1,9 +1,9 @@
 //! The policy replication state machine.
 
 use super::initial_sync::InitialSync;
-use crate::base::{NodeId, Now, Random, Time};
-use crate::policy::{Policies, PolicyError};
 use crate::replication::PolicyMessage;
+use dunlin_model::base::{NodeId, Now, Random, Time};
+use dunlin_model::policy::{Policies, PolicyError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

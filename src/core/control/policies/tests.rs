@@ -1,9 +1,9 @@
 //! Tests of policy replicators on a lossy network, with disks that survive restarts.
 
 use super::{PolicyEffect, PolicyInput, PolicyReplicator};
-use crate::base::{NodeId, Now, Random, Time, WallTime};
-use crate::policy::Policies;
 use crate::replication::PolicyMessage;
+use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
+use dunlin_model::policy::Policies;
 use std::collections::{BTreeSet, VecDeque};
 
 struct Cluster {
@@ -109,7 +109,7 @@ fn full_disk_refuses_a_local_write_but_not_a_change_from_a_peer() {
         effects
     };
     let effects = on_full_disk(PolicyInput::Write { request: 7, name: "local".into(), value: Some("x".into()) });
-    let refusal = PolicyEffect::Written { request: 7, result: Err(crate::policy::PolicyError::DiskFull) };
+    let refusal = PolicyEffect::Written { request: 7, result: Err(dunlin_model::policy::PolicyError::DiskFull) };
     assert_eq!(effects[1..], [refusal]);
     on_full_disk(PolicyInput::Message { from: NodeId(1), message });
     assert_eq!(**node.policies(), cluster.disks[1]);

@@ -1,7 +1,7 @@
 //! The durable record of this node's runs, and of the latest run of each peer.
 
-use crate::base::NodeId;
 use crate::replication::{DiskPosition, Run};
+use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 

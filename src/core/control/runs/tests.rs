@@ -3,10 +3,10 @@
 use super::history::MAX_ENDED_RUNS;
 use super::tracker::REPORT_TIMEOUT;
 use super::{RunEffect, RunHistory, RunInput, RunTracker, StoreCheck};
-use crate::base::{ClusterId, NodeId, Time};
 use crate::control::{LayoutFreshness, LiveLayouts};
 use crate::replication::{Run, RunReport};
-use crate::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_model::base::{ClusterId, NodeId, Time};
+use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Exchanges runs with the peers, and decides whether this node's disk may be trusted.
 
 use super::history::RunHistory;
-use crate::base::{NodeId, Time};
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
 use crate::store::Durability;
+use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

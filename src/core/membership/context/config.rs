@@ -1,6 +1,6 @@
 //! Configuration of the failure detector.
 
-use crate::base::Random;
+use dunlin_model::base::Random;
 use std::time::Duration;
 
 /// Whether the Lifeguard extensions are enabled: local health, suspicion timeouts that shrink with confirmations, and

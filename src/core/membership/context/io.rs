@@ -1,8 +1,8 @@
 //! Inputs, effects and counters of the detector.
 
-use crate::base::NodeId;
 use crate::membership::members::{Identity, IdentityError, MemberEvent};
 use bytes::Bytes;
+use dunlin_model::base::NodeId;
 
 /// An input to the detector.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ pub use io::{Counters, DetectorEffect, DetectorInput};
 pub(super) use schedule::{Schedule, Timer};
 
 use super::members::MemberEvent;
-use crate::base::{NodeId, Random, Time};
+use dunlin_model::base::{NodeId, Random, Time};
 
 /// Lifecycle state of the detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

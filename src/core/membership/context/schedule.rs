@@ -1,6 +1,6 @@
 //! The detector's timers.
 
-use crate::base::{NodeId, Time};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 
 use super::message::{Header, MAX_FULL_SYNC_BYTES, MessageKind, MessageWriter};
 use super::sender::Gossip;
-use crate::base::{NodeId, Time};
 use crate::membership::context::{Context, DetectorEffect, Timer};
 use crate::membership::members::{Fingerprints, Member, MemberState, Record, Roster, bucket_of};
+use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
 
 /// Minimum interval between syncs with members that became reachable. A healed network partition returns many members

@@ -1,11 +1,11 @@
 //! The wire format of membership messages: a format byte, a header, and records until the end. There are no count
 //! fields, so decoding allocates only in proportion to the bytes received.
 
-use crate::base::{ClusterId, NodeId};
 use crate::membership::members::{
     BUCKETS, Fingerprints, MAX_INCARNATION, MAX_MEMBERS, MAX_RECORD_BYTES, Record, encode_into, encode_one,
 };
 use bytes::Bytes;
+use dunlin_model::base::{ClusterId, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::Cursor;

@@ -1,8 +1,8 @@
 //! The queue of member updates that are piggybacked on outgoing datagrams.
 
 use super::message::MessageWriter;
-use crate::base::{NodeId, Time};
 use crate::membership::members::{MemberState, Record, Subject, encode_one};
+use dunlin_model::base::{NodeId, Time};
 use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -4,9 +4,9 @@ use super::message::{Header, MAX_DATAGRAM_BYTES, MessageKind, MessageWriter};
 use super::queue::SendLimits;
 use super::states::MemberStates;
 use super::suspicion::doublings;
-use crate::base::{NodeId, Time};
 use crate::membership::context::{Change, Context, DetectorEffect, Phase};
 use crate::membership::members::{Lacks, Member, Proximity, Roster};
+use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
 
 /// Retransmissions of an update per doubling of the cluster size. Enough to reach all members with high probability at
@@ -152,11 +152,11 @@ impl Gossip {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Now, Random};
     use crate::membership::gossip::message::{Body, Message, tests::ping};
     use crate::membership::members::Record;
     use crate::membership::tests::{CLUSTER, identity};
     use crate::membership::{Detector, DetectorConfig, DetectorInput, MemberState};
+    use dunlin_model::base::{Now, Random};
 
     const PEER: NodeId = NodeId(9);
 

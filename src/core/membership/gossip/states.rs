@@ -3,12 +3,12 @@
 use super::message::{Header, MessageWriter};
 use super::queue::{GossipQueue, SendLimits};
 use super::suspicion::Suspicion;
-use crate::base::NodeId;
 use crate::membership::context::{Change, Context, DetectorEffect, Phase, Timer};
 use crate::membership::members::{
     Identity, Lacks, MAX_INCARNATION, Member, MemberEvent, MemberState, MemberTable, Merged, Record, Roster,
     conflict_event, events,
 };
+use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The suspicion timeout, which depends on the cluster size and on the number of independent accusers.
 
-use crate::base::{NodeId, Time};
 use crate::membership::context::{DetectorConfig, Lifeguard};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

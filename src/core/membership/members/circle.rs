@@ -1,6 +1,6 @@
 //! The gossip topology. Reachable members are arranged on a circle, and each monitors a few neighbors.
 
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Number of near neighbors on each side. With six monitors, two can fail and the four that Lifeguard needs remain.

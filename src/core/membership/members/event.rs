@@ -1,6 +1,6 @@
 //! Membership changes reported to the driver.
 
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 
 /// A change to one member.
 #[derive(Debug, Clone, PartialEq, Eq)]

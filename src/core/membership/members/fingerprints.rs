@@ -2,7 +2,7 @@
 
 use super::member::Member;
 use super::record::{Record, encode_one};
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Number of buckets. A full sync request is then about 512 bytes for any cluster size, and one bucket of the largest

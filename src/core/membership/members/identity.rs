@@ -1,6 +1,6 @@
 //! The description of itself that a node gossips.
 
-use crate::base::{ClusterId, NodeId};
+use dunlin_model::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a node name, in bytes. These limits ensure that two full records fit in one datagram.

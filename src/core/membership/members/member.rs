@@ -1,7 +1,7 @@
 //! Member records and their order of precedence.
 
 use super::identity::Identity;
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::identity::Identity;
 use super::member::{MAX_INCARNATION, Member, MemberState};
-use crate::base::{ClusterId, NodeId};
+use dunlin_model::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;

@@ -5,7 +5,7 @@ use super::event::MemberEvent;
 use super::identity::Identity;
 use super::member::{MAX_MEMBERS, Member, MemberState};
 use super::table::MemberTable;
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

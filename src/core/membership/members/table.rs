@@ -2,7 +2,7 @@
 
 use super::fingerprints::Fingerprints;
 use super::member::{MAX_MEMBERS, Member};
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 use std::sync::Arc;
 
 /// Records per copy-on-write page (768 bytes).

@@ -3,11 +3,11 @@
 use super::probe::{Next, Probe};
 use super::relay::{Relay, Relays};
 use super::watch::Watch;
-use crate::base::{NodeId, Time};
 use crate::membership::context::{Context, DetectorConfig, Lifeguard, Timer};
 use crate::membership::gossip::Gossip;
 use crate::membership::gossip::message::{Header, MessageKind};
 use crate::membership::members::{MemberState, Proximity};
+use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
 
 /// Lifetime of a relayed ping, in ping timeouts. A requester with poor local health waits longer than one.

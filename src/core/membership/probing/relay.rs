@@ -1,6 +1,6 @@
 //! Pings sent on behalf of other members.
 
-use crate::base::{NodeId, Time};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

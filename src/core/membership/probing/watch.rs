@@ -1,8 +1,8 @@
 //! The probe schedule of this node's neighbors.
 
 use super::probe::Probe;
-use crate::base::{NodeId, Random, Time};
 use crate::membership::members::Proximity;
+use dunlin_model::base::{NodeId, Random, Time};
 use std::time::Duration;
 
 /// A monitored neighbor.

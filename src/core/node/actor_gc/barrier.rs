@@ -1,9 +1,9 @@
 //! Waits until a shard has no work or hints left that could carry dots of older epochs.
 
-use crate::base::Key;
 use crate::node::context::{Context, Effect};
 use crate::node::local::LocalStore;
 use crate::store::Sequence;
+use dunlin_model::base::Key;
 use std::collections::BTreeSet;
 
 /// Reports `Closed` once everything that was in flight when the GC layout became the only live layout has finished.

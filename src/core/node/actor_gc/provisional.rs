@@ -3,10 +3,10 @@
 //! A restored, wiped or isolated node cannot tell which epochs have been collected. It therefore allocates dots under a
 //! provisional actor, which is never collected, and rotates to a regular one once it has caught up (unique-dot rule).
 
-use crate::causal::{Actor, DotSet};
 use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::LocalStore;
+use dunlin_model::causal::{Actor, DotSet};
 
 #[derive(Debug, Default)]
 pub(super) struct EpochEstimate {

@@ -2,12 +2,12 @@
 //!
 //! A residual dot may be the only evidence of a delete, and raising the watermark erases it.
 
-use crate::base::{Key, NodeId, Nodes};
-use crate::causal::DotSet;
 use crate::node::context::Context;
 use crate::node::local::{Found, LocalStore, ReadTag};
 use crate::replication::{Message, ReplicateRequest, RequestId};
-use crate::ring::PartitionId;
+use dunlin_model::base::{Key, NodeId, Nodes};
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of keys of one partition that are sent at once.

@@ -6,15 +6,15 @@
 
 use super::progress::{BootstrapProgress, ProgressEstimate};
 use super::transfer::{TransferError, TransferProgress};
-use crate::base::{NodeId, Nodes, Time};
-use crate::causal::DotSet;
 use crate::control::{LayoutFreshness, TransferMode};
 use crate::node::context::Context;
 use crate::node::local::{Completion, LocalStore, Replica};
 use crate::node::rebalance::Rebalance;
 use crate::replication::ClockReport;
-use crate::ring::PartitionId;
 use crate::store::Body;
+use dunlin_model::base::{NodeId, Nodes, Time};
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bootstrap state of one shard's partitions. It is not persisted, so a restart begins again.

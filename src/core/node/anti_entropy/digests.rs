@@ -2,10 +2,10 @@
 //!
 //! A digest only avoids a clock query whose response would be empty. Nothing is pulled or joined because of it.
 
-use crate::base::NodeId;
 use crate::node::context::Context;
 use crate::node::local::LocalStore;
 use crate::replication::AntiEntropyMessage;
+use dunlin_model::base::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 

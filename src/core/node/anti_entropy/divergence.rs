@@ -4,9 +4,9 @@
 //! contexts, the missing write may still be in flight. It may also never arrive, if its coordinator lost the partition
 //! after one replica had pulled its effect. So a full sync also starts if the difference persists under the same clock.
 
-use crate::base::NodeId;
 use crate::replication::ClockReport;
-use crate::ring::PartitionId;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// The local state of a partition at the time of a clock query.
@@ -49,7 +49,7 @@ impl Divergence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::DotSet;
+    use dunlin_model::causal::DotSet;
 
     /// Checks a report of the empty clock against a local clock with the hash `clock_hash`.
     fn check(divergence: &mut Divergence, [local, remote]: [bool; 2], clock_hash: u64) -> DataCheck {

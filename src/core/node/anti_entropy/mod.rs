@@ -31,15 +31,15 @@ pub(crate) use source::SyncSource;
 pub(crate) use transfer::TransferProgress;
 pub use transfer::{Transfer, TransferError};
 
-use crate::base::NodeId;
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, QueryId};
 use crate::node::local::LocalStore;
 use crate::node::rebalance::Rebalance;
 use crate::replication::{AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport};
-use crate::ring::PartitionId;
 use bootstrap::{Bootstrap, SourceState, is_bootstrap_paused};
 use digests::ClockDigests;
 use divergence::{Compared, DataCheck, Divergence};
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

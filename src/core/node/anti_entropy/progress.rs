@@ -1,7 +1,7 @@
 //! Estimates how much data bootstrap has copied and how much is left.
 
 use crate::replication::ClockReport;
-use crate::ring::PartitionId;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// An amount of data to bootstrap.
@@ -109,7 +109,7 @@ impl Volume {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::DotSet;
+    use dunlin_model::causal::DotSet;
 
     #[test]
     fn estimate_counts_partial_copies_and_extrapolates_unreported_partitions() {

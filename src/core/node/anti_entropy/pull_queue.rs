@@ -1,8 +1,8 @@
 //! Decides when a session may request its next page.
 
-use crate::base::NodeId;
 use crate::node::context::{Context, PullId, Reservation, SessionId, TransferWindows};
 use crate::node::local::LocalStore;
+use dunlin_model::base::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The sessions that wait to request a page, and the pages that have not reached the disk yet.

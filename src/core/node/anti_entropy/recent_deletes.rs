@@ -1,7 +1,7 @@
 //! Remembers recently deleted keys, so that a full sync can include them (absent-key rule).
 
-use crate::base::{Key, Time};
 use crate::node::local::HashRange;
+use dunlin_model::base::{Key, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Remembers which keys had residual contexts when a clock was reported to a peer (absent-key rule).
 
-use crate::base::{Key, Time};
 use crate::node::local::HashRange;
+use dunlin_model::base::{Key, Time};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -5,13 +5,13 @@
 
 use super::bootstrap::SourceState;
 use super::transfer::TransferError;
-use crate::base::{Key, NodeId, Time};
-use crate::causal::{Actor, DotSet, Filled, Versions};
 use crate::node::context::{AntiEntropyTimer, Context, MAX_PAGE_COST, NodeEvent, PullId, SessionId, transfer_cost};
 use crate::node::local::{Base, Completion, HashRange, LocalStore, Merge, MergeOrigin, ReadTag, UpdateError};
 use crate::replication::{AntiEntropyMessage, ClockReport, PullRequest, PullResponse, PulledObject};
-use crate::ring::PartitionId;
 use crate::store::{Body, RecordLocation};
+use dunlin_model::base::{Key, NodeId, Time};
+use dunlin_model::causal::{Actor, DotSet, Filled, Versions};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 
 /// Maximum number of local index slots that are read at once to find keys that a full sync omitted. If the source has

@@ -1,7 +1,7 @@
 //! Limits how many sessions of one kind run at once.
 
 use crate::node::context::Context;
-use crate::ring::PartitionId;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -6,13 +6,13 @@ use super::pull_queue::PullQueue;
 use super::session::{Session, SessionStep, SyncKind};
 use super::session_slots::{MIN_SESSIONS, SessionSlots};
 use super::transfer::{TransferError, TransferProgress};
-use crate::base::{Key, NodeId, Time};
-use crate::causal::{Actor, bytes_of_all};
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, SessionId, Timer, transfer_cost};
 use crate::node::local::{Base, LocalStore, Merge, UpdateError};
 use crate::node::rebalance::Rebalance;
 use crate::replication::{ClockReport, PullResponse, PulledObject};
-use crate::ring::PartitionId;
+use dunlin_model::base::{Key, NodeId, Time};
+use dunlin_model::causal::{Actor, bytes_of_all};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,15 +3,15 @@
 
 use super::recent_deletes::RecentDeletes;
 use super::reported_clocks::ReportedClocks;
-use crate::base::{Key, NodeId};
-use crate::causal::{DotSet, Filled, Object};
 use crate::node::context::{Context, MAX_PAGE_COST, PageId, transfer_cost};
 use crate::node::local::{Change, Commit, Found, HashRange, LocalStore, ReadTag};
 use crate::replication::{
     AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
-use crate::ring::PartitionId;
 use crate::store::RecordLocation;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{DotSet, Filled, Object};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// Maximum number of deleted keys on one page, at most 1 MiB. With more the session fails. The next session starts from

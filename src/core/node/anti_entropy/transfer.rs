@@ -1,6 +1,6 @@
 //! Bootstrap statistics for status pages and metrics.
 
-use crate::base::{NodeId, Time};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Tracks whether the node is serving clients. Compaction runs faster when it is not.
 
 use super::input::Input;
-use crate::base::Time;
 use crate::replication::{ListMessage, Message};
+use dunlin_model::base::Time;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -57,8 +57,8 @@ fn is_client_request(input: &Input) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Key, NodeId};
     use crate::replication::{Failure, Outcome, ReadId, ReadRequest, RequestId, Want};
+    use dunlin_model::base::{Key, NodeId};
 
     /// Returns an input that a client is waiting for.
     fn client_request() -> Input {

@@ -1,7 +1,7 @@
 //! Measures the latency of the reads and writes that clients send to a shard.
 
-use crate::base::Time;
 use crate::replication::ClientLoad;
+use dunlin_model::base::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! The [`Effect`]s that a node returns to its driver.
 
-use crate::base::Nodes;
-use crate::causal::Actor;
 use crate::replication::{Message, Outcome};
-use crate::ring::PartitionId;
 use crate::store::{KeyQuery, Record, RecordLocation};
+use dunlin_model::base::Nodes;
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 
 /// An action that the driver must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The delay before a hedged request: the 95th percentile of a peer's recent latencies (Dean and Barroso, "The Tail at
 //! Scale", 2013).
 
-use crate::base::Time;
+use dunlin_model::base::Time;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::time::Duration;

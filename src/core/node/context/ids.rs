@@ -1,6 +1,6 @@
 //! Typed ids for work in flight. All of them are drawn from [`super::Context::next_id`].
 
-use crate::base::NodeId;
+use dunlin_model::base::NodeId;
 
 /// One attempt to forward a write to a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,11 +1,11 @@
 //! The [`Input`]s that a driver passes to a node.
 
-use crate::base::NodeId;
-use crate::causal::Actor;
 use crate::control::View;
 use crate::replication::{ChangesCommand, Command, ListCommand, Message, StrongCommand};
-use crate::ring::PartitionId;
 use crate::store::{KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -24,12 +24,12 @@ pub(crate) use rate_limiter::{IDLE_AFTER, MAX_PAGE_COST, UNLIMITED_RATE};
 pub(crate) use timers::{AntiEntropyTimer, CoordinatorTimer, Timer};
 pub(crate) use transfer_windows::{Reservation, TransferWindows};
 
-use crate::base::{Key, NodeId, Nodes, Now, Random, Time, WallTime};
-use crate::causal::Actor;
 use crate::control::View;
 use crate::replication::{Failure, Message, Outcome, Want};
-use crate::ring::PartitionId;
 use client_latency::ClientLatency;
+use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time, WallTime};
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 use peers::Peers;
 use rate_limiter::RateLimiter;
 use request_trace::RequestTraces;

@@ -1,8 +1,8 @@
 //! Tracks how quickly peers respond, to choose replicas and to time hedged requests.
 
 use super::hedge_delay::HedgeDelay;
-use crate::base::{NodeId, Nodes, Time};
 use crate::replication::Want;
+use dunlin_model::base::{NodeId, Nodes, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! The `rate_control` module chooses the rate from client latency. All sizes are costs; see [`transfer_cost`].
 
-use crate::base::Time;
+use dunlin_model::base::Time;
 use std::time::Duration;
 
 /// Fixed cost of transferring one object or requesting one page. Reading, sending, merging, appending and indexing an

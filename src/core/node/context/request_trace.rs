@@ -5,12 +5,12 @@
 
 use super::effect::Effect;
 use super::ids::Origin;
-use crate::base::{NodeId, Time};
-use crate::causal::Filled;
 use crate::replication::{
     CallKind, CallResult, Explain, Explanation, Failure, Message, Options, Outcome, ReadId, ReplicaCall,
     ReplicateRequest, RequestId, WriteId,
 };
+use dunlin_model::base::{NodeId, Time};
+use dunlin_model::causal::Filled;
 use std::collections::BTreeMap;
 
 /// Maximum number of calls to peers in a trace. The trace is returned in an HTTP header, which must stay short.

@@ -1,8 +1,8 @@
 //! A shard's timers.
 
 use super::ids::{ForwardId, SessionId};
-use crate::base::Time;
 use crate::replication::{ReadId, WriteId};
+use dunlin_model::base::Time;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a timer and the component that handles it. Timers that are due at the same time fire in this order.

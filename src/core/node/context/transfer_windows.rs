@@ -1,7 +1,7 @@
 //! Limits how much data a background transfer has in flight to each peer.
 
 use super::rate_limiter::IDLE_AFTER;
-use crate::base::{NodeId, Time};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

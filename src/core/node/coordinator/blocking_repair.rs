@@ -2,11 +2,11 @@
 //!
 //! This is the write-back phase of Attiya, Bar-Noy and Dolev, "Sharing Memory Robustly in Message-Passing Systems", 1995.
 
-use crate::base::{Key, NodeId, Nodes};
-use crate::causal::{DotSet, Filled};
 use crate::node::context::Context;
 use crate::replication::{Message, ReadId, ReadReply, ReadResult, ReadTally, ReplicateRequest, RequestId};
-use crate::ring::PartitionId;
+use dunlin_model::base::{Key, NodeId, Nodes};
+use dunlin_model::causal::{DotSet, Filled};
+use dunlin_model::ring::PartitionId;
 use std::time::Duration;
 
 /// How long a read waits for replicas beyond its quorum. A watch reads a key as soon as one replica has stored a write.

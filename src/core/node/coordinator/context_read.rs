@@ -3,11 +3,11 @@
 //! A write without a client context must supersede every version that was acknowledged before it started. Reading the
 //! contexts of a majority achieves that, because write quorums intersect it.
 
-use crate::base::{Key, NodeId, NodeMap, Nodes, Time};
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::LocalStore;
 use crate::replication::{Message, Options, ReadReply, ReadRequest, ReadTally, RequestId, Want, WriteId};
-use crate::ring::PartitionId;
+use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
+use dunlin_model::ring::PartitionId;
 use std::time::Duration;
 
 #[derive(Debug)]

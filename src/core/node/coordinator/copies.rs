@@ -1,16 +1,16 @@
 //! The replication phase of a write: copies on the primaries, and hints on fallbacks for primaries that are unavailable
 //! (sloppy quorum).
 
-use crate::base::{Key, NodeId, NodeMap, Nodes, Time};
-use crate::causal::{Actor, Dot, Filled};
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::{Completion, LocalStore};
 use crate::replication::{
     CopyKind, Message, Refusal, ReplicateRequest, RequestId, Sloppiness, StoreReply, UnconfirmedCopy, WriteId,
     WriteTally,
 };
-use crate::ring::PartitionId;
 use crate::store::{Body, HintBody};
+use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
+use dunlin_model::causal::{Actor, Dot, Filled};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -7,10 +7,10 @@
 //! (first-primary rule). It cannot avoid a primary that is merely late, as other writes do. Instead it first probes the
 //! primary with a read, so that a dead primary delays the write but does not leave its outcome unknown.
 
-use crate::base::{NodeId, Time};
 use crate::control::View;
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::replication::{Command, Eligibility, Failure, Message, Outcome, ReadRequest, RequestId, Want};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

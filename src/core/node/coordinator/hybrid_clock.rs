@@ -1,7 +1,7 @@
 //! The hybrid logical clock that timestamps new versions (Kulkarni et al., "Logical Physical Clocks", 2014).
 
-use crate::base::{HybridTime, WallTime};
 use crate::control::MAX_SKEW_MS;
+use dunlin_model::base::{HybridTime, WallTime};
 
 /// Timestamps further ahead of the cluster time than this are ignored. They come from a broken clock, and following
 /// them would spread the error (clock independence).

@@ -1,15 +1,15 @@
 //! Key listings. The coordinator requests the next keys from R complete replicas of every partition and merges the
 //! pages. See docs/internals/listing.md.
 
-use crate::base::{NodeId, Nodes, Random, Time};
 use crate::control::View;
 use crate::node::context::Effect;
 use crate::node::local::ReadablePartitions;
 use crate::replication::{
     Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum, Sloppiness,
 };
-use crate::ring::PartitionId;
 use crate::store::{KeyPage, KeyQuery};
+use dunlin_model::base::{NodeId, Nodes, Random, Time};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,9 +13,6 @@ mod write;
 
 pub(crate) use listing::{ListingContext, Listings};
 
-use crate::base::limits::MAX_OPEN_COMMANDS;
-use crate::base::{Key, NodeId};
-use crate::causal::Actor;
 use crate::control::ActorGcMode;
 use crate::node::context::{Context, CoordinatorTimer, DiskSpace, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
@@ -23,8 +20,11 @@ use crate::replication::{
     Command, Eligibility, Failure, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness, StoreReply, TallyRow,
     WriteId,
 };
-use crate::ring::PartitionId;
 use copies::{Copies, NewVersion};
+use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 use forward::{Forwards, LocalAttempt};
 use hybrid_clock::HybridClock;
 use quorum::write_quorums;

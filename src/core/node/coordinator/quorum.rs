@@ -1,9 +1,9 @@
 //! Write quorums. During a layout change, a write needs a quorum in every live layout version.
 
-use crate::base::{NodeId, Nodes};
 use crate::node::context::Context;
 use crate::replication::{Failure, Options, Sloppiness, TallyRow};
-use crate::ring::{Layout, PartitionId};
+use dunlin_model::base::{NodeId, Nodes};
+use dunlin_model::ring::{Layout, PartitionId};
 
 /// Returns the owners and the required number of copies for each live layout version.
 ///

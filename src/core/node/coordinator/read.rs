@@ -2,14 +2,14 @@
 
 use super::blocking_repair::{ALL_REPLICAS_TIMEOUT, BlockingRepair};
 use super::read_repair::repair_stale_replicas;
-use crate::base::{Key, NodeId, NodeMap, Nodes, Time};
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin, Work};
 use crate::node::local::{Found, LocalStore, ReadTag};
 use crate::replication::{
     Command, Failure, Message, Outcome, ReadId, ReadRepair, ReadReply, ReadRequest, ReadResult, ReadTally, RequestId,
     Sloppiness, Want,
 };
-use crate::ring::{Layout, PartitionId};
+use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
+use dunlin_model::ring::{Layout, PartitionId};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! Read repair: after a read, the merged state is sent to the replicas that returned stale versions.
 
-use crate::base::Key;
-use crate::causal::DotSet;
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{LocalStore, Merge, MergeOrigin};
 use crate::replication::{Message, ReadTally, ReplicateRequest};
-use crate::ring::PartitionId;
+use dunlin_model::base::Key;
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 
 /// A download can be much faster than the local disk. Beyond this many unsynced chunks, the repair of further ones is
 /// left to anti-entropy.

@@ -3,13 +3,13 @@
 //! A hint counts as a copy of its write, so it is kept until its target has acknowledged it as durable (hint-retention
 //! rule). Coordinators create hints in `coordinator/copies.rs`, and `local/hint_table.rs` indexes them.
 
-use crate::base::NodeId;
 use crate::node::context::{Context, NodeEvent, Reservation, Timer, TransferWindows, transfer_cost};
 use crate::node::local::{
     Change, Commit, Completion, Hint, HintDelivery, LoadedHint, LocalStore, Merge, MergeOrigin, Merged, UpdateError,
 };
 use crate::replication::{HandoffId, Message, Refusal, ReplicateRequest, RequestId, StoreReply};
 use crate::store::{Body, HintBody, Record, Sequence};
+use dunlin_model::base::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

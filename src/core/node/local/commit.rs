@@ -1,11 +1,11 @@
 //! The event that the store produces when a record becomes durable.
 
-use crate::base::{Key, NodeId};
-use crate::causal::{Actor, Object};
 use crate::node::context::SessionId;
 use crate::replication::{HandoffId, RequestId, WriteId};
-use crate::ring::PartitionId;
 use crate::store::Sequence;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{Actor, Object};
+use dunlin_model::ring::PartitionId;
 
 /// A record has become durable and visible to readers.
 ///

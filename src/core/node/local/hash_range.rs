@@ -1,7 +1,7 @@
 //! Key hash ranges, and how far the running full syncs have progressed through them.
 
-use crate::causal::DotSet;
-use crate::ring::PartitionId;
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// The key hashes that one page of a full sync covers. The source does not have any key in the range that the page

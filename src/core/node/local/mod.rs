@@ -29,17 +29,17 @@ pub(crate) use readable::ReadablePartitions;
 pub(crate) use replica::Replica;
 pub(crate) use restore_fence::RestoredClock;
 
-use crate::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
-use crate::base::{Key, NodeId};
-use crate::causal::{Actor, Dot, DotSet, bytes_of_all};
 use crate::control::{LayoutFreshness, StoreCheck};
 use crate::large::Entry;
 use crate::node::context::{Context, DiskSpace, Effect, NodeEvent};
 use crate::replication::{ClockReport, NewContent, WriteId};
-use crate::ring::{Layout, PartitionId};
 use crate::store::{
     Body, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation, Sequence,
 };
+use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{Actor, Dot, DotSet, bytes_of_all};
+use dunlin_model::ring::{Layout, PartitionId};
 use hash_range::FullSyncRanges;
 use loads::Loads;
 use replicas::Replicas;

@@ -4,12 +4,12 @@
 
 use super::commit::{Completion, PendingAck, StrongCaller};
 use super::version_cache::VersionMeta;
-use crate::base::{Key, NodeId};
-use crate::causal::{Dot, DotSet, Filled, Object, Outline};
 use crate::node::context::{PageId, SessionId};
 use crate::replication::{HandoffId, KnownState, ReadId, RequestId, Want, WriteId};
-use crate::ring::PartitionId;
 use crate::store::{HintBody, PreviousEntry, Sequence};
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{Dot, DotSet, Filled, Object, Outline};
+use dunlin_model::ring::PartitionId;
 
 /// Identifies the operation that is waiting for a read.
 #[derive(Debug, Clone, Copy)]
@@ -201,8 +201,8 @@ impl Base {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::HybridTime;
-    use crate::causal::{Actor, Content, Version, WriteMode};
+    use dunlin_model::base::HybridTime;
+    use dunlin_model::causal::{Actor, Content, Version, WriteMode};
 
     /// A delete's residual context may contain actors of any epoch.
     #[test]

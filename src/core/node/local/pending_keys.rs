@@ -1,8 +1,8 @@
 //! The keys of one partition that have appends in flight.
 
-use crate::base::Key;
-use crate::causal::Object;
 use crate::store::PreviousEntry;
+use dunlin_model::base::Key;
+use dunlin_model::causal::Object;
 use std::collections::BTreeMap;
 
 /// There is rarely more than one pending key, so the first is stored inline. A `BTreeMap` allocates 2 KiB for its first
@@ -76,7 +76,7 @@ impl PendingKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::DotSet;
+    use dunlin_model::causal::DotSet;
     use proptest::prelude::*;
 
     proptest! {

@@ -1,6 +1,6 @@
 //! Per-partition read eligibility, shared across shards.
 
-use crate::ring::PartitionId;
+use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -4,11 +4,11 @@ use super::operations::Base;
 use super::pending_keys::PendingKeys;
 use super::readable::ReadableFlag;
 use super::version_cache::{CachedVersion, VersionCache, VersionMeta};
-use crate::base::Key;
-use crate::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outline, Version, Versions, entry_hash};
 use crate::node::context::Context;
-use crate::register::RegisterVote;
 use crate::store::{Body, PartitionTable, PreviousEntry, Record, RecordLocation, apply_to_vote};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outline, Version, Versions, entry_hash};
+use dunlin_model::register::RegisterVote;
 use smallvec::SmallVec;
 use std::hint::black_box;
 

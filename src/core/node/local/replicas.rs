@@ -2,8 +2,8 @@
 
 use super::readable::ReadablePartitions;
 use super::replica::Replica;
-use crate::ring::{PartitionId, Partitioning};
 use crate::store::{PartitionTable, Recovered};
+use dunlin_model::ring::{PartitionId, Partitioning};
 use std::collections::BTreeMap;
 
 /// Replicas by partition. Every request needs about a dozen lookups, so this is a vector of boxes: the vector is small
@@ -87,7 +87,7 @@ impl Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::Actor;
+    use dunlin_model::causal::Actor;
 
     #[test]
     fn every_partition_id_has_its_own_replica() {

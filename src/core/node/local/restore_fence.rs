@@ -7,12 +7,12 @@
 
 use super::replica::Replica;
 use super::replicas::Replicas;
-use crate::base::NodeId;
 use crate::control::ActorGcMode;
 use crate::node::context::Context;
 use crate::replication::ClockReport;
-use crate::ring::PartitionId;
 use crate::store::{OpenOutcome, PartitionTable, Recovered, RotationReason};
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bootstrapping partitions whose clock may come from a backup.

@@ -1,8 +1,8 @@
 //! Caches the version metadata of recently written keys, to avoid disk reads.
 
-use crate::base::{HybridTime, Key};
-use crate::causal::Dot;
 use crate::store::RecordLocation;
+use dunlin_model::base::{HybridTime, Key};
+use dunlin_model::causal::Dot;
 use smallvec::SmallVec;
 use std::hint::black_box;
 
@@ -94,7 +94,7 @@ impl VersionCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::Actor;
+    use dunlin_model::causal::Actor;
 
     fn entry(number: u64) -> CachedVersion {
         CachedVersion {

@@ -136,7 +136,7 @@ fn request_gap_us(load: ClientLoad) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Random;
+    use dunlin_model::base::Random;
 
     /// The rate at which transfers alone saturate the modeled node.
     const CAPACITY: u64 = 256 << 20;

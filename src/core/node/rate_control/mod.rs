@@ -6,10 +6,10 @@
 
 mod controller;
 
-use crate::base::{NodeId, Time};
 use crate::node::context::{Context, IDLE_AFTER, NodeEvent, Timer, UNLIMITED_RATE};
 use crate::replication::{ClientLoad, Message};
 use controller::RateController;
+use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
 
 /// Length of a period in milliseconds.

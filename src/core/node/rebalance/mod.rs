@@ -13,13 +13,13 @@ mod resync;
 
 pub(crate) use resync::Resync;
 
-use crate::base::NodeId;
-use crate::causal::DotSet;
 use crate::node::context::{AntiEntropyTimer, Context, Effect, Timer};
 use crate::node::local::{Completion, LocalStore, Replica};
 use crate::replication::ClockReport;
-use crate::ring::PartitionId;
 use crate::store::Body;
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

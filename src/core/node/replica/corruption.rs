@@ -10,10 +10,10 @@
 //! A crash at any point is safe, because a marker in the store makes the next startup verify the log. See
 //! docs/internals/corruption.md.
 
-use crate::causal::{DotSet, Object};
 use crate::node::context::Context;
 use crate::node::local::{Completion, LocalStore};
 use crate::store::{Body, LostRecord, PreviousEntry, RecordOwner};
+use dunlin_model::causal::{DotSet, Object};
 
 /// Replaces each lost record that is still current. Records that cannot be replaced yet are skipped, and the driver
 /// reports them again.

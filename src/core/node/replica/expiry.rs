@@ -4,13 +4,13 @@
 //! in two ways: a schedule of the TTLs committed by this process, and a slow sweep over all keys. The sweep covers
 //! restarts and overflows of the schedule.
 
-use crate::base::{Key, Time, WallTime};
-use crate::causal::DotSet;
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag};
 use crate::replication::{Command, Condition, Operation, Options};
-use crate::ring::PartitionId;
 use crate::store::RecordLocation;
+use dunlin_model::base::{Key, Time, WallTime};
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! Serves the reads that coordinators on other nodes request.
 
 use super::write::is_obsolete;
-use crate::base::NodeId;
-use crate::causal::Filled;
 use crate::node::context::Context;
 use crate::node::local::{Found, LocalStore, PeerRead, ReadTag};
 use crate::replication::{KnownState, Message, ReadReply, ReadRequest, Want};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::Filled;
 
 /// Reads a key's durable state for a peer. A node that does not own the key responds with its hints for it.
 pub(crate) fn serve_read(cx: &mut Context, store: &mut LocalStore, from: NodeId, request: &ReadRequest) {

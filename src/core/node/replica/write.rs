@@ -1,13 +1,13 @@
 //! Stores the states that peers replicate to this node, and acknowledges them once they are durable.
 
-use crate::base::limits::MAX_TIMEOUT_MS;
-use crate::base::{NodeId, Time};
-use crate::causal::{Actor, DotSet};
 use crate::node::context::{Context, DiskSpace, NodeEvent};
 use crate::node::local::{Completion, LocalStore, Merge, MergeOrigin, Merged, PendingAck, UpdateError};
 use crate::replication::{Message, Refusal, ReplicateRequest, StoreReply};
-use crate::ring::PartitionId;
 use crate::store::{Body, HintBody};
+use dunlin_model::base::limits::MAX_TIMEOUT_MS;
+use dunlin_model::base::{NodeId, Time};
+use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! The CASPaxos acceptor. It decides on its pending vote, and responds from its durable vote (acceptor rule).
 
-use crate::base::Key;
-use crate::causal::{Actor, DotSet, Filled};
 use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
-use crate::register::{Register, RegisterBallot, RegisterVote, VoterId};
 use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, VoteReport};
-use crate::ring::PartitionId;
 use crate::store::{Body, Durability};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, DotSet, Filled};
+use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId};
+use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
 pub(super) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongResponse) {

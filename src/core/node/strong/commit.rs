@@ -10,16 +10,16 @@
 use super::edit::{read_result, stamp, write_result};
 use super::executor::Io;
 use super::request::{Request, as_unwritten, branch_of};
-use crate::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use crate::base::{Key, WallTime};
-use crate::causal::Version;
 use crate::node::context::NodeEvent;
-use crate::register::{Attempt, Branch, KeyChange, KeyLock, KeyUpdate, TransactionRecord};
 use crate::replication::{
     Comparison, Failure, KeyOperation, NewContent, Outcome, RecordStep, Step, StepResult, StrongOutcome, Transaction,
     TransactionError,
 };
-use crate::ring::PartitionId;
+use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::Version;
+use dunlin_model::register::{Attempt, Branch, KeyChange, KeyLock, KeyUpdate, TransactionRecord};
+use dunlin_model::ring::PartitionId;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

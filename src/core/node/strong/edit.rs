@@ -1,9 +1,11 @@
 //! Applies steps to a register. This is the state machine that CASPaxos replicates.
 
-use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Content, DotSet, Filled, Version};
-use crate::register::{Attempt, Branch, KeyChange, KeyLock, KeyUpdate, Register, TransactionRecord, revision_dot};
 use crate::replication::{Condition, NewContent, Outcome, ReadResult, RecordStep, Step, StepResult, WriteResult};
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Content, DotSet, Filled, Version};
+use dunlin_model::register::{
+    Attempt, Branch, KeyChange, KeyLock, KeyUpdate, Register, TransactionRecord, revision_dot,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -4,11 +4,11 @@
 //! [`Call`], and their only effects are messages and responses, so they perform no I/O and behave the same under every
 //! driver. The mutexes are never contended; they only make the shard `Send`.
 
-use crate::base::{NodeId, NodeMap, Nodes, Now, Random, Time};
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin, Timer};
 use crate::node::local::StrongCaller;
 use crate::replication::{Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
+use dunlin_model::base::{NodeId, NodeMap, Nodes, Now, Random, Time};
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;

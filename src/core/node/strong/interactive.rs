@@ -8,18 +8,18 @@ use super::edit::{check_condition, read_result, stamp, write_result};
 use super::executor::Io;
 use super::open_transactions::{OpenTransactions, Waiting};
 use super::request::{Request, as_unwritten};
-use crate::base::limits::{
-    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, TRANSACTION_LEASE,
-};
-use crate::base::{Key, KeyPrefix, WallTime};
-use crate::causal::{Actor, Dot, DotSet, Version};
-use crate::register::{Attempt, KeyChange};
 use crate::replication::{
     Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, NewContent,
     OpenTransaction, Operation, Outcome, RecordStep, Step, StrongOutcome, StrongResponse, Transaction,
     TransactionError, WriteResult,
 };
-use crate::ring::PartitionId;
+use dunlin_model::base::limits::{
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, TRANSACTION_LEASE,
+};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
+use dunlin_model::causal::{Actor, Dot, DotSet, Version};
+use dunlin_model::register::{Attempt, KeyChange};
+use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::Receiver;
 use futures_channel::oneshot;
 use futures_util::StreamExt;

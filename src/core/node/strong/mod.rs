@@ -30,8 +30,6 @@ mod voters;
 
 pub(crate) use acceptor::{on_key_loaded, on_vote_durable, on_vote_failed};
 
-use crate::base::limits::MAX_OPEN_COMMANDS;
-use crate::base::{Key, NodeId};
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
 use crate::node::local::{LocalStore, StrongCaller};
@@ -39,7 +37,9 @@ use crate::replication::{
     Command, Failure, Outcome, Step, StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest,
     StrongResponse,
 };
-use crate::ring::PartitionId;
+use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::ring::PartitionId;
 use executor::Executor;
 use open_transactions::OpenTransactions;
 use proposer::{Proposal, ProposerHandle};

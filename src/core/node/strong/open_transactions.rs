@@ -2,13 +2,13 @@
 
 use super::executor::{Io, lock};
 use super::request::Request;
-use crate::base::NodeId;
-use crate::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS, MAX_OPEN_TRANSACTIONS_PER_USER};
 use crate::node::local::StrongCaller;
 use crate::replication::{
     Failure, InteractiveOperation, InteractiveRequest, OpenTransaction, Outcome, StrongOutcome, StrongRequest,
     StrongResponse, TransactionError, TransactionId,
 };
+use dunlin_model::base::NodeId;
+use dunlin_model::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS, MAX_OPEN_TRANSACTIONS_PER_USER};
 use futures_channel::mpsc::{Receiver, Sender, channel};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,12 +1,12 @@
 //! Reads registers and stored states from the owners, without a Paxos round.
 
 use super::executor::Io;
-use crate::base::{Key, NodeId, NodeMap, Time};
-use crate::causal::{DotSet, Filled, Version};
-use crate::register::{KeyLock, Register, RegisterHead, revisions_up_to};
 use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
-use crate::ring::PartitionId;
 use bytes::Bytes;
+use dunlin_model::base::{Key, NodeId, NodeMap, Time};
+use dunlin_model::causal::{DotSet, Filled, Version};
+use dunlin_model::register::{KeyLock, Register, RegisterHead, revisions_up_to};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The committed state of a strong key.

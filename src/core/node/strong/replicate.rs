@@ -1,12 +1,12 @@
 //! Stores a chosen write on the owners as an ordinary object (chosen-write rule).
 
 use super::executor::Io;
-use crate::base::{Key, Nodes};
-use crate::register::PendingWrite;
 use crate::replication::{
     CopyKind, Message, ReplicateRequest, RequestId, Sloppiness, StoreReply, StrongResponse, TallyRow, WriteTally,
 };
-use crate::ring::{Layout, PartitionId};
+use dunlin_model::base::{Key, Nodes};
+use dunlin_model::register::PendingWrite;
+use dunlin_model::ring::{Layout, PartitionId};
 use std::sync::Arc;
 use std::time::Duration;
 

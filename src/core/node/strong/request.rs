@@ -3,14 +3,14 @@
 use super::edit::{has_expired, read_result};
 use super::executor::Io;
 use super::read::{self, KeyState};
-use crate::base::{Key, KeyPrefix, Time};
-use crate::causal::Version;
-use crate::register::{Attempt, Branch, TransactionRecord};
 use crate::replication::{
     Condition, Failure, Operation, Outcome, ReadResult, RecordStep, Step, StepResult, StrongRequest, StrongResponse,
     TransactionError,
 };
-use crate::ring::PartitionId;
+use dunlin_model::base::{Key, KeyPrefix, Time};
+use dunlin_model::causal::Version;
+use dunlin_model::register::{Attempt, Branch, TransactionRecord};
+use dunlin_model::ring::PartitionId;
 use std::time::Duration;
 
 /// Longest random pause before a blocked step is sent again. It starts at the minimum and doubles with each attempt.

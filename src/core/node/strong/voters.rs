@@ -1,10 +1,10 @@
 //! Chooses the voters of a register: one change at a time, or all at once for a new generation.
 
-use crate::base::{Key, NodeId};
-use crate::causal::{Actor, DotSet};
 use crate::control::LiveLayouts;
-use crate::register::{PendingWrite, Register, VoterId, revision_dot, revisions_up_to};
-use crate::ring::{PartitionId, Partitioning};
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::register::{PendingWrite, Register, VoterId, revision_dot, revisions_up_to};
+use dunlin_model::ring::{PartitionId, Partitioning};
 use std::collections::BTreeMap;
 
 pub(super) type Voters = BTreeMap<NodeId, VoterId>;
@@ -113,8 +113,8 @@ pub(super) fn first_register(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{ClusterId, KeyPrefix};
-    use crate::ring::{Layout, LayoutNode};
+    use dunlin_model::base::{ClusterId, KeyPrefix};
+    use dunlin_model::ring::{Layout, LayoutNode};
     use std::sync::Arc;
 
     const PARTITION: PartitionId = PartitionId(0);

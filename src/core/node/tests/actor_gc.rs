@@ -1,17 +1,17 @@
 //! Actor GC, and the conditions that must block it.
 
 use super::scene::{CommandExt, PARTITION, Packet, Scene, delete, failure, get, put, values, written};
-use crate::base::limits::MAX_EPOCH;
-use crate::base::{Key, NodeId};
-use crate::causal::{Actor, Dot, DotSet, Filled};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
-use crate::register::RegisterBallot;
 use crate::replication::{
     AntiEntropyMessage, Command, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, StoreReply,
     StrongMessage, StrongRequest, WriteId,
 };
-use crate::ring::Layout;
+use dunlin_model::base::limits::MAX_EPOCH;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{Actor, Dot, DotSet, Filled};
+use dunlin_model::register::RegisterBallot;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 /// A scene whose next layout starts a new GC epoch.

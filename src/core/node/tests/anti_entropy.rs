@@ -1,11 +1,11 @@
 use super::scene::{CommandExt, Packet, Scene, delete, get, put, values, written};
-use crate::base::{Key, NodeId};
-use crate::causal::DotSet;
 use crate::node::{NodeEvent, transfer_cost};
 use crate::replication::{
     AntiEntropyMessage, Command, Message, Options, PullRequest, PullResponse, Quorum, ReplicateRequest, Sloppiness,
 };
 use crate::store::Body;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::DotSet;
 use std::time::Duration;
 
 /// Writes `keys` while the third primary is cut off.
@@ -253,7 +253,7 @@ fn nodes_with_different_shard_counts_converge() {
     }
     scene.down(one, NodeId(3));
     scene.anti_entropy();
-    for partition in (0..8).map(crate::ring::PartitionId) {
+    for partition in (0..8).map(dunlin_model::ring::PartitionId) {
         let (left, right) = (scene.report_of(one, partition), scene.report_of(NodeId(2), partition));
         assert_eq!((left.clock, left.keys), (right.clock, right.keys), "{partition:?}");
     }

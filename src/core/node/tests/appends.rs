@@ -1,8 +1,8 @@
 use super::scene::{CommandExt, Scene, failure, get, put, values, written};
-use crate::base::NodeId;
-use crate::causal::DotSet;
 use crate::replication::{Command, Failure, Message, Quorum, Refusal, Sloppiness, StoreReply};
 use crate::store::Body;
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::DotSet;
 
 /// Returns a cluster whose first primary sees the others as down, so that its writes do not leave it.
 fn isolated() -> (Scene, [NodeId; 3]) {

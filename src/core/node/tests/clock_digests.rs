@@ -1,11 +1,11 @@
 //! Idle replicas compare a single digest, without missing any difference.
 
 use super::scene::{CommandExt, Packet, Scene, put, written};
-use crate::base::NodeId;
-use crate::causal::DotSet;
 use crate::node::NodeEvent;
 use crate::node::anti_entropy::ROUNDS_PER_QUERY;
 use crate::replication::{AntiEntropyMessage, Message, ReplicateRequest, Sloppiness};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::DotSet;
 
 /// A time step that is shorter than the scene's anti-entropy interval.
 const STEP_MS: u64 = 1_000_000;

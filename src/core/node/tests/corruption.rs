@@ -1,11 +1,11 @@
 //! Recovery from records that are found to be corrupt while the node is running.
 
 use super::scene::{CommandExt, PARTITION, Packet, Scene, delete, get, put, values, written};
-use crate::base::NodeId;
-use crate::causal::{Actor, DotSet};
 use crate::node::{Input, NodeEvent};
 use crate::replication::{Failure, Message, Outcome, Quorum, Refusal, StoreReply};
 use crate::store::{Body, LostRecord};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::{Actor, DotSet};
 use std::collections::BTreeSet;
 
 const NEW: Actor = Actor(77_777);

@@ -1,10 +1,10 @@
 //! A node whose disk was lost or may have been rolled back.
 
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, values, written};
-use crate::base::NodeId;
 use crate::control::{ActorGcMode, LayoutFreshness, LiveLayouts, StoreCheck};
 use crate::replication::{Failure, Quorum, Sloppiness};
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 #[test]

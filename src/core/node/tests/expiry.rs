@@ -1,10 +1,10 @@
 //! Expired versions are removed from all replicas by a delete that affects no other version.
 
 use super::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
-use crate::base::{NodeId, Time, WallTime};
 use crate::control::{ClusterTime, View};
 use crate::node::{Input, NodeEvent};
 use crate::replication::{Command, Condition, Failure, Operation, Outcome};
+use dunlin_model::base::{NodeId, Time, WallTime};
 use std::time::Duration;
 
 fn expiring(mut command: Command, ttl_ms: u64) -> Command {

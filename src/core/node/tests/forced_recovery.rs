@@ -1,11 +1,11 @@
 //! Recovery of a register whose quorum is intact: forced, or by adding a voter again.
 
 use super::scene::{PARTITION, Packet, Scene, get, put, values};
-use crate::base::{KeyPrefix, NodeId};
 use crate::control::LiveLayouts;
-use crate::register::RegisterBallot;
 use crate::replication::{Message, Step, StrongMessage, StrongRequest};
-use crate::ring::Layout;
+use dunlin_model::base::{KeyPrefix, NodeId};
+use dunlin_model::register::RegisterBallot;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 /// Makes `node` the proposer of the generation that `after` starts. The other nodes do not learn of that layout.

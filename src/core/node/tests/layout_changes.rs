@@ -1,13 +1,13 @@
 //! Reads, writes and bootstrap while a layout change moves a partition between nodes.
 
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, put_sibling, values, written};
-use crate::base::NodeId;
-use crate::causal::DotSet;
 use crate::control::{LiveLayouts, TransferMode};
 use crate::node::{NodeEvent, Transfer, TransferError};
 use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Outcome, Quorum, Sloppiness};
-use crate::ring::Layout;
 use crate::store::Body;
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! A node that is split into one part per shard, each driven separately.
 
-use crate::base::{ClusterId, NodeId, Now, Time, WallTime};
-use crate::causal::Actor;
 use crate::control::{ClusterTime, Confirmation, LiveLayouts, StoreCheck, View};
 use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions};
 use crate::replication::{ListMessage, Message};
-use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{KeyQuery, Recovered};
+use dunlin_model::base::{ClusterId, NodeId, Now, Time, WallTime};
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

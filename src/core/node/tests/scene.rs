@@ -1,7 +1,5 @@
 //! A hand-driven test cluster. Each test decides which logs are flushed, which messages arrive and when time passes.
 
-use crate::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
-use crate::causal::{Actor, DotSet, entry_hash};
 use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
@@ -9,11 +7,13 @@ use crate::node::{
 use crate::replication::{
     Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, WriteResult,
 };
-use crate::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use crate::store::{
     Body, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome, Opened, PageEnd, PartitionTable,
     PreviousEntry, Reader, Record, RecordLocation, RecordOwner, Recovered, Relocation, RotationReason, Sequence, open,
 };
+use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
+use dunlin_model::causal::{Actor, DotSet, entry_hash};
+use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use super::forced_recovery::{finish_generation, propose, start_generation};
 use super::scene::{Scene, get, put, values};
-use crate::base::KeyPrefix;
-use crate::register::{Attempt, Branch, KeyUpdate};
 use crate::replication::{Command, Operation, RecordStep, Step};
+use dunlin_model::base::KeyPrefix;
+use dunlin_model::register::{Attempt, Branch, KeyUpdate};
 use std::sync::Arc;
 
 #[test]

@@ -1,10 +1,10 @@
 //! Records the keys that change in this node's store, and serves them to followers.
 
 use super::entries::{Entries, MAX_LOG_BYTES, entry_bytes};
-use crate::base::{Key, NodeId, Nodes, Random, Time};
 use crate::node::context::{Context, Effect};
 use crate::node::local::Commit;
 use crate::replication::{LogPosition, Message, Wait, WatchMessage};
+use dunlin_model::base::{Key, NodeId, Nodes, Random, Time};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A bounded sequence of changed keys.
 
-use crate::base::Key;
 use crate::replication::LogPosition;
+use dunlin_model::base::Key;
 use std::collections::VecDeque;
 
 /// Maximum size of a change log in bytes. It holds about 100,000 short keys.

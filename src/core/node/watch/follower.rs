@@ -3,14 +3,14 @@
 use super::change_log::{ChangeLog, delivery};
 use super::entries::MAX_LOG_BYTES;
 use super::source::{Source, Status};
-use crate::base::{Key, NodeId, Time};
 use crate::control::View;
 use crate::node::context::Effect;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, NodePosition, Outcome, Positions, Wait, WatchMessage,
     WatchedKeys,
 };
-use crate::ring::Layout;
+use dunlin_model::base::{Key, NodeId, Time};
+use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! A follower's copy of one node's change log.
 
 use super::entries::Entries;
-use crate::base::{Key, Time};
 use crate::replication::{LogPosition, NodePosition, WatchedKeys};
+use dunlin_model::base::{Key, Time};
 use std::time::Duration;
 
 /// How long watches wait for a node's first response before they continue without the node.

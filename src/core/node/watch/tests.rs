@@ -2,14 +2,14 @@
 
 use super::entries::MAX_LOG_BYTES;
 use super::{ChangeLog, Follower, FollowerContext, WatchCursor};
-use crate::base::{ClusterId, Key, NodeId, Random, Time};
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, Outcome, Positions, Wait, WatchMessage,
     WatchedKeys,
 };
-use crate::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_model::base::{ClusterId, Key, NodeId, Random, Time};
+use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The requests and messages with which a watch learns which keys have changed. See docs/internals/watch.md.
 
-use crate::base::Key;
 use bytes::Bytes;
+use dunlin_model::base::Key;
 use serde::{Deserialize, Serialize};
 
 /// The keys that a watch covers.

@@ -1,7 +1,4 @@
 use super::{Encryption, SecretKey};
-use crate::base::{HybridTime, Key, NodeId};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
-use crate::ring::PartitionId;
 use crate::store::format::names::{keys_name, segment_name};
 use crate::store::segment::header::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::store::segment::scan::Scan;
@@ -10,6 +7,9 @@ use crate::store::{
     LockedFiles, MemoryDisk, OpenError, OpenOptions, OpenOutcome, Opened, Progress, Record, RecordCounts,
     RotationReason, back_up, inspect, inspect_encrypted, open,
 };
+use dunlin_model::base::{HybridTime, Key, NodeId};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::data_key::CipherPosition;
 use super::ring::{DataKeys, SegmentKey};
-use crate::register::RegisterVote;
-use crate::ring::PartitionId;
 use crate::store::format::checkpoint::StoredVotes;
 use crate::store::{OpenError, Sequence};
+use dunlin_model::register::RegisterVote;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 type Votes = BTreeMap<PartitionId, RegisterVote>;

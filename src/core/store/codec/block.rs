@@ -1,6 +1,6 @@
 //! Compressed blocks: the uncompressed length as a little-endian `u32`, followed by the compressed bytes.
 
-use super::Compression;
+use super::{Compression, zstd};
 use crate::store::format::bytes::u32_at;
 
 /// Size of the length prefix.
@@ -12,7 +12,7 @@ pub(super) fn compress(compression: Compression, plain: &[u8]) -> Option<Vec<u8>
     let body = match compression {
         Compression::None => return None,
         Compression::Lz4 => lz4_flex::block::compress(plain),
-        Compression::Zstd => zstd_compress(plain)?,
+        Compression::Zstd => zstd::compress(plain)?,
     };
     Some([length.to_le_bytes().as_slice(), &body].concat())
 }
@@ -30,21 +30,7 @@ pub(super) fn decompress(compression: Compression, block: &[u8], max_bytes: usiz
             plain.truncate(written);
             plain
         }
-        Compression::Zstd => zstd_decompress(body, length)?,
+        Compression::Zstd => zstd::decompress(body, length)?,
     };
     (plain.len() == length).then_some(plain)
-}
-
-#[cfg(feature = "zstd")]
-use super::zstd::{compress as zstd_compress, decompress as zstd_decompress};
-
-/// Stub for builds without Zstandard. [`super::Encoding::of_flags`] rejects frames that use it.
-#[cfg(not(feature = "zstd"))]
-fn zstd_compress(_: &[u8]) -> Option<Vec<u8>> {
-    None
-}
-
-#[cfg(not(feature = "zstd"))]
-fn zstd_decompress(_: &[u8], _: usize) -> Option<Vec<u8>> {
-    None
 }

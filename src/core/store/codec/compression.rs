@@ -1,6 +1,6 @@
 //! Compression algorithms and their representation in frame flags.
 
-pub use crate::policy::Compression;
+pub use dunlin_model::policy::Compression;
 
 /// The compression and encryption of a payload, stored in its frame's flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Encoding {
         let compression = match compression {
             0 => Compression::None,
             1 => Compression::Lz4,
-            2 if cfg!(feature = "zstd") => Compression::Zstd,
+            2 => Compression::Zstd,
             _ => return None,
         };
         Some(Encoding { compression, data_key })

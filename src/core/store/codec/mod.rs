@@ -9,7 +9,6 @@ mod packed;
 mod rules;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "zstd")]
 mod zstd;
 
 pub use compression::Compression;
@@ -17,10 +16,10 @@ pub(crate) use compression::Encoding;
 pub use packed::PackedRecord;
 pub use rules::{CompressionChoice, CompressionRules};
 
-use crate::base::Key;
 use crate::store::cipher::{CipherPosition, DataKeys, SegmentKey};
 use crate::store::format::limits::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES, TAG_BYTES};
 use crate::store::{Encryption, Record};
+use dunlin_model::base::Key;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -45,7 +44,7 @@ pub struct CodecOptions {
 impl Default for CodecOptions {
     /// No compression and no encryption.
     fn default() -> Self {
-        CodecOptions { compression: Compression::None.into(), encryption: None }
+        CodecOptions { compression: Arc::new(Compression::None), encryption: None }
     }
 }
 

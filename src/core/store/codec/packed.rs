@@ -1,11 +1,11 @@
 //! A compact encoding for the most common record: one write of one value. Other records use MessagePack.
 
-use crate::base::varint::{put_varint, take_bytes, take_u64, take_varint};
-use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
-use crate::ring::PartitionId;
 use crate::store::{Body, Record};
 use bytes::Bytes;
+use dunlin_model::base::varint::{put_varint, take_bytes, take_u64, take_varint};
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
+use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
 /// The first byte of a packed record. MessagePack never uses this value.

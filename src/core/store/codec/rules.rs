@@ -1,9 +1,8 @@
 //! Selection of the compression algorithm by key.
 
 use super::Compression;
-use crate::base::Key;
+use dunlin_model::base::Key;
 use std::fmt;
-use std::sync::Arc;
 
 /// Selects the compression for new records. It is called for every record, from several threads, and its result may
 /// change over time.
@@ -16,12 +15,6 @@ pub trait CompressionChoice: fmt::Debug + Send + Sync {
 impl CompressionChoice for Compression {
     fn of(&self, _: Option<&Key>) -> Compression {
         *self
-    }
-}
-
-impl From<Compression> for Arc<dyn CompressionChoice> {
-    fn from(compression: Compression) -> Self {
-        Arc::new(compression)
     }
 }
 

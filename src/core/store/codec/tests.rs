@@ -1,19 +1,15 @@
 use super::block::decompress;
 use super::*;
-use crate::base::HybridTime;
-use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
-use crate::ring::PartitionId;
 use crate::store::Body;
+use dunlin_model::base::HybridTime;
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
+use dunlin_model::ring::PartitionId;
 use proptest::prelude::*;
 
-const ALGORITHMS: &[Compression] = if cfg!(feature = "zstd") {
-    &[Compression::None, Compression::Lz4, Compression::Zstd]
-} else {
-    &[Compression::None, Compression::Lz4]
-};
+const ALGORITHMS: &[Compression] = &[Compression::None, Compression::Lz4, Compression::Zstd];
 
-fn codec(choice: impl Into<Arc<dyn CompressionChoice>>) -> Codec {
-    Codec::new(choice.into(), DataKeys::default())
+fn codec(choice: impl CompressionChoice + 'static) -> Codec {
+    Codec::new(Arc::new(choice), DataKeys::default())
 }
 
 fn put(key: &str, value: Vec<u8>) -> Record {
@@ -34,7 +30,7 @@ fn put(key: &str, value: Vec<u8>) -> Record {
 
 /// Returns incompressible bytes.
 fn noise(length: usize) -> Vec<u8> {
-    let mut random = crate::base::Random::from_seed(length as u64);
+    let mut random = dunlin_model::base::Random::from_seed(length as u64);
     (0..length).map(|_| random.u64() as u8).collect()
 }
 

@@ -4,14 +4,14 @@ use super::CompactionError;
 use super::output::Output;
 use super::source::{RecordRef, Source};
 use super::work::CurrentCheck;
-use crate::base::Key;
-use crate::causal::{DotSet, Object};
-use crate::ring::PartitionId;
 use crate::store::codec::{Codec, Stored, Undecodable};
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{EntryKind, KeyEntry, KeyFileError, Merge};
 use crate::store::segment::frame::{self, EncodedRecord, Frame, FrameHeader, FramePosition};
 use crate::store::{Body, Disk, ReadError, Record, Sequence};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{DotSet, Object};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Number of entries per call of `is_current`, which may wait for another thread.

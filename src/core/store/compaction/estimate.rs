@@ -3,8 +3,8 @@
 use super::CompactionError;
 use super::source::{RecordRef, Source};
 use super::work::CurrentCheck;
-use crate::base::Random;
 use crate::store::Disk;
+use dunlin_model::base::Random;
 
 /// Number of entries sampled per segment. The standard error is about six percentage points.
 const SAMPLED_ENTRIES: usize = 64;

@@ -1,11 +1,11 @@
 //! The snapshot of the sealed segments that a compaction works on.
 
 use super::CompactionError;
-use crate::ring::PartitionId;
 use crate::store::format::names::segment_name;
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{Descriptor, EntryKind, KeyEntry, KeyFile, KeyFileError};
 use crate::store::{Disk, LostRecord, ReadError, Reader, RecordLocation, RecordOwner, Sequence};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

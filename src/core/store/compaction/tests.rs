@@ -1,13 +1,13 @@
 use super::output::MAX_SYNC_BYTES;
 use super::{Compaction, CompactionError, CompactionOptions, Progress, RecordRef};
-use crate::base::{HybridTime, Key, NodeId};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
-use crate::ring::PartitionId;
 use crate::store::format::names::{key_file_name, segment_name, unfinished_name};
 use crate::store::{
     Body, CodecOptions, Compression, Disk, DiskErrorKind, FaultyDisk, HintBody, InspectDepth, MemoryFile, OpenOptions,
     OpenOutcome, Opened, Record, RecordOwner, Relocation, Sequence, inspect, open,
 };
+use dunlin_model::base::{HybridTime, Key, NodeId};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
+use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
 /// Options under which every segment qualifies for compaction.
@@ -142,7 +142,7 @@ fn copies_use_the_current_compression_setting() {
         |disk: &Arc<FaultyDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed.iter().map(|s| s.bytes).sum();
     let mut lengths: Vec<u64> = vec![bytes(&disk)];
     for (session, compression) in [(8, Compression::Lz4), (9, Compression::Lz4), (10, Compression::None)] {
-        let codec = CodecOptions { compression: compression.into(), encryption: None };
+        let codec = CodecOptions { compression: Arc::new(compression), encryption: None };
         let mut store = open(disk.clone(), OpenOptions { codec, segment_bytes: 1 << 20, ..options(session) }).unwrap();
         let compaction = copied(&mut store, &mut |_| Vec::new());
         store.log.install(&compaction).unwrap();

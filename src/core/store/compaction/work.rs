@@ -7,9 +7,9 @@ use super::estimate::Estimate;
 use super::output::output_names;
 use super::relocate::Relocations;
 use super::source::{RecordRef, Source};
-use crate::base::Random;
 use crate::store::format::sealed::SealedSegment;
 use crate::store::{Disk, Relocation};
+use dunlin_model::base::Random;
 use std::collections::BTreeSet;
 use std::mem;
 

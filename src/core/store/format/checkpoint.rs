@@ -8,11 +8,11 @@ use super::meta_state::MetaState;
 use super::names::checkpoint_name;
 use super::partition_meta::PartitionMeta;
 use super::sealed::CheckpointStamp;
-use crate::base::NodeId;
-use crate::causal::Actor;
-use crate::ring::PartitionId;
 use crate::store::disk::files::remove_if_exists;
 use crate::store::{Disk, DiskError, DiskErrorKind};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINCP";
@@ -107,8 +107,8 @@ impl Checkpoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::{Dot, DotSet};
     use crate::store::MemoryDisk;
+    use dunlin_model::causal::{Dot, DotSet};
 
     fn checkpoint() -> Checkpoint {
         let mut meta_state = MetaState::new(Actor(7), InitialState::Complete);

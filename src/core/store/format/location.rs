@@ -1,7 +1,7 @@
 //! Types that identify and locate records.
 
-use crate::base::Key;
-use crate::ring::PartitionId;
+use dunlin_model::base::Key;
+use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
 /// The location of a record on disk. It changes when compaction moves the record.

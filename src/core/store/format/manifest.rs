@@ -4,9 +4,9 @@ use super::envelope;
 use super::location::Sequence;
 use super::names::{manifest_name, new_manifest_name};
 use super::sealed::SealedLog;
-use crate::causal::{Actor, Intervals};
 use crate::store::disk::files::remove_if_exists;
 use crate::store::{Disk, DiskError, DiskErrorKind};
+use dunlin_model::causal::{Actor, Intervals};
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINMF";

@@ -4,10 +4,10 @@ use super::location::Sequence;
 use super::manifest::InitialState;
 use super::partition_meta::{PartitionMeta, apply_to_vote};
 use super::record::{Body, Record};
-use crate::base::NodeId;
-use crate::causal::{Actor, DotSet};
-use crate::register::RegisterVote;
-use crate::ring::PartitionId;
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::register::RegisterVote;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// Partition metadata and pending hints as of one sequence number.
@@ -143,9 +143,9 @@ fn acknowledge(hints: &mut BTreeMap<Sequence, Vec<NodeId>>, hint: Sequence, targ
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Key, Random};
-    use crate::causal::{Dot, Filled, Object};
     use crate::store::HintBody;
+    use dunlin_model::base::{Key, Random};
+    use dunlin_model::causal::{Dot, Filled, Object};
 
     const OWN: Actor = Actor(7);
 

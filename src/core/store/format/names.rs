@@ -161,11 +161,11 @@ mod tests {
         let encryption = Encryption { master_keys: vec![secret.clone()], fresh_data_key: secret };
         let options = OpenOptions {
             codec: CodecOptions { encryption: Some(encryption), ..CodecOptions::default() },
-            ..OpenOptions::new(crate::causal::Actor(7), 4096)
+            ..OpenOptions::new(dunlin_model::causal::Actor(7), 4096)
         };
         let mut log = open(disk.clone(), options).unwrap().log;
-        let body = crate::store::Body::Join { dots: crate::causal::DotSet::EMPTY };
-        let record = crate::store::Record { partition: crate::ring::PartitionId(1), body };
+        let body = crate::store::Body::Join { dots: dunlin_model::causal::DotSet::EMPTY };
+        let record = crate::store::Record { partition: dunlin_model::ring::PartitionId(1), body };
         (0..300).for_each(|_| drop(log.append(std::slice::from_ref(&record)).unwrap()));
         log.run_jobs().unwrap();
         let names = disk.list().unwrap();

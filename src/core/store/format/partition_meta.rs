@@ -2,8 +2,8 @@
 
 use super::location::Sequence;
 use super::record::{Body, HintBody};
-use crate::causal::{Actor, DotSet};
-use crate::register::RegisterVote;
+use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::register::RegisterVote;
 use serde::{Deserialize, Serialize};
 
 /// The state of a partition apart from its keys.

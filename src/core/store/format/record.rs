@@ -1,10 +1,10 @@
 //! Log records. Every change to a replica's durable state is one of these.
 
 use super::location::Sequence;
-use crate::base::{Key, NodeId};
-use crate::causal::{DotSet, Filled, Object};
-use crate::register::RegisterVote;
-use crate::ring::PartitionId;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{DotSet, Filled, Object};
+use dunlin_model::register::RegisterVote;
+use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
 /// One change to one partition. Replaying all records in sequence order reproduces the durable state.

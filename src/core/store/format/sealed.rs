@@ -1,7 +1,7 @@
 //! The manifest's description of the sealed segments.
 
 use super::location::Sequence;
-use crate::causal::Intervals;
+use dunlin_model::causal::Intervals;
 use serde::{Deserialize, Serialize};
 
 /// The sealed part of the log, which recovery loads from key files and the checkpoint without scanning.

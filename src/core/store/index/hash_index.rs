@@ -275,7 +275,7 @@ fn grown(homes: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Random;
+    use dunlin_model::base::Random;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 

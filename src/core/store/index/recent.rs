@@ -1,7 +1,7 @@
 //! Maps recent dots to their keys, so that anti-entropy can find the keys that a peer lacks.
 
-use crate::base::Key;
-use crate::causal::Dot;
+use dunlin_model::base::Key;
+use dunlin_model::causal::Dot;
 use std::collections::VecDeque;
 
 /// Maximum number of dots kept per partition. Anti-entropy falls back to a full sync if it needs an older one. That is
@@ -64,7 +64,7 @@ impl RecentDots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::Actor;
+    use dunlin_model::causal::Actor;
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1 + counter % 3), counter }

@@ -2,11 +2,11 @@
 
 use super::hash_index::Index;
 use super::recent::RecentDots;
-use crate::base::Key;
-use crate::causal::{Actor, Dot, DotSet, Object, entry_hash};
-use crate::register::RegisterVote;
 use crate::store::format::partition_meta::{self, PartitionMeta};
 use crate::store::{Body, Record, RecordLocation};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, Dot, DotSet, Object, entry_hash};
+use dunlin_model::register::RegisterVote;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -277,9 +277,9 @@ impl PartitionTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::HybridTime;
-    use crate::causal::{Content, Version, Versions, WriteMode};
-    use crate::ring::PartitionId;
+    use dunlin_model::base::HybridTime;
+    use dunlin_model::causal::{Content, Version, Versions, WriteMode};
+    use dunlin_model::ring::PartitionId;
 
     fn dot(actor: u64, counter: u64) -> Dot {
         Dot { actor: Actor(actor), counter }
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn keys_written_during_bootstrap_share_residual_contexts() {
-        let (mut table, mut random) = (PartitionTable::default(), crate::base::Random::from_seed(5));
+        let (mut table, mut random) = (PartitionTable::default(), dunlin_model::base::Random::from_seed(5));
         // The coordinator's clock. Occasionally one of its writes arrives out of order.
         let mut seen: DotSet = (1..=500).flat_map(|counter| [dot(1, counter), dot(2, counter)]).collect();
         let mut late = None;

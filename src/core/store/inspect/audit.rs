@@ -1,9 +1,6 @@
 //! Read-only consistency check of the manifest, key files, checkpoint and records against each other.
 
 use super::RecordCounts;
-use crate::base::Key;
-use crate::causal::{Actor, Dot};
-use crate::ring::PartitionId;
 use crate::store::cipher::SegmentKey;
 use crate::store::codec::Codec;
 use crate::store::format::meta_state::MetaState;
@@ -18,6 +15,9 @@ use crate::store::segment::reader::OpenSegment;
 use crate::store::segment::scan::{FrameRef, Window};
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Body, Disk, Finding, FindingKind, InitialState, OpenError, Reader, Sequence};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{Actor, Dot};
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -401,13 +401,13 @@ fn is_first(newest: &mut Option<(Key, BTreeSet<PartitionId>)>, entry: &KeyEntry)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{HybridTime, NodeId};
-    use crate::causal::{Content, DotSet, Filled, Object, Version, Versions, WriteMode};
     use crate::store::format::checkpoint::Checkpoint;
     use crate::store::format::manifest::{Manifest, ManifestState};
     use crate::store::format::names::quarantine_name;
     use crate::store::key_file::write_key_file;
     use crate::store::{HintBody, InspectDepth, Inspection, MemoryDisk, OpenOptions, Record, inspect, open};
+    use dunlin_model::base::{HybridTime, NodeId};
+    use dunlin_model::causal::{Content, DotSet, Filled, Object, Version, Versions, WriteMode};
 
     const PARTITION: PartitionId = PartitionId(3);
 

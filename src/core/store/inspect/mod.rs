@@ -2,8 +2,6 @@
 
 pub(crate) mod audit;
 
-use crate::causal::Actor;
-use crate::ring::PartitionId;
 use crate::store::cipher::DataKeys;
 use crate::store::codec::Codec;
 use crate::store::format::manifest::{ManifestState, Shutdown};
@@ -17,6 +15,8 @@ use crate::store::{
     Sequence,
 };
 use audit::{Audit, Inconsistency, Owner};
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -177,7 +177,7 @@ fn inspect_once<D: Disk>(
         (None, InspectDepth::Frames) => DataKeys::default(),
         (None, InspectDepth::Records) => DataKeys::locked(&**disk, &dir_scan.data_keys())?,
     };
-    let codec = Arc::new(Codec::new(Compression::None.into(), keys));
+    let codec = Arc::new(Codec::new(Arc::new(Compression::None), keys));
     let (known, boot) = match &dir_scan.manifest {
         ManifestState::Known(manifest) => (Some(manifest), manifest.boot),
         _ => (None, 0),

@@ -2,10 +2,10 @@
 
 use super::entry::EntryMeta;
 use super::{EntryKind, KeyEntry};
-use crate::base::limits::MAX_STORED_KEY_BYTES;
-use crate::base::varint::{put_varint, take_bytes, take_varint};
-use crate::ring::PartitionId;
 use crate::store::Sequence;
+use dunlin_model::base::limits::MAX_STORED_KEY_BYTES;
+use dunlin_model::base::varint::{put_varint, take_bytes, take_varint};
+use dunlin_model::ring::PartitionId;
 
 /// Target block size: one read, and small enough to search linearly.
 pub(super) const BLOCK_BYTES: usize = 16 << 10;

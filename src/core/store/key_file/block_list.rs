@@ -1,8 +1,8 @@
 //! The in-memory block index of a key file.
 
 use super::layout::HEADER_BYTES;
-use crate::base::varint::{take_bytes, take_varint};
 use crate::store::format::bytes::u32_at;
+use dunlin_model::base::varint::{take_bytes, take_varint};
 
 /// The blocks of a key file in order. Each takes 32 bytes plus its separator key, which is stored in a shared arena.
 #[derive(Debug)]

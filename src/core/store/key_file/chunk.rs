@@ -57,9 +57,9 @@ impl Chunk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Key;
-    use crate::ring::PartitionId;
     use crate::store::key_file::EntryKind;
+    use dunlin_model::base::Key;
+    use dunlin_model::ring::PartitionId;
 
     /// The memory use of a node under write load depends on this.
     #[test]

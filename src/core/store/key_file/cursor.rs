@@ -5,8 +5,8 @@ use super::chunk::Chunk;
 use super::entry::EntryMeta;
 use super::reader::Parts;
 use super::{KeyEntry, KeyFileError};
-use crate::base::Key;
 use crate::store::{Disk, Sequence};
+use dunlin_model::base::Key;
 use std::sync::Arc;
 
 /// Iterates over entries by ascending key, then by descending sequence number.

@@ -1,8 +1,8 @@
 //! Key file entries.
 
-use crate::base::Key;
-use crate::ring::PartitionId;
 use crate::store::{RecordLocation, Sequence};
+use dunlin_model::base::Key;
+use dunlin_model::ring::PartitionId;
 use std::cmp::{Ordering, Reverse};
 
 /// The key file's description of one record.

@@ -97,7 +97,7 @@ fn mix(hash: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Random;
+    use dunlin_model::base::Random;
 
     const POSITION: PartPosition = PartPosition { segment: 1, generation: 2, offset: 4096 };
 

@@ -1,12 +1,12 @@
 //! The header, footer and checksums of a key file.
 
 use super::filter::LINE_BYTES;
-use crate::filter::TERM_BYTES;
 use crate::store::cipher::CipherPosition;
 use crate::store::format::bytes::{u32_at, u64_at};
 use crate::store::format::names::{index_file_name, key_file_name};
 use crate::store::format::sealed::KeyFileStamp;
 use crate::store::{FileName, Sequence};
+use dunlin_model::filter::TERM_BYTES;
 
 /// Size of the header that precedes the first block.
 pub(super) const HEADER_BYTES: usize = 32;

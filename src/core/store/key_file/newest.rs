@@ -2,10 +2,10 @@
 
 use super::entry::EntryMeta;
 use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
-use crate::base::Key;
-use crate::filter::Term;
-use crate::ring::PartitionId;
 use crate::store::{Disk, RecordLocation, Sequence};
+use dunlin_model::base::Key;
+use dunlin_model::filter::Term;
+use dunlin_model::ring::PartitionId;
 
 /// Number of older entries of one key to skip linearly before seeking through the block index.
 const MAX_LINEAR_SKIPS: usize = 64;

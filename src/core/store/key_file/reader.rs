@@ -9,12 +9,12 @@ use super::layout::{
     check_header,
 };
 use super::{KeyCursor, KeyEntry, KeyFileError};
-use crate::base::{Key, Random};
-use crate::filter::Term;
 use crate::store::cipher::SegmentKey;
 use crate::store::format::bytes::u32_at;
 use crate::store::format::names::key_file_name;
 use crate::store::{Disk, DiskError, Sequence};
+use dunlin_model::base::{Key, Random};
+use dunlin_model::filter::Term;
 use std::sync::Arc;
 
 /// Read size for data that is only checksummed.

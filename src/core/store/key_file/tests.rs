@@ -3,12 +3,12 @@
 use super::block::BLOCK_BYTES;
 use super::layout::{FOOTER_BYTES, HEADER_BYTES};
 use super::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, KeyRun, Merge, write_key_file};
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::base::{Key, Random};
-use crate::ring::PartitionId;
 use crate::store::cipher::SegmentKey;
 use crate::store::format::names::{key_file_name, segment_of_key_file};
 use crate::store::{Disk, DiskError, DiskErrorKind, FaultyDisk, MemoryDisk, Sequence};
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::base::{Key, Random};
+use dunlin_model::ring::PartitionId;
 use proptest::prelude::*;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -4,10 +4,10 @@ use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
 use super::layout::{FileKind, Footer, KeyFileSummary, PartPosition, encode_header};
 use super::{KeyEntry, KeyRun};
-use crate::base::Key;
-use crate::base::varint::put_varint;
 use crate::store::disk::files::remove_if_exists;
 use crate::store::{Disk, DiskError, Sequence};
+use dunlin_model::base::Key;
+use dunlin_model::base::varint::put_varint;
 
 /// Size of the write buffer.
 const WRITE_BYTES: usize = 256 << 10;

@@ -4,11 +4,11 @@ use super::indexes::Indexes;
 use super::memory_index::IndexSource;
 use super::page::Merge;
 use super::{IndexStatus, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError};
-use crate::filter::{IndexDefinition, Matcher, Pointer, Term};
-use crate::policy::Namespaces;
-use crate::ring::PartitionId;
 use crate::store::key_file::{KeyFileError, NewestEntry};
 use crate::store::{Body, Disk, Reader, Record};
+use dunlin_model::filter::{IndexDefinition, Matcher, Pointer, Term};
+use dunlin_model::policy::Namespaces;
+use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
 /// An index also has entries for records that were overwritten since. A lookup with more candidates than this removes

@@ -1,10 +1,10 @@
 use super::tests::{Fixture, names, object, options, version};
 use super::{IndexStatus, KeyFinder, KeyPage, KeyQuery, PageEnd, Search};
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::base::{KeyPrefix, Random};
-use crate::filter::{Filter, IndexDefinition, Operator, Pointer, ValueCondition};
 use crate::store::format::names::is_index_file;
 use crate::store::{Disk, Encryption, FaultyDisk, FileName, SecretKey};
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::base::{KeyPrefix, Random};
+use dunlin_model::filter::{Filter, IndexDefinition, Operator, Pointer, ValueCondition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

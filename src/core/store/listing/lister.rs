@@ -3,11 +3,11 @@
 use super::page::Merge;
 use super::snapshot::Segment;
 use super::{KeyPage, KeyQuery, KeySnapshot};
-use crate::filter::PatternError;
-use crate::ring::PartitionId;
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{Descriptor, KeyFile, KeyFileError, NewestCursor, NewestEntry};
 use crate::store::{Disk, DiskErrorKind};
+use dunlin_model::filter::PatternError;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

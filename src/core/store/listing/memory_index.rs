@@ -2,12 +2,12 @@
 
 use super::snapshot::Segment;
 use super::{KeyLister, KeySnapshot};
-use crate::base::Key;
-use crate::filter::{IndexDefinition, Term};
 use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFileError, KeyRun};
 use crate::store::segment::frame::FramePosition;
 use crate::store::segment::scan::Window;
 use crate::store::{Body, Disk, DiskError, ReadError, Reader, Record, RecordLocation, Sequence};
+use dunlin_model::base::Key;
+use dunlin_model::filter::{IndexDefinition, Term};
 use std::collections::BTreeSet;
 
 /// The index entries of a segment's first records. An unsealed segment's index grows with the segment, and becomes the

@@ -1,11 +1,11 @@
 //! Merges the keys of all segments into one page.
 
-use crate::base::Key;
-use crate::base::limits::MAX_KEY_BYTES;
-use crate::filter::Filter;
 use crate::store::Disk;
 use crate::store::key_file::{EntryKind, KeyFileError, NewestCursor, NewestEntry};
 use bytes::Bytes;
+use dunlin_model::base::Key;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -50,7 +50,7 @@ pub struct KeyPage {
     pub keys: Vec<Key>,
     /// The end of the range that this page covers.
     pub reach: PageEnd,
-    /// The [`entry_hash`](crate::causal::entry_hash) of some of the keys, in any order. In a page that is merged from
+    /// The [`entry_hash`](dunlin_model::causal::entry_hash) of some of the keys, in any order. In a page that is merged from
     /// several replicas, a hash shows that a read quorum has exactly those versions of its key.
     pub entry_hashes: Vec<u64>,
 }

@@ -1,6 +1,5 @@
 //! Point-in-time snapshots for key listing.
 
-use crate::ring::PartitionId;
 use crate::store::Sequence;
 use crate::store::cipher::SegmentKey;
 use crate::store::codec::Codec;
@@ -8,6 +7,7 @@ use crate::store::format::meta_state::MetaState;
 use crate::store::format::sealed::{SealedLog, SealedSegment};
 use crate::store::key_file::{KeyRun, NewestEntry};
 use crate::store::segment::tail::TailSegment;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

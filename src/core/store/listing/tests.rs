@@ -1,12 +1,12 @@
 use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, PageEnd};
-use crate::base::{HybridTime, Key, NodeId, Random};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, Versions, WriteMode};
-use crate::ring::PartitionId;
 use crate::store::{
     Body, CodecOptions, CompactionOptions, Durability, FaultyDisk, HintBody, InitialState, OpenOptions, Opened,
     Progress, Record, RecordLocation, RecordOwner, RecordRef, open,
 };
 use bytes::Bytes;
+use dunlin_model::base::{HybridTime, Key, NodeId, Random};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, Versions, WriteMode};
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

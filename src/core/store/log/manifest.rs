@@ -2,7 +2,6 @@
 
 use super::directory::{AppendError, LogDirectory};
 use super::seal::{SealResult, SealTask};
-use crate::causal::{Actor, Intervals};
 use crate::store::cipher::{SegmentKey, encrypt_votes};
 use crate::store::format::checkpoint::Checkpoint;
 use crate::store::format::manifest::Manifest;
@@ -11,6 +10,7 @@ use crate::store::format::sealed::{SealedLog, SealedSegment};
 use crate::store::key_file::write_key_file;
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Disk, DiskError, Sequence};
+use dunlin_model::causal::{Actor, Intervals};
 use std::sync::Arc;
 
 /// The current manifest and the state that its checkpoint holds.

@@ -23,7 +23,6 @@ mod seal;
 mod tests;
 pub(crate) mod writer;
 
-use crate::causal::Actor;
 use crate::store::format::manifest::Shutdown;
 use crate::store::segment::frame::EncodedRecord;
 use crate::store::{
@@ -32,6 +31,7 @@ use crate::store::{
 };
 use compactions::CompactionState;
 use directory::{AppendError, LogDirectory};
+use dunlin_model::causal::Actor;
 use jobs::{Job, JobScheduler, MAX_UNSEALED};
 use manifest::ManifestStore;
 use writer::Writer;

@@ -1,11 +1,9 @@
 //! Tests of actor rotation. The crash tests in the simulator cover appends and sealing.
 
-use crate::causal::{Actor, Dot, DotSet};
-use crate::ring::PartitionId;
-use crate::store::Disk;
-use crate::store::MemoryDisk;
 use crate::store::format::names::key_file_name;
-use crate::store::{Body, OpenOptions, OpenOutcome, Opened, Record, open};
+use crate::store::{Body, Disk, MemoryDisk, OpenOptions, OpenOutcome, Opened, Record, open};
+use dunlin_model::causal::{Actor, Dot, DotSet};
+use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
 const PARTITION: PartitionId = PartitionId(3);

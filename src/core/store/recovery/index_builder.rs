@@ -2,9 +2,6 @@
 
 use super::error::RecoveryError;
 use super::recent_records::RecentRecords;
-use crate::base::Key;
-use crate::causal::DotSet;
-use crate::ring::PartitionId;
 use crate::store::format::meta_state::MetaState;
 use crate::store::format::sealed::SealedLog;
 use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Merge};
@@ -13,6 +10,9 @@ use crate::store::log::writer::Writer;
 use crate::store::segment::reader::OpenSegment;
 use crate::store::segment::scan::{FrameRef, Window};
 use crate::store::{Body, Disk, OpenError, PartitionTable, PreviousEntry, RecordLocation, Sequence};
+use dunlin_model::base::Key;
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 
 /// Read access to all segments of the log being recovered.

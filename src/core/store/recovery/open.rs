@@ -5,11 +5,11 @@ use super::error::RecoveryError;
 use super::plan::{RecoveryPlan, Trust, VerifyLevel};
 use super::recovered::{OpenOutcome, Recovered};
 use super::replay::Recovery;
-use crate::causal::Actor;
 use crate::store::cipher::DataKeys;
 use crate::store::codec::Codec;
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
 use crate::store::{AppendError, CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
+use dunlin_model::causal::Actor;
 use std::sync::Arc;
 
 /// Options for [`open`].
@@ -155,9 +155,6 @@ fn is_gc_epoch_current(outcome: OpenOutcome, initial_state: InitialState, known:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{HybridTime, Key};
-    use crate::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
-    use crate::ring::PartitionId;
     use crate::store::format::names::{key_file_name, poison_marker_name, segment_name};
     use crate::store::format::sealed::SealedLog;
     use crate::store::log::jobs::MAX_UNSEALED;
@@ -165,6 +162,9 @@ mod tests {
     use crate::store::segment::header::{Origin, SegmentHeader};
     use crate::store::{Body, FindingKind, MemoryDisk, Record, RotationReason, Sequence};
     use crate::store::{FileName, InspectDepth, Linked, back_up, inspect};
+    use dunlin_model::base::{HybridTime, Key};
+    use dunlin_model::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
+    use dunlin_model::ring::PartitionId;
 
     fn options(actor: u64) -> OpenOptions {
         OpenOptions::new(Actor(actor), 1 << 16)

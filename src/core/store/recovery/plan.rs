@@ -2,12 +2,12 @@
 
 use super::directory_scan::{DirectoryScan, FoundSegment, SegmentDefect};
 use super::recovered::{OpenOutcome, RotationReason};
-use crate::causal::Intervals;
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
 use crate::store::format::sealed::{SealedLog, SealedSegment};
 use crate::store::segment::header::SEGMENT_HEADER_BYTES;
 use crate::store::segment::scan::{FrameRef, Span};
 use crate::store::{Durability, Finding, FindingKind, Sequence};
+use dunlin_model::causal::Intervals;
 
 /// The decisions that recovery will carry out.
 pub(crate) struct RecoveryPlan {

@@ -1,9 +1,9 @@
 //! Reloads the dots of the most recent sealed records at startup, so that anti-entropy can find the keys a peer lacks
 //! without a full sync.
 
-use crate::ring::PartitionId;
 use crate::store::key_file::{EntryKind, KeyEntry};
 use crate::store::{Body, Disk, PartitionTable, Reader, RecordLocation, Sequence};
+use dunlin_model::ring::PartitionId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -54,7 +54,7 @@ impl RecentRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Key;
+    use dunlin_model::base::Key;
 
     #[test]
     fn keeps_only_the_newest_records_and_skips_hints() {

@@ -1,9 +1,9 @@
 //! The results of recovery.
 
-use crate::base::{Key, NodeId};
-use crate::causal::{Actor, DotSet, Outline};
-use crate::ring::PartitionId;
 use crate::store::{Finding, PartitionTable, RecordLocation, Sequence};
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{Actor, DotSet, Outline};
+use dunlin_model::ring::PartitionId;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -6,9 +6,6 @@ use super::index_builder::{IndexBuilder, LogView};
 use super::open::{OpenOptions, Opened};
 use super::plan::{RecoveryPlan, Trust, VerifyLevel};
 use super::recovered::{OpenOutcome, Recovered, RecoveredHint};
-use crate::base::NodeId;
-use crate::causal::DotSet;
-use crate::ring::PartitionId;
 use crate::store::cipher::decrypt_votes;
 use crate::store::codec::Codec;
 use crate::store::disk::files::put_marker;
@@ -33,6 +30,9 @@ use crate::store::{
     AppendError, Body, Disk, DiskError, DiskErrorKind, Finding, FindingKind, InitialState, Log, OpenError,
     PartitionTable, PreviousEntry, ReadError, Reader, Record, RecordLocation, Sequence,
 };
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

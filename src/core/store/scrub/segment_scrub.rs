@@ -4,7 +4,6 @@
 //! corrupt frame, the key file supplies the locations of the remaining records.
 
 use super::verify::DecodedSegment;
-use crate::causal::Intervals;
 use crate::store::format::names::segment_name;
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, write_key_file};
@@ -14,6 +13,7 @@ use crate::store::segment::scan::Window;
 use crate::store::{
     Disk, DiskError, DiskErrorKind, LostRecord, OpenError, ReadError, Reader, RecordLocation, RecordOwner,
 };
+use dunlin_model::causal::Intervals;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -253,13 +253,13 @@ impl<D: Disk> SegmentScrub<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{HybridTime, Key};
-    use crate::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
-    use crate::ring::PartitionId;
     use crate::store::format::names::{key_file_name, verify_marker_name};
     use crate::store::{
         Body, Compaction, CompactionOptions, MemoryDisk, OpenOptions, OpenOutcome, Opened, Progress, Record, open,
     };
+    use dunlin_model::base::{HybridTime, Key};
+    use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
+    use dunlin_model::ring::PartitionId;
 
     const PARTITION: PartitionId = PartitionId(0);
 

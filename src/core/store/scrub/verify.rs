@@ -1,6 +1,5 @@
 //! Full verification of a sealed segment and its key file. Used by scrubbing, recovery and inspection.
 
-use crate::causal::{Actor, Intervals};
 use crate::store::cipher::DataKeys;
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{KeyFile, KeyFileError};
@@ -9,6 +8,7 @@ use crate::store::segment::reader::OpenSegment;
 use crate::store::segment::scan::{FrameRef, Scan, Span, Window};
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Disk, Finding, FindingKind, OpenError, Reader, Record, Sequence};
+use dunlin_model::causal::{Actor, Intervals};
 use std::sync::Arc;
 
 /// The valid frames of a sealed segment, checksummed but not decoded.

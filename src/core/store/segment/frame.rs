@@ -1,11 +1,11 @@
 //! Frames, the on-disk form of records: a checksummed header followed by a payload.
 
-use crate::base::Key;
 use crate::store::cipher::CipherPosition;
 use crate::store::codec::{Codec, Encoding, Stored, Undecodable};
 use crate::store::format::bytes::{u32_at, u64_at};
 use crate::store::format::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES, MAX_FRAME_BYTES, MAX_RECORD_BYTES};
 use crate::store::{Body, Record, RecordLocation, Sequence};
+use dunlin_model::base::Key;
 use std::borrow::Cow;
 
 /// Offset from which the header is authenticated with an encrypted payload. The length and checksum precede it and are
@@ -269,16 +269,17 @@ fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::{Actor, Dot};
-    use crate::ring::PartitionId;
     use crate::store::cipher::DataKeys;
     use crate::store::{Compression, Encryption, MemoryDisk, SecretKey};
+    use dunlin_model::causal::{Actor, Dot};
+    use dunlin_model::ring::PartitionId;
     use std::collections::BTreeSet;
+    use std::sync::Arc;
 
     const POSITION: FramePosition = FramePosition { segment: 3, generation: 9, offset: 64 };
 
     fn codec(compression: Compression) -> Codec {
-        Codec::new(compression.into(), DataKeys::default())
+        Codec::new(Arc::new(compression), DataKeys::default())
     }
 
     fn frame_ref(compression: Compression) -> (Record, Vec<u8>) {
@@ -318,7 +319,7 @@ mod tests {
         let encryption =
             Encryption { master_keys: vec![SecretKey::new([1; 32])], fresh_data_key: SecretKey::new([2; 32]) };
         let keys = DataKeys::open(&MemoryDisk::default(), Some(&encryption), &BTreeSet::new()).unwrap();
-        let codec = Codec::new(Compression::Lz4.into(), keys);
+        let codec = Codec::new(Arc::new(Compression::Lz4), keys);
         let (record, plain) = frame_ref(Compression::None);
         let mut bytes = Vec::new();
         EncodedRecord::of(&codec, Sequence(4), &record).put(&codec, &mut bytes, POSITION, Sequence(2));

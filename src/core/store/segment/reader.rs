@@ -370,7 +370,7 @@ mod tests {
     #[test]
     fn least_recently_used_segment_is_closed_first() {
         let disk = Arc::new(MemoryDisk::default());
-        let codec = Codec::new(Compression::None.into(), DataKeys::default());
+        let codec = Codec::new(Arc::new(Compression::None), DataKeys::default());
         let reader = Reader::new(disk.clone(), Arc::new(codec));
         reader.set_max_open_segments(3);
         for segment in 1..=5 {

@@ -1,12 +1,12 @@
 //! The in-memory state of an unsealed segment.
 
 use super::header::SEGMENT_HEADER_BYTES;
-use crate::causal::{Actor, Object, entry_hash};
 use crate::store::cipher::SegmentKey;
 use crate::store::format::meta_state::MetaDelta;
 use crate::store::format::sealed::{KeyFileStamp, SealedSegment};
 use crate::store::key_file::{EntryKind, KeyEntry, KeyRun};
 use crate::store::{Body, Record, RecordLocation, Sequence};
+use dunlin_model::causal::{Actor, Object, entry_hash};
 
 /// A summary of an unsealed segment's records, with everything needed to seal it.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Metrics for the wall clocks of the members.
 
-use crate::api::ClusterStatus;
+use dunlin_api::ClusterStatus;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

@@ -1,7 +1,7 @@
 //! Metrics of the store in in-memory mode. They are 0 in the other modes.
 
 use super::gauge;
-use crate::api::MemoryStatus;
+use dunlin_api::MemoryStatus;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 

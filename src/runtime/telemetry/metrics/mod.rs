@@ -15,12 +15,12 @@ mod watches;
 
 pub use watches::{ActiveWatcher, WatchMetrics};
 
-use crate::api::{ClusterStatus, MemberState};
-use crate::node::NodeEvent;
-use crate::replication::Outcome;
-use crate::runtime::transport::TransportCounters;
-use crate::store::IndexStatus;
+use crate::transport::TransportCounters;
 use clocks::ClockMetrics;
+use dunlin_api::{ClusterStatus, MemberState};
+use dunlin_core::node::NodeEvent;
+use dunlin_core::replication::Outcome;
+use dunlin_core::store::IndexStatus;
 use find::FindMetrics;
 pub(crate) use large_values::LargeValueMetrics;
 use memory::MemoryMetrics;
@@ -454,9 +454,9 @@ fn snake_case(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{HintStatus, PartitionStatus};
-    use crate::base::NodeId;
-    use crate::replication::Failure;
+    use dunlin_api::{HintStatus, PartitionStatus};
+    use dunlin_core::replication::Failure;
+    use dunlin_model::base::NodeId;
     use std::sync::Arc;
 
     #[test]

@@ -1,7 +1,7 @@
 //! Metrics for the stored data and its causal metadata.
 
 use super::gauge;
-use crate::api::{ClusterStatus, PartitionStatus};
+use dunlin_api::{ClusterStatus, PartitionStatus};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 

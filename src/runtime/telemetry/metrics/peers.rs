@@ -1,7 +1,7 @@
 //! Metrics for messages and connections between nodes.
 
 use super::total;
-use crate::runtime::transport::TransportCounters;
+use crate::transport::TransportCounters;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -1,7 +1,7 @@
 //! Process resource metrics, under the standard Prometheus names.
 
 use super::gauge;
-use crate::runtime::platform::platform;
+use dunlin_host::platform::platform;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;

@@ -1,7 +1,7 @@
 //! Metrics for the outcomes of quorum reads and writes.
 
 use super::thread_family::{Count, ThreadFamily};
-use crate::replication::{Failure, Outcome, TransactionError};
+use dunlin_core::replication::{Failure, Outcome, TransactionError};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::registry::Registry;
 

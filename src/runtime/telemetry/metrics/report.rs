@@ -1,7 +1,7 @@
 //! The figures that a node reports to its peers, so that one request can show the whole cluster.
 
 use super::{LATENCY_BUCKETS, Metrics, OperationLabel};
-use crate::api::{ClusterStatus, HintCount, NodeReport, NodeReports, RequestCounts};
+use dunlin_api::{ClusterStatus, HintCount, NodeReport, NodeReports, RequestCounts};
 use std::time::Duration;
 
 pub(crate) fn node_reports(nodes: Vec<NodeReport>) -> NodeReports {

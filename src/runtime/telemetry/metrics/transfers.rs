@@ -1,7 +1,7 @@
 //! Metrics for the progress of bootstrap and hinted handoff.
 
 use super::{TargetLabel, gauge, total};
-use crate::api::{ClusterStatus, TransferStatus};
+use dunlin_api::{ClusterStatus, TransferStatus};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -1,7 +1,7 @@
 use super::*;
-use crate::base::{HybridTime, Key, NodeId};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
-use crate::replication::{ReplicateRequest, RequestId, WriteId};
+use dunlin_core::replication::{ReplicateRequest, RequestId, WriteId};
+use dunlin_model::base::{HybridTime, Key, NodeId};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
 
 fn replicate(value: &[u8]) -> Message {
     let content = Content {

@@ -7,9 +7,9 @@ use super::limits::{
     DUPLICATE_CHECK_INTERVAL, DUPLICATE_CHECK_TIME, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES, RETRY_FROM_HANDSHAKES,
 };
 use super::slots::Slots;
-use crate::base::{ClusterId, NodeId};
-use crate::membership::MAX_MEMBERS;
-use crate::runtime::tls::certificates::identity_of;
+use dunlin_core::membership::MAX_MEMBERS;
+use dunlin_host::tls::certificates::identity_of;
+use dunlin_model::base::{ClusterId, NodeId};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Endpoint, Incoming};
 use rustls::pki_types::CertificateDer;
@@ -39,7 +39,7 @@ pub(crate) struct Acceptor {
 }
 
 /// Serves a connection from a node that wants to join and has no certificate yet.
-pub(crate) type JoinHandler = Box<dyn Fn(Connection) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+pub type JoinHandler = Box<dyn Fn(Connection) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// An accepted connection.
 enum Admitted {

@@ -20,9 +20,9 @@ pub(super) fn ack_frequency(purpose: Purpose) -> AckFrequencyConfig {
 
 #[cfg(test)]
 mod tests {
-    use crate::base::{ClusterId, NodeId};
-    use crate::runtime::tls::certificates::{Authority, TlsFiles, node_name};
-    use crate::runtime::transport::{Purpose, configs};
+    use crate::transport::{Purpose, configs};
+    use dunlin_host::tls::certificates::{Authority, TlsFiles, node_name};
+    use dunlin_model::base::{ClusterId, NodeId};
     use quinn_proto::{Connection, DatagramEvent, Dir, Endpoint, StreamId};
     use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
     use std::sync::Arc;

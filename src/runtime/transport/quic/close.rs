@@ -4,7 +4,7 @@ use quinn::{Connection, ConnectionError, VarInt};
 
 /// An application close reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Close {
+pub enum Close {
     /// The node is shutting down.
     Stopping,
     /// The certificate does not belong to another node of this cluster, or a connection limit was reached.
@@ -62,7 +62,7 @@ impl Close {
     }
 
     /// Closes `connection` with this reason.
-    pub(crate) fn close(self, connection: &Connection) {
+    pub fn close(self, connection: &Connection) {
         connection.close(self.code(), self.reason());
     }
 }

@@ -17,7 +17,7 @@ const BUFFER_SIZE_ATTEMPTS: u32 = 5;
 /// An endpoint on a wildcard address uses one socket for both. An endpoint on a specific address opens a second socket,
 /// which only dials, when it first needs the other family.
 #[derive(Clone)]
-pub(crate) struct DualStackEndpoint {
+pub struct DualStackEndpoint {
     listening: Endpoint,
     address: SocketAddr,
     other_family: Arc<OnceLock<Endpoint>>,
@@ -26,7 +26,7 @@ pub(crate) struct DualStackEndpoint {
 
 impl DualStackEndpoint {
     /// Binds `address`. Without `server`, the endpoint only dials. Must be called within a tokio runtime.
-    pub(crate) fn bind(address: SocketAddr, config: EndpointConfig, server: Option<ServerConfig>) -> io::Result<Self> {
+    pub fn bind(address: SocketAddr, config: EndpointConfig, server: Option<ServerConfig>) -> io::Result<Self> {
         let listening = Endpoint::new(config.clone(), server, listening_socket(address)?, Arc::new(QuicRuntime))?;
         Ok(DualStackEndpoint { address: listening.local_addr()?, listening, other_family: Arc::default(), config })
     }
@@ -55,12 +55,12 @@ impl DualStackEndpoint {
     }
 
     /// Closes all connections and refuses new ones.
-    pub(crate) fn close(&self, code: VarInt, reason: &[u8]) {
+    pub fn close(&self, code: VarInt, reason: &[u8]) {
         self.endpoints().for_each(|endpoint| endpoint.close(code, reason));
     }
 
     /// Waits until the peers have been notified of all closed connections.
-    pub(crate) async fn wait_idle(&self) {
+    pub async fn wait_idle(&self) {
         for endpoint in self.endpoints() {
             endpoint.wait_idle().await;
         }

@@ -7,7 +7,7 @@ use super::limits::{
     MAX_UDP_PAYLOAD_BYTES, RESOLVE_TIMEOUT, STREAM_WINDOW_BYTES,
 };
 use super::trickle::TrickleConfig;
-use crate::runtime::tls::certificates::{CertificateError, TlsFiles};
+use dunlin_host::tls::certificates::{CertificateError, TlsFiles};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{ClientConfig, Connection, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The ALPN protocol for join requests, which an issuer's data endpoint accepts without a client certificate.
-pub(crate) const JOIN_PROTOCOL: &[u8] = b"dunlin-join/1";
+pub const JOIN_PROTOCOL: &[u8] = b"dunlin-join/1";
 
 /// Random keys that persist across restarts. They let a restarted node reset its old connections, so that peers do not
 /// have to wait for the idle timeout.
@@ -61,26 +61,35 @@ pub enum TransportError {
 
 /// The reason that a dial failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DialError {
+pub enum DialError {
+    /// The host name could not be resolved.
     #[error("cannot resolve the host name: {0}")]
     Resolve(io::Error),
+    /// The host name has no address.
     #[error("the host name has no address")]
     NoAddress,
+    /// No socket is available for this address.
     #[error("cannot open a socket for the IP family of {0}: {1}")]
     Socket(SocketAddr, io::Error),
+    /// The connection could not be started.
     #[error(transparent)]
     Connect(#[from] quinn::ConnectError),
+    /// The handshake failed, or the connection was closed.
     #[error(transparent)]
     Connection(#[from] quinn::ConnectionError),
     #[error(
         "no response from {0} within {HANDSHAKE_TIMEOUT:?}; check that the node is running and listens on that \
          address, and that UDP traffic can reach it"
     )]
+    /// This address did not respond in time.
     Timeout(SocketAddr),
+    /// The address leads to this node.
     #[error("the address belongs to this node")]
     OwnAddress,
+    /// The peer's identity is not accepted.
     #[error("the address belongs to a banned node or to another cluster")]
     RejectedPeer,
+    /// The peer's hello stream is invalid.
     #[error("invalid hello from the peer: {0}")]
     Hello(String),
 }
@@ -159,7 +168,7 @@ pub(crate) async fn resolve(endpoint: &DualStackEndpoint, address: &str) -> Resu
 }
 
 /// Resolves `host:port` and connects to one of its addresses.
-pub(crate) async fn dial(
+pub async fn dial(
     endpoint: &DualStackEndpoint,
     client: &ClientConfig,
     address: &str,
@@ -196,7 +205,7 @@ pub(crate) async fn dial_at(
 }
 
 /// Returns the QUIC configuration for a join client.
-pub(crate) fn join_transport_config() -> TransportConfig {
+pub fn join_transport_config() -> TransportConfig {
     quic_settings(Purpose::Data)
 }
 
@@ -259,8 +268,8 @@ impl HmacKey for ResetKey {
 mod tests {
     use super::super::dual_stack::socket;
     use super::*;
-    use crate::base::{ClusterId, NodeId};
-    use crate::runtime::tls::certificates::{Authority, node_name};
+    use dunlin_host::tls::certificates::{Authority, node_name};
+    use dunlin_model::base::{ClusterId, NodeId};
     use quinn::udp::{Transmit, UdpSocketState};
 
     /// The number of datagrams that quinn sends in one system call (its `MAX_TRANSMIT_SEGMENTS`).

@@ -1,6 +1,6 @@
 //! Size limits and timeouts of the transport.
 
-use crate::base::limits::{MAX_SIBLINGS, MAX_VERSION_OVERHEAD_BYTES};
+use dunlin_model::base::limits::{MAX_SIBLINGS, MAX_VERSION_OVERHEAD_BYTES};
 use std::time::Duration;
 
 /// Returns the maximum frame size for a given limit on inline values, capped at `u32::MAX`. A frame must hold a
@@ -46,9 +46,6 @@ pub const FOREGROUND_RECEIVED_BYTES: usize = 32 << 20;
 /// Maximum bytes of bulk messages that are received but not yet handled. The budget is separate so that bulk traffic
 /// cannot block foreground traffic.
 pub const BULK_RECEIVED_BYTES: usize = 64 << 20;
-
-/// Maximum nesting depth of a message. Valid messages reach about ten.
-pub const MAX_DEPTH: usize = 32;
 
 /// Flow control window of a stream. 4 MiB allows 3 Gbit/s at a round-trip time of 10 ms.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;

@@ -10,7 +10,7 @@ const UNKNOWN_AUTHORITY: u8 = 48;
 const EXPIRED: u8 = 45;
 
 /// The TLS alert `no_application_protocol`.
-pub(crate) const NO_SUCH_PROTOCOL: u8 = 120;
+pub const NO_SUCH_PROTOCOL: u8 = 120;
 
 /// Returns the cause of a permanent refusal and its remedy, or `None` if dialing again may succeed.
 pub(crate) fn advice(error: &ConnectionError) -> Option<&'static str> {
@@ -37,7 +37,7 @@ pub(crate) fn advice(error: &ConnectionError) -> Option<&'static str> {
 }
 
 /// Returns the TLS alert that ended a handshake, from either side.
-pub(crate) fn alert_of(error: &ConnectionError) -> Option<u8> {
+pub fn alert_of(error: &ConnectionError) -> Option<u8> {
     let code = match error {
         ConnectionError::TransportError(error) => error.code,
         ConnectionError::ConnectionClosed(close) => close.error_code,

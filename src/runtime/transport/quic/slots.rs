@@ -7,14 +7,15 @@ use tokio::sync::oneshot;
 /// Runs a limited number of futures, and cancels the oldest to make room for a new one. If new ones were refused
 /// instead, a client that opens connections and stalls would lock out all others.
 #[derive(Debug)]
-pub(crate) struct Slots {
+pub struct Slots {
     capacity: usize,
     /// Oldest first. Dropping a sender cancels its future.
     running: Mutex<VecDeque<oneshot::Sender<()>>>,
 }
 
 impl Slots {
-    pub(crate) fn new(capacity: usize) -> Slots {
+    /// Creates `capacity` free slots.
+    pub fn new(capacity: usize) -> Slots {
         Slots { capacity, running: Mutex::default() }
     }
 
@@ -24,7 +25,7 @@ impl Slots {
     }
 
     /// Takes a slot for `work` immediately. The result is `None` if `work` loses the slot before it completes.
-    pub(crate) fn run<F: Future>(&self, work: F) -> impl Future<Output = Option<F::Output>> + use<F> {
+    pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Option<F::Output>> + use<F> {
         let (slot, canceled) = oneshot::channel();
         let mut running = self.running();
         if running.len() >= self.capacity {

@@ -1,18 +1,18 @@
 //! `/admin/namespaces`, `/admin/users` and `/admin/tokens`.
 
 use super::strong;
-use crate::api::{
+use dunlin_api::{
     Code, NamespaceInfo, NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo,
     UserRequest, Users,
 };
-use crate::policy::{KeyPrefix, Namespace, PolicyError};
-use crate::replication::Failure;
-use crate::runtime::http::audit::with_change;
-use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::service::{AccessAdmin, AccessError};
+use dunlin_core::replication::Failure;
+use dunlin_http::audit::with_change;
+use dunlin_http::protocol::path;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, Response};
+use dunlin_http::routing::ApiRequest;
+use dunlin_model::policy::{KeyPrefix, Namespace};
+use dunlin_runtime::service::AccessAdmin;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde::de::DeserializeOwned;
@@ -173,11 +173,7 @@ pub(super) fn credential_admin(request: &ApiRequest) -> Result<&AccessAdmin, Pro
 }
 
 fn admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
-    request
-        .state
-        .access
-        .as_ref()
-        .ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+    request.state.admin_service()
 }
 
 /// Parses a JSON body. The error does not quote the offending value, which could be a password.
@@ -203,19 +199,4 @@ fn prefix(request: &ApiRequest) -> Result<KeyPrefix, Problem> {
 fn name(request: &ApiRequest) -> Result<String, Problem> {
     let decoded = path::percent_decoded(request.raw_path_parameter()).and_then(|bytes| String::from_utf8(bytes).ok());
     decoded.ok_or_else(|| Problem::new(Code::KeyEncoding, "the name in the path is not percent-encoded UTF-8"))
-}
-
-impl From<AccessError> for Problem {
-    fn from(error: AccessError) -> Problem {
-        let code = match &error {
-            AccessError::NotFound(_) => Code::NotFound,
-            AccessError::Invalid(_) | AccessError::Policy(PolicyError::Name(_) | PolicyError::Value(_)) => {
-                Code::ParameterInvalid
-            }
-            AccessError::LastAdmin(_) => Code::PreconditionFailed,
-            AccessError::Policy(PolicyError::Full | PolicyError::DiskFull) => Code::DiskFull,
-            AccessError::ShuttingDown => Code::NotReady,
-        };
-        Problem::new(code, error.to_string())
-    }
 }

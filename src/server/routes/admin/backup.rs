@@ -1,13 +1,13 @@
 //! `/admin/credentials` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
 
 use super::access::{credential_admin, parse_json};
-use crate::api::{RestoreRequest, RestoreStatus};
-use crate::policy::MAX_DOCUMENT_BYTES;
-use crate::runtime::http::audit::with_change;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::service::StoredCredentials;
+use dunlin_api::{RestoreRequest, RestoreStatus};
+use dunlin_http::audit::with_change;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, Response};
+use dunlin_http::routing::ApiRequest;
+use dunlin_model::policy::MAX_DOCUMENT_BYTES;
+use dunlin_runtime::service::StoredCredentials;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::json;

@@ -1,14 +1,14 @@
 //! `/admin/tickets` and `/admin/layout`: inviting nodes, and staging, planning and applying layout changes.
 
-use crate::api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Plan, Staged, TicketRequest, Transfers};
-use crate::control::{ApplyError, TransferMode};
-use crate::ring::ChangeError;
-use crate::runtime::cluster::layout_service::{LayoutService, LayoutServiceError};
-use crate::runtime::http::audit::with_change;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::join::InviteError;
+use crate::join::{InviteError, JoinServer};
+use crate::layouts::service::{LayoutService, LayoutServiceError};
+use dunlin_api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Plan, Staged, TicketRequest, Transfers};
+use dunlin_core::control::{ApplyError, TransferMode};
+use dunlin_http::audit::with_change;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, Response};
+use dunlin_http::routing::ApiRequest;
+use dunlin_model::ring::ChangeError;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::json;
@@ -26,8 +26,11 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 pub(super) async fn create_ticket(request: ApiRequest) -> Result<Response, Problem> {
     let wanted: TicketRequest = serde_json::from_slice(&request.read_body(MAX_BODY_BYTES).await?.value)
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid ticket request: {error}")))?;
-    let ticket =
-        request.state.issuer.as_ref().ok_or(InviteError::NotAnIssuer)?.invite(&wanted, request.state.service.now())?;
+    let ticket = request
+        .state
+        .admin_service::<JoinServer>()
+        .or(Err(InviteError::NotAnIssuer))?
+        .invite(&wanted, request.state.service.now())?;
     let mut response = response::json(StatusCode::CREATED, &ticket);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     Ok(with_change(response, json!({"invited": wanted})))
@@ -109,11 +112,7 @@ async fn set_transfers(request: &ApiRequest, transfers: TransferMode) -> Result<
 }
 
 fn layouts(request: &ApiRequest) -> Result<&LayoutService, Problem> {
-    request
-        .state
-        .layouts
-        .as_ref()
-        .ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+    request.state.admin_service()
 }
 
 impl From<InviteError> for Problem {

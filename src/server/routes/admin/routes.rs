@@ -1,9 +1,9 @@
 //! The operator routes, with their roles and error codes.
 
 use super::{access, backup, layout, status, strong};
-use crate::api::{Code, Role};
-use crate::runtime::http::protocol::endpoint::{Endpoint, KEY};
-use crate::runtime::http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
+use dunlin_api::{Code, Role};
+use dunlin_http::protocol::endpoint::{Endpoint, KEY};
+use dunlin_http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
 use utoipa_axum::routes;
 
 const HEALTH: Endpoint = Endpoint::new("health", Role::Public);

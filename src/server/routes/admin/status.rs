@@ -1,14 +1,15 @@
 //! Health checks, metrics and the node's view of the cluster.
 
-use crate::api::{
+use dunlin_api::{
     CallerInfo, ClusterStatus, Code, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring, RingPartition,
     text_or_base64,
 };
-use crate::runtime::http::protocol::path;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, RETRY_AFTER_SECONDS, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::telemetry::metrics::CONTENT_TYPE as OPEN_METRICS;
+use dunlin_http::protocol::path;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, RETRY_AFTER_SECONDS, Response};
+use dunlin_http::routing::ApiRequest;
+use dunlin_runtime::cluster::reports::ReportExchange;
+use dunlin_runtime::telemetry::metrics::CONTENT_TYPE as OPEN_METRICS;
 use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
 
@@ -63,8 +64,7 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     (status = 200, description = "One report for each node that responded", body = NodeReports),
 ))]
 pub(super) async fn get_node_reports(request: ApiRequest) -> Result<Response, Problem> {
-    let reports = request.state.reports.as_ref();
-    let reports = reports.ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))?;
+    let reports: &ReportExchange = request.state.admin_service()?;
     Ok(response::json(StatusCode::OK, &*reports.collect().await))
 }
 

@@ -1,14 +1,14 @@
 //! The consistency of namespaces, and `POST /admin/recover`.
 
 use super::access::parse_json;
-use crate::api::{Code, Consistency, NamespaceInfo, Recovered, RecoveryRequest};
-use crate::policy::{BlindWrites, KeyPrefix, Namespace};
-use crate::runtime::http::audit::with_change;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::ApiRequest;
-use crate::runtime::service::KeyValueService;
-use crate::runtime::strong::{StrongAdmin, StrongAdminError};
+use crate::strong::{StrongAdmin, StrongAdminError};
+use dunlin_api::{Code, Consistency, NamespaceInfo, Recovered, RecoveryRequest};
+use dunlin_http::audit::with_change;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, Response};
+use dunlin_http::routing::ApiRequest;
+use dunlin_model::policy::{BlindWrites, KeyPrefix, Namespace};
+use dunlin_runtime::service::KeyValueService;
 use hyper::StatusCode;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -122,11 +122,7 @@ fn invalid(name: &str, detail: String) -> Problem {
 }
 
 fn admin(request: &ApiRequest) -> Result<&StrongAdmin, Problem> {
-    request
-        .state
-        .strong
-        .as_ref()
-        .ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+    request.state.admin_service()
 }
 
 impl From<StrongAdminError> for Problem {

@@ -1,12 +1,12 @@
 //! `/`, `/ui` and `/ui/`.
 
 use super::files;
-use crate::api::{Code, Role};
-use crate::runtime::http::protocol::accept::Accept;
-use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::{ApiRequest, ResponseHeader, Route};
+use dunlin_api::{Code, Role};
+use dunlin_http::protocol::accept::Accept;
+use dunlin_http::protocol::endpoint::Endpoint;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, Response};
+use dunlin_http::routing::{ApiRequest, ResponseHeader, Route};
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, LOCATION, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
 use serde::Serialize;

@@ -1,11 +1,10 @@
-//! `/openapi.json`, `/docs` and `/redoc`.
+//! `/docs` and `/redoc`.
 
-use crate::api::{Code, Role};
-use crate::runtime::http::protocol::endpoint::Endpoint;
-use crate::runtime::http::protocol::problem::Problem;
-use crate::runtime::http::protocol::response::{self, Response};
-use crate::runtime::http::routing::{ApiRequest, OpenApiDocument, Route};
-use axum::extract::State;
+use dunlin_api::{Code, Role};
+use dunlin_http::protocol::endpoint::Endpoint;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, Response};
+use dunlin_http::routing::{ApiRequest, Route};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_ENCODING, CONTENT_SECURITY_POLICY};
 use utoipa_axum::routes;
@@ -26,19 +25,10 @@ const ASSETS: [(&str, &str, &[u8]); 3] = [
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new(DOCS, routes!(get_openapi)),
         Route::new(DOCS, routes!(get_swagger_ui)),
         Route::new(DOCS, routes!(get_redoc)),
         Route::new(DOCS, routes!(get_docs_asset)).errors(&[&[Code::NotFound]]),
     ]
-}
-
-/// Get this OpenAPI document
-#[utoipa::path(get, path = "/openapi.json", tag = "docs", responses(
-    (status = 200, description = "An OpenAPI 3.1 document", content_type = "application/json"),
-))]
-async fn get_openapi(State(OpenApiDocument(document)): State<OpenApiDocument>) -> Response {
-    response::with_body(StatusCode::OK, "application/json", document)
 }
 
 /// Browse and try the API with Swagger UI

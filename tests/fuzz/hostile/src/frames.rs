@@ -4,9 +4,9 @@ use super::Target;
 use crate::support::memory::within;
 use crate::support::messages::messages;
 use bytes::BufMut;
-use dunlin::replication::Message;
-use dunlin::runtime::transport::limits::READ_BYTES;
-use dunlin::runtime::transport::{Decoder, Encoder, FrameError};
+use dunlin_core::replication::Message;
+use dunlin_runtime::transport::limits::READ_BYTES;
+use dunlin_runtime::transport::{Decoder, Encoder, FrameError};
 
 /// Largest frame that the decoder accepts.
 const MAX_FRAME_BYTES: usize = 1 << 20;

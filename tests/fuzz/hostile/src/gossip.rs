@@ -5,11 +5,11 @@ use crate::support::memory::within;
 use crate::support::messages::layouts;
 use crate::support::pieces::{joined, pieces};
 use bytes::Bytes;
-use dunlin::base::{NodeId, Now, Random, Time, WallTime};
-use dunlin::membership::{
+use dunlin_core::membership::{
     Detector, DetectorConfig, DetectorEffect, DetectorInput, Identity, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES,
     MemberTable,
 };
+use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin_sim::identity_of;
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::Target;
 use crate::support::conversation::{converse, converse_again};
-use dunlin::base::Key;
-use dunlin::causal::{DotSet, Token, TokenSecret};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{DotSet, Token, TokenSecret};
 use httparse::{EMPTY_HEADER, Response, Status};
 use hyper::Uri;
 use serde_json::Value;

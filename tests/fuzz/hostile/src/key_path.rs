@@ -2,9 +2,9 @@
 
 use super::Target;
 use crate::support::conversation::converse;
-use dunlin::base::Key;
-use dunlin::base::limits::MAX_KEY_BYTES;
-use dunlin::client::key_path;
+use dunlin_client::key_path;
+use dunlin_model::base::Key;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
 use percent_encoding::percent_decode;
 
 /// Any escaped key reaches the core unchanged. A raw path is either decoded exactly once, without normalization, or

@@ -4,9 +4,9 @@ use super::Target;
 use super::frames::message;
 use crate::support::messages::{layout_messages, layouts};
 use crate::support::pieces::{joined, pieces};
-use dunlin::base::{NodeId, Now, Random, Time, WallTime};
-use dunlin::control::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
-use dunlin::replication::{LayoutMessage, LayoutTracker, LayoutUpdate, Message};
+use dunlin_core::control::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, MAX_LIVE_LAYOUTS};
+use dunlin_core::replication::{LayoutMessage, LayoutTracker, LayoutUpdate, Message};
+use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -5,16 +5,16 @@ use super::frames::message;
 use crate::support::memory::within;
 use crate::support::messages::{STRONG_PREFIX, key, layouts, messages, positions, strong_key};
 use crate::support::pieces::{joined, pieces};
-use dunlin::base::{Key, KeyPrefix, NodeId, Now, Time, WallTime};
-use dunlin::causal::Actor;
-use dunlin::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
-use dunlin::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
-use dunlin::replication::{
+use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
+use dunlin_core::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
+use dunlin_core::replication::{
     ChangesCommand, Command, Condition, Message, NewContent, Operation, Options, Positions, Quorum, StrongCommand,
     StrongMessage, StrongOperation, Wait, WatchMessage, WatchedKeys,
 };
-use dunlin::ring::Layout;
-use dunlin::store::{Record, RecordLocation, Recovered, Sequence};
+use dunlin_core::store::{Record, RecordLocation, Recovered, Sequence};
+use dunlin_model::base::{Key, KeyPrefix, NodeId, Now, Time, WallTime};
+use dunlin_model::causal::Actor;
+use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

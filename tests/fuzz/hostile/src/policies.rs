@@ -3,7 +3,7 @@
 use super::Target;
 use crate::support::messages::documents;
 use crate::support::pieces::{joined, pieces};
-use dunlin::policy::Policies;
+use dunlin_model::policy::Policies;
 
 /// Checks that merging documents is commutative and idempotent, and that the result round-trips through serialization.
 pub const POLICIES: Target = Target { name: "policies", check, seeds };

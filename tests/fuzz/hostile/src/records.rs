@@ -3,8 +3,8 @@
 use super::Target;
 use crate::support::memory::within;
 use crate::support::messages::{chunk_list, vote};
-use dunlin::ring::PartitionId;
-use dunlin::store::{Body, Disk, FileName, InspectDepth, Opened, Record, Recovered, inspect, open};
+use dunlin_core::store::{Body, Disk, FileName, InspectDepth, Opened, Record, Recovered, inspect, open};
+use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::model::{self, Model};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Fuzz target for recovery from a corrupted data directory.
 
 use super::Target;
-use dunlin::base::Random;
-use dunlin::store::{Disk, FileName};
+use dunlin_core::store::{Disk, FileName};
+use dunlin_model::base::Random;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{CorruptRange, EncryptionMode, ShutdownKind, WrittenStore};
 use dunlin_sim::disk::SECTOR_BYTES;

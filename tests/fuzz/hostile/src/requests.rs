@@ -8,7 +8,7 @@ use crate::frames::message;
 use crate::http::check_response;
 use crate::support::conversation::{Transcript, converse, converse_again};
 use crate::support::messages::{cursor, key, transaction_id};
-use dunlin::replication::{Eligibility, ListMessage, Message};
+use dunlin_core::replication::{Eligibility, ListMessage, Message};
 use httparse::{EMPTY_HEADER, Status};
 use serde_json::Value;
 
@@ -170,7 +170,7 @@ fn check_range(Response { status, content_range, body }: &Response) {
 fn check_stored_pair(body: &[u8]) {
     let pair: Value = serde_json::from_slice(body).unwrap_or_default();
     if let (Some(key), Some(value)) = (pair["key"].as_str(), pair["value"].as_str()) {
-        assert_eq!(send(&format!("GET {}", dunlin::client::key_path(key.as_bytes())), b"").body, value.as_bytes());
+        assert_eq!(send(&format!("GET {}", dunlin_client::key_path(key.as_bytes())), b"").body, value.as_bytes());
     }
 }
 

@@ -1,9 +1,9 @@
 //! Fuzz target for a node's configuration file and flags, and for sharding files.
 
 use super::Target;
-use dunlin::base::NodeId;
-use dunlin::cli::ShardingFile;
-use dunlin::runtime::settings::{SETTING_SPECS, SettingsError, Sources, example_file, file_with};
+use dunlin_cli::ShardingFile;
+use dunlin_host::settings::{SETTING_SPECS, SettingsError, Sources, example_file, file_with};
+use dunlin_model::base::NodeId;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -70,7 +70,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         example_file().lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect();
     let sound = "[node]\nname = \"a\"\n[cluster]\nid = \"00000000000000000000000000000007\"\n[storage]\ncompression = { \"\" = \"lz4\", \"logs/\" = \"zstd\" }\n";
     let letter = |at: usize| char::from_u32(at as u32 + SETTING_SPECS.len() as u32 * 2).unwrap();
-    let value = |(at, setting): (usize, &dunlin::runtime::settings::SettingSpec)| {
+    let value = |(at, setting): (usize, &dunlin_host::settings::SettingSpec)| {
         (format!("value-{}", setting.flag()), format!("{}{}", letter(at), setting.default).into_bytes())
     };
     let shard = |name, index| {

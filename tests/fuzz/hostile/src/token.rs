@@ -3,11 +3,11 @@
 
 use super::Target;
 use crate::support::messages::{cursor, key, transaction_id};
-use dunlin::base::Key;
-use dunlin::base::limits::MAX_SIBLINGS;
-use dunlin::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret, UploadId};
-use dunlin::node::WatchCursor;
-use dunlin::replication::TransactionId;
+use dunlin_core::node::WatchCursor;
+use dunlin_core::replication::TransactionId;
+use dunlin_model::base::Key;
+use dunlin_model::base::limits::MAX_SIBLINGS;
+use dunlin_model::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret, UploadId};
 
 /// Checks that only tokens signed with the cluster's secret for the same key are accepted, and that a generated token
 /// is accepted and covers no dots beyond its context. Cursors and ids must round-trip.

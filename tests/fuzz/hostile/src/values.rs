@@ -4,10 +4,10 @@
 use super::Target;
 use crate::support::messages::{chunk_list, key, new_content};
 use crate::support::pieces::{joined, pieces};
-use dunlin::base::{KeyPrefix, Keyspace};
-use dunlin::causal::{ChunkList, UploadId};
-use dunlin::filter::{Filter, IndexDefinition, Matcher, Operator, Pointer, ValueCondition};
-use dunlin::large::{ChunkRanges, Entry, UploadSettings};
+use dunlin_core::large::{ChunkRanges, Entry, UploadSettings};
+use dunlin_model::base::{KeyPrefix, Keyspace};
+use dunlin_model::causal::{ChunkList, UploadId};
+use dunlin_model::filter::{Filter, IndexDefinition, Matcher, Operator, Pointer, ValueCondition};
 use serde_json::Value;
 
 /// Maximum number of chunks taken from one list. A short list can describe billions.

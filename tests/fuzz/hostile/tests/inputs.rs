@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests may panic")]
 
 use bytes::BufMut;
-use dunlin::runtime::transport::{Decoder, Encoder};
+use dunlin_runtime::transport::{Decoder, Encoder};
 use hostile::Target;
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -2,11 +2,11 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
-use dunlin::api::MAX_BATCH_OPERATIONS;
-use dunlin::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin::client::{Method, Request};
-use dunlin::replication::Quorum;
-use dunlin::runtime::http::{HttpLimits, MAX_BATCH_VALUE_BYTES};
+use dunlin_api::MAX_BATCH_OPERATIONS;
+use dunlin_client::{Method, Request};
+use dunlin_core::replication::Quorum;
+use dunlin_http::{HttpLimits, MAX_BATCH_VALUE_BYTES};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use serde_json::json;
 use std::collections::BTreeMap;
 

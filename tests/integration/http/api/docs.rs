@@ -2,8 +2,7 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
-use dunlin::policy::Namespace;
-use dunlin::runtime::http::permissions;
+use dunlin_model::policy::Namespace;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -15,7 +14,7 @@ fn with_document(test: impl FnOnce(Value)) {
 fn every_route_is_documented_under_a_unique_operation_id() {
     with_document(|document| {
         let mut ids = BTreeSet::new();
-        for (method, path, _) in permissions() {
+        for (method, path, _) in dunlin_server::api().permissions() {
             let operation = &document["paths"][path][method.to_lowercase()];
             assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{method} {path}");
             assert!(operation["summary"].is_string() && operation["tags"][0].is_string(), "{method} {path}");

@@ -2,19 +2,19 @@
 
 use crate::support::fake_core::{FakeCore, http_state};
 use crate::support::process::runtime;
-use dunlin::api::{
+use dunlin_api::{
     BootstrapStatus, ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
     PartitionStatus, TransferStatus,
 };
-use dunlin::base::NodeId;
-use dunlin::causal::Actor;
-use dunlin::client::{Client, Method, Request, Response};
-use dunlin::policy::Policies;
-use dunlin::replication::{Command, Outcome};
-use dunlin::runtime::auth::{AnonymousAccess, Authenticator};
-use dunlin::runtime::http::{BodyBudget, HttpLimits, HttpState, serve};
-use dunlin::runtime::process::wall_clock::system_wall_clock;
-use dunlin::runtime::service::{CoreHandle, CoreRequest};
+use dunlin_client::{Client, Method, Request, Response};
+use dunlin_core::replication::{Command, Outcome};
+use dunlin_host::process::wall_clock::system_wall_clock;
+use dunlin_http::{BodyBudget, HttpLimits, HttpState, serve};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::Actor;
+use dunlin_model::policy::Policies;
+use dunlin_runtime::auth::{AnonymousAccess, Authenticator};
+use dunlin_runtime::service::{CoreHandle, CoreRequest};
 use hyper::header::HeaderName;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -150,7 +150,13 @@ pub(crate) async fn start(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
-    let served = tokio::spawn(serve(listener, Arc::clone(&state), async { drop(stopped.await) }));
+    let served = tokio::spawn(serve(
+        listener,
+        dunlin_server::api(),
+        Arc::clone(&state),
+        Vec::new(),
+        Box::pin(async { drop(stopped.await) }),
+    ));
     let client = Client::new([format!("http://{address}")]).unwrap();
     (Api { client, address, core, status, state }, stop, served)
 }

@@ -3,8 +3,8 @@
 use super::fixture::*;
 use crate::support::process::runtime;
 use crate::support::requests::status_and_code;
-use dunlin::client::{Method, Request};
-use dunlin::runtime::http::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
+use dunlin_client::{Method, Request};
+use dunlin_http::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
 use serde_json::json;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;

@@ -3,11 +3,11 @@
 use super::fixture::{Api, header, with_api};
 use crate::support::fake_core::FakeCore;
 use crate::support::requests::keys;
-use dunlin::base::{HybridTime, Key, WallTime};
-use dunlin::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode, entry_hash};
-use dunlin::client::{Method, Request, Response};
-use dunlin::replication::{Failure, Outcome, Quorum};
-use dunlin::store::{KeyPage, PageEnd};
+use dunlin_client::{Method, Request, Response};
+use dunlin_core::replication::{Failure, Outcome, Quorum};
+use dunlin_core::store::{KeyPage, PageEnd};
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode, entry_hash};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

@@ -2,11 +2,11 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
-use dunlin::api::ClusterStatus;
-use dunlin::base::{Key, NodeId};
-use dunlin::client::{Method, Request};
-use dunlin::replication::{Failure, Outcome, Quorum};
-use dunlin::runtime::process::reserved_port::ReservedPort;
+use dunlin_api::ClusterStatus;
+use dunlin_client::{Method, Request};
+use dunlin_core::replication::{Failure, Outcome, Quorum};
+use dunlin_host::process::reserved_port::ReservedPort;
+use dunlin_model::base::{Key, NodeId};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -148,7 +148,7 @@ fn requests_are_counted_by_operation_and_status() {
     with_api(async |api| {
         api.put("/kv/k", "v").await;
         api.get("/kv/none").await;
-        api.state.service.metrics().count_event(dunlin::node::NodeEvent::ReadRepaired);
+        api.state.service.metrics().count_event(dunlin_core::node::NodeEvent::ReadRepaired);
         let response = api.get("/metrics").await;
         let text = String::from_utf8(response.body.to_vec()).unwrap();
         assert!(response.header("content-type").unwrap().starts_with("application/openmetrics-text"));
@@ -175,7 +175,7 @@ fn requests_are_counted_by_operation_and_status() {
 #[test]
 fn cli_puts_gets_and_deletes() {
     use clap::{Args, Parser};
-    use dunlin::cli::kv::{self, DeleteArgs, Exit, GetArgs, Output, PutArgs};
+    use dunlin_cli::kv::{self, DeleteArgs, Exit, GetArgs, Output, PutArgs};
     #[derive(Parser)]
     struct Line<A: Args> {
         #[command(flatten)]

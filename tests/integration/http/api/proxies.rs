@@ -2,8 +2,7 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
-use dunlin::client::{Method, Request};
-use dunlin::runtime::http::permissions;
+use dunlin_client::{Method, Request};
 use serde_json::json;
 
 /// The ways in which nginx, Apache, Caddy and Jetty change the ETag of a compressed response.
@@ -44,7 +43,8 @@ async fn send_to_host(api: &Api, method: &str, path: &str, host: &str) -> String
 #[test]
 fn node_without_users_rejects_a_foreign_host_on_every_route_but_the_probes() {
     with_api(async |api| {
-        let routes = permissions().iter().map(|(method, path, _)| (*method, path.replace(['{', '}'], "")));
+        let routes =
+            dunlin_server::api().permissions().iter().map(|(method, path, _)| (*method, path.replace(['{', '}'], "")));
         for (method, path) in routes.chain([("GET", "/unknown".into()), ("PATCH", "/kv/k".into())]) {
             let response = send_to_host(&api, method, &path, "attacker.example:8101").await;
             let expected = if ["/livez", "/readyz"].contains(&path.as_str()) { "200" } else { "403" };

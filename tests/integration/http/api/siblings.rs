@@ -2,9 +2,9 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
-use dunlin::causal::WriteMode;
-use dunlin::client::{Method, Request};
-use dunlin::runtime::http::MAX_CONFLICT_BYTES;
+use dunlin_client::{Method, Request};
+use dunlin_http::MAX_CONFLICT_BYTES;
+use dunlin_model::causal::WriteMode;
 use serde_json::json;
 use std::sync::Arc;
 

@@ -2,12 +2,12 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
-use dunlin::base::{HybridTime, Key, NodeId, WallTime};
-use dunlin::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, WriteMode};
-use dunlin::client::{Method, Request};
-use dunlin::replication::{
+use dunlin_client::{Method, Request};
+use dunlin_core::replication::{
     CallKind, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall, Sloppiness,
 };
+use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
+use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, WriteMode};
 use serde_json::json;
 
 #[test]

@@ -70,7 +70,7 @@ mod tests {
     use super::super::register::{Kind, Quorum, Supersedes, Write};
     use super::super::{Disks, value_checker::check as check_values};
     use super::*;
-    use dunlin::causal::{Actor, Dot};
+    use dunlin_model::causal::{Actor, Dot};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }

@@ -1,6 +1,6 @@
 //! The dots and contexts of a register's writes, taken from responses and decoded context tokens.
 
-use dunlin::causal::{Dot, DotSet, Token, live_hash};
+use dunlin_model::causal::{Dot, DotSet, Token, live_hash};
 use dunlin_sim::WriteId;
 use dunlin_sim::checkers::covers;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,7 @@ fn own_dot(token: &Token) -> Option<Dot> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin::causal::Actor;
+    use dunlin_model::causal::Actor;
 
     #[test]
     fn put_response_yields_a_dot_and_delete_response_does_not() {

@@ -4,8 +4,8 @@
 use super::dot_checker;
 use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
 use super::value_checker::{Disks, check};
-use dunlin::base::Random;
-use dunlin::causal::{Actor, Dot};
+use dunlin_model::base::Random;
+use dunlin_model::causal::{Actor, Dot};
 use dunlin_sim::WriteId;
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! Parses GET responses into values, dots and a context token.
 
 use bytes::Bytes;
-use dunlin::api::{Sibling, Siblings};
-use dunlin::causal::{Actor, Dot};
-use dunlin::client::{ClientError, ReadResult, Response};
+use dunlin_api::{Sibling, Siblings};
+use dunlin_client::{ClientError, ReadResult, Response};
+use dunlin_model::causal::{Actor, Dot};
 
 /// Media type of the siblings envelope, which includes the dot of each value (see docs/reference/http-api.md).
 pub(super) const ENVELOPE: &str = "application/vnd.dunlin.siblings+json";

@@ -2,8 +2,8 @@
 
 use super::history::{Entry, Group, Operation, amount_of};
 use super::session::{Failure, Session};
-use dunlin::api::{BatchOperation, BeginRequest, Begun, Txn, TxnComparison, TxnResults, header};
-use dunlin::client::{Method, Request, Response};
+use dunlin_api::{BatchOperation, BeginRequest, Begun, Txn, TxnComparison, TxnResults, header};
+use dunlin_client::{Method, Request, Response};
 use dunlin_sim::checkers::ValueId;
 
 pub(super) const ACCOUNTS: usize = 10;

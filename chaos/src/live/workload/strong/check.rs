@@ -2,7 +2,7 @@
 
 use super::history::{Group, History, Operation};
 use super::{bank, counter};
-use dunlin::base::Time;
+use dunlin_model::base::Time;
 use dunlin_sim::checkers::{ObservedTransaction, StrongHistory, check_serializable};
 use serde::Serialize;
 use std::fmt;

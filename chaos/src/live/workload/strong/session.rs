@@ -2,9 +2,9 @@
 
 use super::history::{Group, History, Operation};
 use crate::live::workload::outcome::Observed;
-use dunlin::api::header;
-use dunlin::base::Random;
-use dunlin::client::{Client, Request, Response};
+use dunlin_api::header;
+use dunlin_client::{Client, Request, Response};
+use dunlin_model::base::Random;
 use dunlin_sim::checkers::ValueId;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Tests of individual Paxos steps.
 
 use super::{Fixture, first, is_persist, message_of, next, send};
-use crate::base::NodeId;
 use crate::control::layouts::durable::MAX_DEFERRED;
 use crate::control::layouts::{ApplyError, LayoutEffect, LayoutEvent, LayoutInput, TransferMode};
 use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 fn ballot(round: u64, proposer: u64) -> Ballot {

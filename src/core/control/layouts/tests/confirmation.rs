@@ -1,9 +1,9 @@
 //! Tests of how a restarted node confirms that it is still a member.
 
 use super::{Fixture, first, next};
-use crate::base::NodeId;
 use crate::control::layouts::{Confirmation, DiskLoss, LayoutEffect, LayoutInput, LayoutState};
 use crate::replication::{Ballot, LayoutMessage};
+use dunlin_model::base::NodeId;
 
 #[test]
 fn member_with_equal_state_confirms_in_one_round_trip() {

@@ -1,12 +1,12 @@
 //! Tests of how layouts and trackers spread.
 
 use super::{Fixture, first, is_persist, message_of, next, send, tracker};
-use crate::base::{NodeId, WallTime};
 use crate::control::layouts::gossip::DIGESTS_BEFORE_IDLE;
 use crate::control::layouts::update::MAX_TRANSFER_STAMP;
 use crate::control::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState, TransferMode};
 use crate::replication::{LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate};
-use crate::ring::Layout;
+use dunlin_model::base::{NodeId, WallTime};
+use dunlin_model::ring::Layout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -10,9 +10,9 @@ mod trackers;
 mod world;
 
 use super::{LayoutEffect, LayoutInput, LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts};
-use crate::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
 use crate::replication::{LayoutMessage, LayoutTracker};
-use crate::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
+use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use std::sync::Arc;
 
 fn first(ids: &[u64]) -> Arc<Layout> {

@@ -1,10 +1,10 @@
 //! Tests of acceptor recovery after disk loss.
 
 use super::{Fixture, first, message_of, next, send};
-use crate::base::NodeId;
 use crate::control::layouts::{DiskLoss, LayoutEffect, LayoutFreshness, LayoutInput, LayoutState};
 use crate::replication::{Ballot, LayoutMessage, LayoutUpdate, VoterCoverage};
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
 

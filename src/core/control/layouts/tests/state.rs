@@ -1,9 +1,9 @@
 //! Tests of the encoding and validation of the persisted state.
 
 use super::{first, next};
-use crate::base::NodeId;
 use crate::control::layouts::LayoutState;
 use crate::replication::Ballot;
+use dunlin_model::base::NodeId;
 use std::sync::Arc;
 
 fn decoded(state: &LayoutState) -> Result<LayoutState, String> {

@@ -1,11 +1,11 @@
 //! Tests of when a version is settled, read from and ended.
 
 use super::{Fixture, first, next, tracker};
-use crate::base::NodeId;
 use crate::control::layouts::trackers::Trackers;
 use crate::control::layouts::{LayoutEffect, LayoutEvent, LayoutInput, LayoutState};
 use crate::replication::{Ballot, LayoutTracker};
-use crate::ring::Layout;
+use dunlin_model::base::NodeId;
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 /// Returns node 1 with versions 1 and 2 live and the given trackers.

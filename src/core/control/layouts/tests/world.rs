@@ -2,13 +2,13 @@
 //! during disk writes, and slow shards. Invariants are checked after every step without relying on the trackers.
 
 use super::first;
-use crate::base::{NodeId, Now, Random, Time, WallTime};
 use crate::control::layouts::{
     ApplyError, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator, LayoutState,
     LayoutTimings, LiveLayouts,
 };
 use crate::replication::LayoutMessage;
-use crate::ring::{Layout, LayoutNode};
+use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
+use dunlin_model::ring::{Layout, LayoutNode};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

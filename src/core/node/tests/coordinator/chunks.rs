@@ -1,10 +1,10 @@
 //! The replica's part in large values.
 
-use crate::base::{Key, NodeId};
-use crate::causal::{ChunkList, DotSet, UploadId};
 use crate::large::Entry;
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, written};
 use crate::replication::{Command, Operation, Options, Outcome, Quorum, Sloppiness};
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::causal::{ChunkList, DotSet, UploadId};
 
 fn upload() -> UploadId {
     UploadId::new(&Key::new("k").unwrap(), [1, 2])

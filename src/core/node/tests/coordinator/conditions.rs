@@ -1,11 +1,11 @@
 //! Racing conditional writes have one winner, and versions record how they were written.
 
-use crate::base::NodeId;
-use crate::base::limits::MAX_SIBLINGS;
-use crate::causal::{DotSet, WriteMode, live_hash};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
 use crate::replication::{Command, Condition, Failure, Message, Outcome, Quorum};
+use dunlin_model::base::NodeId;
+use dunlin_model::base::limits::MAX_SIBLINGS;
+use dunlin_model::causal::{DotSet, WriteMode, live_hash};
 
 /// Starts `command` twice on each of the nodes at the same instant, and returns how many attempts succeeded.
 fn winners(scene: &mut Scene, nodes: u64, command: &Command) -> usize {

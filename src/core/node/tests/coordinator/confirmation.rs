@@ -1,11 +1,11 @@
 //! Reads with R = 1 on a node that may have been declared dead while it was down.
 
-use crate::base::NodeId;
 use crate::control::{Confirmation, LiveLayouts, View};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, get, put, values};
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum, Sloppiness};
 use crate::store::KeyQuery;
+use dunlin_model::base::NodeId;
 use std::sync::Arc;
 
 const REFUSED: Outcome = Outcome::Failed(Failure::TooFewReplicas { required: 1, reachable: 0 });

@@ -1,8 +1,8 @@
 //! Request traces for `?explain`.
 
-use crate::base::NodeId;
 use crate::node::tests::scene::{Scene, get, put, written};
 use crate::replication::{CallKind, CallResult, Command, Explain, Explanation, Outcome};
+use dunlin_model::base::NodeId;
 
 fn explained(mut command: Command) -> Command {
     command.options.explain = Explain::Yes;

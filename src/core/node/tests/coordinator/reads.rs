@@ -1,7 +1,7 @@
-use crate::causal::DotSet;
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
 use crate::replication::{Failure, Message, Outcome, Quorum, ReadReply, Sloppiness};
+use dunlin_model::causal::DotSet;
 
 #[test]
 fn equal_replica_responds_unchanged() {

@@ -1,12 +1,12 @@
-use crate::base::limits::MAX_OBJECT_BYTES;
-use crate::base::{HybridTime, Key, WallTime};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode};
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
 use crate::node::{DiskSpace, Input, NodeEvent};
 use crate::replication::{
     Condition, Explain, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, Sloppiness, StoreReply, WriteId,
 };
 use bytes::Bytes;
+use dunlin_model::base::limits::MAX_OBJECT_BYTES;
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode};
 
 #[test]
 fn write_is_replicated_while_it_is_appended() {

@@ -3,15 +3,15 @@
 #[path = "../../../../integration/support/fake_core.rs"]
 mod fake_core;
 
-use dunlin::api::ClusterStatus;
-use dunlin::base::WallTime;
-use dunlin::policy::Policies;
-use dunlin::replication::Command;
-use dunlin::runtime::auth::{AnonymousAccess, Authenticator};
-use dunlin::runtime::http::{HttpLimits, HttpState, serve_stream};
-use dunlin::runtime::process::wall_clock::WallClock;
-use dunlin::runtime::service::CoreHandle;
-use dunlin::store::KeyQuery;
+use dunlin_api::ClusterStatus;
+use dunlin_core::replication::Command;
+use dunlin_core::store::KeyQuery;
+use dunlin_host::process::wall_clock::WallClock;
+use dunlin_http::{HttpLimits, HttpState, serve_stream};
+use dunlin_model::base::WallTime;
+use dunlin_model::policy::Policies;
+use dunlin_runtime::auth::{AnonymousAccess, Authenticator};
+use dunlin_runtime::service::CoreHandle;
 use fake_core::{FakeCore, http_state};
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -114,8 +114,13 @@ impl Node {
             self.settle().await;
             let _ = writer.shutdown().await;
         };
-        let served =
-            async { tokio::join!(sending, reader.read_to_end(&mut received), serve_stream(server, &self.state)) };
+        let served = async {
+            tokio::join!(
+                sending,
+                reader.read_to_end(&mut received),
+                serve_stream(server, dunlin_server::api(), &self.state)
+            )
+        };
         let ended = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, served).await });
         assert!(ended.is_ok(), "the connection hung");
         let core = &mut *self.core();

@@ -1,16 +1,8 @@
 //! Samples of every kind of peer message about data, layouts and policies.
 
 use bytes::Bytes;
-use dunlin::base::{ClusterId, HybridTime, Key, KeyPrefix, NodeId, WallTime};
-use dunlin::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
-use dunlin::filter::{Filter, Operator, ValueCondition};
-use dunlin::node::WatchCursor;
-use dunlin::policy::Policies;
-use dunlin::register::{
-    Attempt, Branch, KeyChange, KeyLock, KeyUpdate, PendingWrite, Register, RegisterBallot, RegisterHead, RegisterVote,
-    Stamp, TransactionRecord, VoterId, revision_dot,
-};
-use dunlin::replication::{
+use dunlin_core::node::WatchCursor;
+use dunlin_core::replication::{
     AntiEntropyMessage, Ballot, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command,
     Condition, Eligibility, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyReport, KnownState,
     LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent,
@@ -19,8 +11,16 @@ use dunlin::replication::{
     Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse,
     TimeMessage, TransactionId, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
-use dunlin::ring::{Layout, LayoutNode, PartitionId, Partitioning};
-use dunlin::store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_model::base::{ClusterId, HybridTime, Key, KeyPrefix, NodeId, WallTime};
+use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
+use dunlin_model::filter::{Filter, Operator, ValueCondition};
+use dunlin_model::policy::Policies;
+use dunlin_model::register::{
+    Attempt, Branch, KeyChange, KeyLock, KeyUpdate, PendingWrite, Register, RegisterBallot, RegisterHead, RegisterVote,
+    Stamp, TransactionRecord, VoterId, revision_dot,
+};
+use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);

@@ -1,0 +1,43 @@
+//! Runs a future on a single-threaded Tokio runtime.
+
+use dunlin_host::process::SHUTDOWN_TIMEOUT;
+use std::io;
+use std::pin::{Pin, pin};
+
+/// Runs `future` to completion on this thread, then waits a bounded time for the remaining blocking tasks. Fails if the
+/// runtime cannot be created.
+pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
+    let mut output = None;
+    run(pin!(async { output = Some(future.await) }))?;
+    Ok(output.expect("the future has completed"))
+}
+
+/// Not generic, so that Tokio's scheduler is compiled once, and in this crate, which is optimized.
+fn run(future: Pin<&mut dyn Future<Output = ()>>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(future);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::channel;
+
+    #[test]
+    fn hung_blocking_task_does_not_prevent_exit() {
+        let (sender, receiver) = channel::<()>();
+        let done = block_on(async move {
+            let (started, begun) = tokio::sync::oneshot::channel();
+            // Simulates a DNS lookup that never returns.
+            tokio::task::spawn_blocking(move || {
+                let _ = started.send(());
+                receiver.recv()
+            });
+            begun.await.is_ok()
+        });
+        assert!(done.unwrap());
+        drop(sender);
+    }
+}

@@ -1,0 +1,5 @@
+//! Stages, plans and applies the layout changes that an operator requests.
+
+pub(crate) mod service;
+mod staged_file;
+mod transfer_estimate;

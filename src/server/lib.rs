@@ -1,0 +1,15 @@
+//! Assembles a node from the runtime and the HTTP server, and administers it.
+//!
+//! [`run`] starts and stops all components. This crate also has the control thread, joins, layout changes and the routes
+//! for operators. No request for a key runs through it.
+
+mod control;
+pub mod join;
+mod layouts;
+mod lifecycle;
+mod routes;
+mod shard_threads;
+mod strong;
+
+pub use lifecycle::run;
+pub use routes::api;

@@ -1,0 +1,38 @@
+//! The complete HTTP API: the data routes of `dunlin-http`, the routes for operators, the console and the documentation.
+
+mod admin;
+mod console;
+mod docs;
+mod openapi;
+
+use dunlin_api::{Code, Role};
+use dunlin_http::protocol::endpoint::Endpoint;
+use dunlin_http::protocol::problem::Problem;
+use dunlin_http::protocol::response::{self, Response};
+use dunlin_http::routing::{Api, Route};
+use hyper::StatusCode;
+use std::sync::LazyLock;
+use utoipa_axum::routes;
+
+/// Returns the router over all routes of a node.
+pub fn api() -> &'static Api {
+    static API: LazyLock<Api> = LazyLock::new(|| Api::new(all_routes()));
+    &API
+}
+
+fn all_routes() -> Vec<Route> {
+    let openapi = vec![Route::new(Endpoint::new("docs", Role::Public), routes!(get_openapi))];
+    [dunlin_http::routes(), admin::routes(), console::routes(), openapi, docs::routes()].into_iter().flatten().collect()
+}
+
+/// Get this OpenAPI document
+#[utoipa::path(get, path = "/openapi.json", tag = "docs", responses(
+    (status = 200, description = "An OpenAPI 3.1 document", content_type = "application/json"),
+))]
+async fn get_openapi() -> Result<Response, Problem> {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| openapi::document(&all_routes()).to_string());
+    // The first request builds the document, which would otherwise delay the shard that shares this thread.
+    let document = tokio::task::spawn_blocking(|| DOCUMENT.as_str()).await;
+    let document = document.map_err(|error| Problem::transient(Code::NotReady, error.to_string()))?;
+    Ok(response::with_body(StatusCode::OK, "application/json", document))
+}
