@@ -1,8 +1,7 @@
 //! A simulated client that sends one request at a time.
 
-use super::error::RequestError;
 use super::protocol::socket::Socket;
-use super::protocol::{Request, Response};
+use super::protocol::{Request, RequestError, Response};
 use super::run::StageState;
 use super::scheduler::{Scheduler, Ticket, Waited};
 use super::workload::operation::Operation;

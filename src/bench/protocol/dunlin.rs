@@ -1,8 +1,8 @@
 //! Dunlin's API over HTTP/1.1.
 
+use super::error::RequestError;
 use super::socket::Socket;
 use super::{Endpoint, Outcome, Request, Response, Version};
-use crate::error::RequestError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::TxnResults;

@@ -2,9 +2,9 @@
 //!
 //! etcd's JSON gateway would lower its throughput. The field numbers are those of etcd's `rpc.proto` and `kv.proto`.
 
+use super::error::RequestError;
 use super::socket::Socket;
 use super::{Outcome, Request, Response, Version};
-use crate::error::RequestError;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;

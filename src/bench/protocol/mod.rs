@@ -4,11 +4,12 @@
 //! time from nodes on the same machine, and a different amount for each system.
 
 mod dunlin;
+mod error;
 mod etcd;
 mod redis;
 pub(super) mod socket;
 
-use super::error::RequestError;
+pub(crate) use error::RequestError;
 use socket::Socket;
 
 /// The protocol of a node.

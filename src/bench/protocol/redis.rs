@@ -1,8 +1,8 @@
 //! The Redis protocol (RESP 2), which Dynomite uses.
 
+use super::error::RequestError;
 use super::socket::Socket;
 use super::{Outcome, Request, Response};
-use crate::error::RequestError;
 use std::io::Write;
 
 pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Response, RequestError> {

@@ -1,7 +1,6 @@
 //! Latency histograms and counters for one stage.
 
-use crate::error::RequestError;
-use crate::protocol::Outcome;
+use crate::protocol::{Outcome, RequestError};
 use crate::workload::operation::Operation;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
