@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn verdict_is_inconclusive_with_few_operations_and_failed_with_a_violation() {
-        let mut report = Report::default();
+        let mut report = Report { connections: 1, ..Report::default() };
         report.conclude();
         assert_eq!((report.passed(), report.verdict), (true, "inconclusive"));
         (report.puts.acknowledged, report.reads.reads) = (1_000, 1_000);

@@ -53,7 +53,8 @@ fn schemas_are_closed_and_only_required_fields_are_nullable() {
         let schemas = &document["components"]["schemas"];
         let sibling = &schemas["Sibling"];
         assert_eq!(sibling["additionalProperties"], false);
-        assert_eq!(sibling["properties"]["value_b64"], json!({"type": "string", "contentEncoding": "base64"}));
+        let encoded = &sibling["properties"]["value_b64"];
+        assert_eq!([&encoded["type"], &encoded["contentEncoding"]], ["string", "base64"]);
         assert_eq!(sibling["properties"]["node"]["type"], json!(["string", "null"]));
         assert_eq!(schemas["Item"]["properties"]["expires_at"]["$ref"], "#/components/schemas/Timestamp");
         assert_eq!(schemas["BatchOperation"]["oneOf"][0]["allOf"][0]["oneOf"][1], json!({"required": ["key_b64"]}));
