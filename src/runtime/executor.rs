@@ -1,6 +1,8 @@
 //! Runs a future on a single-threaded Tokio runtime.
 
 use dunlin_host::process::SHUTDOWN_TIMEOUT;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::io;
 use std::pin::{Pin, pin};
 
@@ -18,6 +20,12 @@ fn run(future: Pin<&mut dyn Future<Output = ()>>) -> io::Result<()> {
     runtime.block_on(future);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     Ok(())
+}
+
+/// Returns a future that polls `future` only after its own waker was woken. A shutdown signal that shares a task with a
+/// shard's driver would otherwise be polled in every turn.
+pub fn polled_when_woken(future: LocalBoxFuture<'_, ()>) -> LocalBoxFuture<'_, ()> {
+    Box::pin(FuturesUnordered::from_iter([future]).collect())
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ use dunlin_runtime::auth::{
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::control_channel;
 use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use dunlin_runtime::executor::polled_when_woken;
 use dunlin_runtime::maintenance::unknown_files;
 use dunlin_runtime::memory::fit_settings;
 use dunlin_runtime::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenSecrets};
@@ -226,19 +227,10 @@ async fn serve_until(
         others.into_iter().zip(connections).map(|(driver, connections)| ShardWork { driver, connections }).collect();
     let Started { threads, serving, mut failures } = ShardThreads::start(work, &state)?;
     let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
-    let mut stop = Some(stop);
+    // Dropping the sender is the stop signal.
+    let stopping = Box::pin(async { drop(stopping.await) });
     let mut served = tokio::spawn(async move {
-        dunlin_http::serve(
-            http,
-            api(),
-            state,
-            senders,
-            Box::pin(async move {
-                // Dropping the sender is the stop signal.
-                let _ = stopping.await;
-            }),
-        )
-        .await;
+        dunlin_http::serve(http, api(), state, senders, stopping).await;
         drop(serving);
     });
     let (leaving, peers) = (lifecycle.clone(), Arc::clone(&transport));
@@ -250,21 +242,29 @@ async fn serve_until(
         peers.shutdown().await;
         threads.end().await;
     }));
-    tokio::pin!(shutdown);
-    let (exit, requested) = tokio::select! {
-        exit = &mut driven => (exit, Requested::No),
-        Some(exit) = failures.recv() => {
+    let mut failure = None;
+    let interrupted = polled_when_woken(Box::pin(async {
+        tokio::select! {
+            () = shutdown => {}
+            Some(exit) = failures.recv() => failure = Some(exit),
+        }
+    }));
+    let exited = tokio::select! {
+        biased;
+        () = interrupted => None,
+        exit = &mut driven => Some(exit),
+    };
+    drop(stop);
+    let (exit, requested) = match (exited, failure) {
+        (Some(exit), _) => (exit, Requested::No),
+        (None, Some(exit)) => {
             // Dropping the first driver fails its pending requests and stops it from accepting new ones.
             drop(driven);
             transport.shutdown().await;
             (exit, Requested::No)
         }
-        () = &mut shutdown => {
-            drop(stop.take());
-            (driven.await, Requested::Yes)
-        }
+        (None, None) => (driven.await, Requested::Yes),
     };
-    drop(stop);
     // Give the last responses time to be written.
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut served).await.is_err() {
         served.abort();

@@ -10,6 +10,7 @@ use super::housekeeping::{HousekeepingTimer, is_routine};
 use super::status_builder::partition_status;
 use super::supervisor::NodeSupervisor;
 use crate::cluster::snapshot::Lifecycle;
+use crate::executor::polled_when_woken;
 use crate::maintenance::handle::MaintenanceRequest;
 use crate::memory::MemoryMeter;
 use crate::storage::flusher::FlushResponse;
@@ -125,7 +126,7 @@ impl ShardDriver {
     pub fn run(mut self, shutdown: LocalBoxFuture<'static, ()>) -> LocalBoxFuture<'static, DriverExit> {
         // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
         Box::pin(async move {
-            let result = self.drive(shutdown).await;
+            let result = self.drive(polled_when_woken(shutdown)).await;
             self.clients.close();
             if self.supervisor.is_none() {
                 return result.err().unwrap_or(DriverExit::Clean);
