@@ -2,14 +2,14 @@
 //!
 //! ```text
 //!  socket --> server --+--> /kv/<key> ---------+--> middleware --> kv --> service --> core
-//!                      +--> routing (axum) ----+              +--> admin, docs
+//!                      +--> routing (axum) ----+              +--> routes of dunlin-server
 //! ```
 //!
 //! - `server`: accepts connections and dispatches requests.
 //! - `connections`: tracks the open connections and chooses the ones to shed.
-//! - `routing`: builds the axum router and the OpenAPI document from one list of routes.
+//! - `routing`: builds the axum router from a list of routes.
 //! - `middleware`: authentication, authorization and cross-site checks.
-//! - `kv`, `uploads`, `watch`, `compat`, `admin`, `console`, `docs`: the handlers.
+//! - `kv`, `uploads`, `watch`, `compat`: the handlers of the data routes.
 //! - `streaming`: large values and byte ranges in request and response bodies.
 //! - `protocol`: parsing of paths, queries and bodies, and construction of responses.
 //!

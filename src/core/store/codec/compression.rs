@@ -21,7 +21,7 @@ impl Encoding {
         u16::from_le_bytes([compression, self.data_key])
     }
 
-    /// Parses frame flags. Returns `None` if this build does not support the compression.
+    /// Parses frame flags. Returns `None` if the compression is unknown.
     pub(crate) fn of_flags(flags: u16) -> Option<Encoding> {
         let [compression, data_key] = flags.to_le_bytes();
         let compression = match compression {
