@@ -3,7 +3,7 @@
 use super::{assert_no_violations, files, read};
 
 /// The platform modules and this file.
-const EXEMPT: &[&str] = &["src/host/platform/", "src/bench/platform.rs", "tests/integration/tidy/platform.rs"];
+const EXEMPT: &[&str] = &["src/host/platform/", "src/bench/platform/", "tests/integration/tidy/platform.rs"];
 
 /// Calls and paths that exist only on Linux, or that give weaker guarantees on macOS.
 const NOT_PORTABLE: &[&str] = &[
