@@ -143,7 +143,7 @@ fn collection_waits_for_all_owners() {
     gc.scene.run(a, put("k", "1"));
     gc.set_layouts(2);
     for _ in 0..8 {
-        gc.scene.wait(4_500_000);
+        gc.scene.wait(450_000);
         gc.scene.settle_without(&[c]);
     }
     assert_eq!(gc.watermarks(), [0, 0, 0]);
@@ -161,7 +161,7 @@ fn collection_waits_while_an_owner_lacks_a_write() {
     let mut gc = GcScene::of(scene);
     gc.set_layouts(2);
     for _ in 0..8 {
-        gc.scene.wait(4_500_000);
+        gc.scene.wait(450_000);
         for _ in 0..3 {
             for (from, to) in [(a, b), (b, a), (a, c), (c, a), (b, c), (c, b)] {
                 let packets = gc.scene.lose(from, to);
@@ -198,7 +198,7 @@ fn pending_hint_blocks_closing() {
     assert_eq!((scene.hints(f, c), scene.appended(f).len()), (0, 1));
     let mut gc = GcScene::of(scene);
     gc.set_layouts(1);
-    gc.scene.wait(4_500_000);
+    gc.scene.wait(450_000);
     assert_eq!(gc.scene.appended(f).len(), 1, "a GC round ran while the append was in flight");
     gc.scene.anti_entropy();
     assert_eq!((gc.scene.hints(f, c), gc.scene.closed(f)), (1, vec![]));
@@ -215,7 +215,7 @@ fn collected_except_on_an_owner_with_a_residual() -> GcScene {
     gc.scene.run(a, put("k", "1"));
     gc.set_layouts(2);
     for _ in 0..8 {
-        gc.scene.wait(4_500_000);
+        gc.scene.wait(450_000);
         for _ in 0..3 {
             for (from, to) in [(a, b), (b, a), (c, a), (c, b), (a, c), (b, c)] {
                 let is_dropped = |m: &Message| {
@@ -260,7 +260,7 @@ fn complete_replica_does_not_get_the_watermark_from_a_full_sync() {
     scene.flush(a);
     scene.isolate(a);
     for _ in 0..8 {
-        scene.wait(4_500_000);
+        scene.wait(450_000);
         scene.settle_without(&[b]);
     }
     assert!(scene.event_count(c, NodeEvent::AntiEntropyFullSync) > 0 && scene.report(c).keys == 2);
@@ -275,7 +275,7 @@ fn residual_push_does_not_wait_for_owners_declared_dead() {
     let mut gc = collected_except_on_an_owner_with_a_residual();
     let ([a, b, c], [f]) = (gc.scene.primaries(), gc.scene.fallbacks());
     for _ in 0..8 {
-        gc.scene.wait(4_500_000);
+        gc.scene.wait(450_000);
         gc.scene.settle_without(&[b]);
     }
     assert_eq!(gc.scene.report(c).clock.gc_watermark(), 0);
@@ -286,7 +286,7 @@ fn residual_push_does_not_wait_for_owners_declared_dead() {
         gc.scene.set_layouts(node, layouts);
     }
     for _ in 0..8 {
-        gc.scene.wait(4_500_000);
+        gc.scene.wait(450_000);
         gc.scene.settle_without(&[b]);
     }
     assert_eq!(gc.scene.report(c).clock.gc_watermark(), 1);
@@ -513,7 +513,7 @@ fn provisional_actors_do_not_trigger_gc() {
         });
         scene.deliver_packet(Packet { from: b, to: a, message });
         scene.flush(a);
-        scene.wait(4_500_000);
+        scene.wait(450_000);
         assert_eq!(scene.gc_requests(a) > 0, expected, "{epoch}");
     }
     scene.isolate(c);

@@ -70,7 +70,7 @@ fn join_record_follows_the_objects_of_its_session() {
     let mut scene = Scene::of(3);
     let [a, b, c] = behind(&mut scene, &["k", "l"]);
     scene.isolate(b);
-    scene.wait(5_000_000);
+    scene.start_round();
     let mut bodies = Vec::new();
     for _ in 0..6 {
         scene.isolate(b);
@@ -88,7 +88,7 @@ fn session_joins_nothing_if_the_source_cannot_read() {
     for source in [a, b] {
         scene.hold_reads(source);
     }
-    scene.wait(5_000_000);
+    scene.start_round();
     for _ in 0..6 {
         for source in [a, b] {
             scene.deliver(c, source);
@@ -105,7 +105,7 @@ fn session_joins_nothing_if_the_source_cannot_read() {
 fn session_aborts_if_the_source_restarts() {
     let mut scene = Scene::of(3);
     let [a, b, c] = behind(&mut scene, &["k"]);
-    scene.wait(5_000_000);
+    scene.start_round();
     let mut pulls: Vec<Packet> = Vec::new();
     for _ in 0..4 {
         for source in [a, b] {
@@ -138,7 +138,7 @@ fn wiped_replica_is_complete_after_two_sources() {
     scene.wipe(c);
     scene.isolate(c);
     assert!(!scene.is_complete(c));
-    scene.wait(5_000_000);
+    scene.start_round();
     scene.settle_without(&[b]);
     assert!(!scene.is_complete(c), "one source is not enough");
     scene.anti_entropy();
@@ -282,7 +282,7 @@ fn failed_completion_record_is_appended_again() {
     scene.wipe(c);
     while scene.resumed(c) == 0 {
         scene.isolate(c);
-        scene.wait(5_000_000);
+        scene.start_round();
         for _ in 0..8 {
             for source in [a, b] {
                 scene.deliver(c, source);
@@ -321,7 +321,7 @@ fn stalled_sessions_do_not_starve_other_partitions() {
     }
     scene.settle_without(&[one]);
     for _ in 0..12 {
-        scene.wait(5_000_000);
+        scene.start_round();
         scene.deliver(one, two);
         scene.deliver(two, one);
         // The source never responds to a pull, so the sessions time out.
@@ -390,7 +390,7 @@ fn bootstrapping_replica_sends_no_data_hash() {
     let [a, b, c] = scene.primaries();
     written(scene.run(a, put("k", "1")));
     scene.corrupt(a);
-    scene.wait(5_000_000);
+    scene.start_round();
     let mut hashes = Vec::new();
     for packet in [b, c].into_iter().flat_map(|peer| scene.packets(a, peer)) {
         if let Message::AntiEntropy(AntiEntropyMessage::ClockQuery { clocks, .. }) = packet.message {
@@ -407,7 +407,7 @@ fn complete_replica_does_not_pull_from_a_bootstrapping_one() {
     alone(&mut scene, a, "k");
     scene.corrupt(a);
     scene.isolate(a);
-    scene.wait(5_000_000);
+    scene.start_round();
     scene.sync_pair(b, a);
     assert!(scene.report(b).clock.is_empty(), "a may have lost the context of its write");
     scene.anti_entropy();
@@ -482,7 +482,7 @@ fn key_beyond_a_page_is_kept_even_if_its_hash_collides_with_one_inside() {
     // `c` queries one random peer per round, and `b` is cut off.
     while scene.event_count(c, NodeEvent::AntiEntropyCompleted) == 0 {
         if scene.event_count(c, NodeEvent::AntiEntropyStarted) == scene.event_count(c, NodeEvent::AntiEntropyAborted) {
-            scene.wait(5_000_000);
+            scene.start_round();
         }
         scene.isolate(b);
         scene.deliver(c, a);
@@ -522,7 +522,7 @@ fn write_delayed_into_a_full_sync_stays_deleted() {
         scene.command(a, put("busy", "1").with(strict));
         scene.settle_without(&[c]);
     }
-    scene.wait(5_000_000);
+    scene.start_round();
     for _ in 0..20 {
         for source in [a, b] {
             scene.deliver(c, source);
@@ -559,7 +559,7 @@ fn query_clock_before_full_sync(scene: &mut Scene) {
         scene.settle_without(&[c]);
     }
     scene.down(c, b);
-    scene.wait(5_000_000);
+    scene.start_round();
     scene.isolate(b);
     scene.lose(a, c);
     scene.deliver(c, a);
@@ -627,7 +627,7 @@ fn assert_a_later_delete_spreads(mut scene: Scene) {
     scene.up(c, b);
     [b, c].into_iter().for_each(|by| scene.down(by, a));
     for _ in 0..4 {
-        scene.wait(5_000_000);
+        scene.start_round();
         scene.settle_without(&[a]);
     }
     assert_eq!(scene.report(b).data_hash, scene.report(c).data_hash);
@@ -691,7 +691,7 @@ fn keys_omitted_by_a_full_sync_are_read_in_bounded_batches() {
     }
     assert_eq!((scene.report(a).keys, scene.report(c).keys), (0, 2000));
     scene.hold_reads(c);
-    scene.wait(5_000_000);
+    scene.start_round();
     for _ in 0..40 {
         for source in [a, b] {
             scene.deliver(c, source);

@@ -141,7 +141,7 @@ fn failed_append_aborts_running_sessions() {
     let request = scene.command(a, put("k", "1"));
     scene.settle_without(&[c]);
     written(scene.outcome(request).unwrap());
-    scene.wait(5_000_000);
+    scene.start_round();
     for _ in 0..4 {
         for (from, to) in [(c, a), (a, c), (c, b), (b, c)] {
             scene.deliver(from, to);

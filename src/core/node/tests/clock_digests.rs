@@ -8,7 +8,7 @@ use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 
 /// A time step that is shorter than the scene's anti-entropy interval.
-const STEP_MS: u64 = 1_000_000;
+const STEP_MS: u64 = 100_000;
 
 /// Runs `count` anti-entropy rounds of `requester`, delivering all messages, and returns the messages that it sent.
 fn rounds(scene: &mut Scene, requester: NodeId, count: usize) -> Vec<Message> {

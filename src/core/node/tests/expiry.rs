@@ -71,7 +71,10 @@ fn sweep_finds_versions_written_before_a_restart() {
     scene.run(nodes[0], expiring(put("k", "goes"), 1_000));
     scene.run(nodes[0], put("l", "stays"));
     nodes.iter().for_each(|node| scene.restart(*node));
-    scene.anti_entropy();
+    for _ in 0..10 {
+        scene.wait(500);
+        scene.settle();
+    }
     assert_eq!(keys(&mut scene), [1, 1, 1]);
 }
 

@@ -36,7 +36,7 @@ impl Move {
     /// Runs anti-entropy from `node` with each source in turn, completing any held disk reads.
     fn bootstrap_from(&mut self, node: NodeId, sources: &[NodeId]) {
         for source in sources {
-            self.scene.wait(5_000_000);
+            self.scene.start_round();
             for _ in 0..8 {
                 self.scene.deliver(node, *source);
                 self.scene.flush(*source);
@@ -228,7 +228,7 @@ fn pending_completion_does_not_count_after_the_partition_is_regained() {
         pending.iter().any(|record| matches!(record.body, Body::Complete))
     };
     'bootstrap: for source in [a, b].into_iter().cycle().take(8) {
-        change.scene.wait(5_000_000);
+        change.scene.start_round();
         for _ in 0..8 {
             change.scene.deliver(node, source);
             change.scene.flush(source);
@@ -391,7 +391,7 @@ fn page_from_a_bootstrapping_source_forces_full_syncs() {
     overwrite_without(&mut change.scene, old, new);
     change.scene.corrupt(corrupted);
     change.settle_both();
-    change.scene.wait(5_000_000);
+    change.scene.start_round();
     // Deliver the clock and one page. The source then goes down before the join.
     for _ in 0..2 {
         change.scene.deliver(to, corrupted);
@@ -413,7 +413,7 @@ fn clock_from_an_earlier_layout_does_not_complete_a_source() {
     change.scene.run(a, put("k", "1"));
     change.scene.set_layouts(to, change.both(1));
     change.scene.flush(to);
-    change.scene.wait(5_000_000);
+    change.scene.start_round();
     change.scene.deliver(to, b);
     // The response is delayed. Meanwhile a write reaches only this source and the leaving owner.
     change.scene.command(b, put("late", "1").with_context(&DotSet::EMPTY).with(strict));
@@ -438,7 +438,7 @@ fn stalled_transfer_is_reported_until_it_finishes() {
     let ([a, _], to) = (change.kept, change.to);
     change.scene.run(a, put("k", "1"));
     change.settle_both();
-    change.scene.wait(12_000_000);
+    change.scene.wait(1_200_000);
     let stalled = change.scene.status(to);
     assert!(stalled.transfer_idle >= Duration::from_secs(60) && stalled.transfers.is_empty(), "{stalled:?}");
     change.scene.anti_entropy();
@@ -561,7 +561,7 @@ fn session_aborts_if_the_source_resets_its_clock() {
     change.scene.command(source, put("other", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.settle_without(&[puller]);
     // The requester receives the source's clock and requests the missing dots.
-    change.scene.wait(5_000_000);
+    change.scene.start_round();
     change.scene.deliver(puller, source);
     change.scene.deliver(source, puller);
     let pull = change.scene.lose(puller, source);

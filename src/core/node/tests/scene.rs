@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Long enough that rounds run only when a test calls [`Scene::anti_entropy`].
-const ANTI_ENTROPY_INTERVAL: Duration = Duration::from_secs(3600);
+const ANTI_ENTROPY_INTERVAL: Duration = Duration::from_secs(360);
 
 /// The only partition of most scenes.
 pub(super) const PARTITION: PartitionId = PartitionId(0);
@@ -634,6 +634,11 @@ impl Scene {
                 self.feed(id, Input::Tick);
             }
         }
+    }
+
+    /// Advances time until every node has started an anti-entropy round. No message is delivered.
+    pub(super) fn start_round(&mut self) {
+        self.wait(500_000);
     }
 
     /// Advances time like [`Scene::wait`] and returns how many wake-ups the node requested.
