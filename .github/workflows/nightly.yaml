@@ -82,6 +82,8 @@ jobs:
             run: target/release/chaos crash --seed "$SEED" && target/release/chaos flips --seed "$SEED"
           - name: mutations
             run: cargo run --locked -p chaos -- mutants
+          - name: placement
+            run: DUNLIN_EXHAUSTIVE=1 DUNLIN_PLACEMENT_SEEDS=30 cargo test --locked --profile sim -p dunlin-sim placement
           - name: model
             run: python3 chaos/model/forced_recovery.py
           - name: porcupine

@@ -11,4 +11,5 @@ mod placement;
 mod scaling;
 mod scenarios;
 mod simulation;
+mod sweep;
 mod toy;

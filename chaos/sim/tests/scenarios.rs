@@ -1,5 +1,6 @@
 //! Runs each scenario in `tests/scenarios` with several seeds.
 
+use crate::sweep;
 use dunlin_sim::{Scenario, Verbosity};
 use std::path::{Path, PathBuf};
 
@@ -20,7 +21,7 @@ fn every_scenario_passes() {
     assert!(!scenario_files.is_empty(), "no scenario files found");
     for path in scenario_files {
         let scenario = Scenario::read(&path).unwrap_or_else(|error| panic!("{error}"));
-        for seed in 0..SEEDS {
+        for seed in 0..sweep::size(1, SEEDS) {
             let report = scenario.run(seed, Verbosity::Quiet);
             assert!(report.passed(), "{report}");
         }

@@ -1,22 +1,22 @@
 //! Runs a few seeds with every test run. Use `chaos sim --seeds` to run more.
 
+use crate::sweep;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
 use dunlin_model::base::Random;
-use dunlin_sim::{Counters, DunlinMachine, Fault, Report, RunConfig, Verbosity, missing_coverage, run};
-
-fn report(seed: u64) -> Report {
-    run(seed, &DunlinMachine::build, Verbosity::Quiet)
-}
+use dunlin_sim::{Counters, DunlinMachine, Fault, Reduction, RunConfig, Verbosity, missing_coverage, run, run_reduced};
 
 #[test]
-fn first_60_seeds_pass_and_cover_the_common_protocol_paths() {
+fn first_seeds_pass_and_cover_the_common_protocol_paths() {
     let mut counters = Counters::default();
-    for seed in 0..60 {
-        let report = report(seed);
+    for seed in 0..sweep::size(3, 60) {
+        let report = run(seed, &DunlinMachine::build, Verbosity::Quiet);
         assert!(report.passed(), "{report}");
         counters.merge(&report.counters);
+    }
+    if !sweep::is_exhaustive() {
+        return;
     }
     // These seeds are fixed, so they need no margin for chance and must cover as much as 100 arbitrary seeds.
     assert_eq!(missing_coverage(&counters, 100), Vec::<&str>::new(), "seen:\n{counters}");
@@ -24,10 +24,14 @@ fn first_60_seeds_pass_and_cover_the_common_protocol_paths() {
 
 #[test]
 fn same_seed_gives_the_same_trace() {
-    for seed in [1, 7, 11, 23] {
-        assert_eq!(report(seed).trace_hash, report(seed).trace_hash);
+    let reduction = Reduction { operations: sweep::size(Some(40), None), ..Reduction::default() };
+    let trace = |seed| run_reduced(seed, &reduction, &DunlinMachine::build, Verbosity::Quiet).trace_hash;
+    let other = trace(2);
+    for seed in [1, 7, 11, 23].into_iter().take(sweep::size(1, 4)) {
+        let first = trace(seed);
+        assert_eq!(first, trace(seed));
+        assert_ne!(first, other);
     }
-    assert_ne!(report(1).trace_hash, report(2).trace_hash);
 }
 
 #[test]

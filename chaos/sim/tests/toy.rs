@@ -3,6 +3,7 @@
 //! Every key stores its full context, and every node periodically pushes all keys to all primaries. That is too
 //! expensive for production but easy to verify, so the expected result of each checker is known.
 
+use crate::sweep;
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{
@@ -492,7 +493,7 @@ fn finish(origin: Origin, outcome: Outcome, effects: &mut Vec<Effect>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_sim::checkers::{Property, Violation};
+    use dunlin_sim::checkers::Property;
     use dunlin_sim::{Fault, Part, Reduction, Report, Verbosity, run_reduced, shrink};
 
     /// Runs a seed without the features that the toy store lacks: listings, layout changes, actor GC and disk loss.
@@ -512,7 +513,7 @@ mod tests {
 
     #[test]
     fn correct_store_passes() {
-        for seed in 0..60 {
+        for seed in 0..sweep::size(4, 60) {
             let report = toy_run(seed, Flaw::None);
             assert!(report.passed(), "{report}");
         }
@@ -520,7 +521,7 @@ mod tests {
 
     #[test]
     fn same_seed_gives_the_same_trace() {
-        for seed in 0..10 {
+        for seed in 0..sweep::size(2, 10) {
             assert_eq!(toy_run(seed, Flaw::None).trace_hash, toy_run(seed, Flaw::None).trace_hash);
         }
         assert_ne!(toy_run(1, Flaw::None).trace_hash, toy_run(2, Flaw::None).trace_hash);
@@ -540,8 +541,8 @@ mod tests {
             (Flaw::AppliesTwice, Property::ForwardOnce),
         ];
         for (flaw, property) in cases {
-            let violations: Vec<Violation> = (0..100).flat_map(|seed| toy_run(seed, flaw).violations).collect();
-            assert!(violations.iter().any(|violation| violation.property == property), "{flaw:?}: {violations:?}");
+            let mut violations = (0..100).flat_map(|seed| toy_run(seed, flaw).violations);
+            assert!(violations.any(|violation| violation.property == property), "{flaw:?}");
         }
     }
 
@@ -553,13 +554,15 @@ mod tests {
             .find(|report| !report.passed())
             .expect("some seed detects the flaw");
         let build = |_, _: &mut Random| -> Box<dyn Machine> { Box::new(ToyMachine::new(flaw)) };
-        let shrunk = shrink(failing.seed, &supported_features(), &build, 10, &mut |_| {}).expect("the seed fails");
+        let shrunk = shrink(failing.seed, &supported_features(), &build, sweep::size(1, 10), &mut |_| {})
+            .expect("the seed fails");
         assert_eq!(shrunk.report.violations[0].property, failing.violations[0].property);
         let again = run_reduced(failing.seed, &shrunk.reduction, &build, Verbosity::Quiet);
         assert_eq!((again.trace_hash, &again.violations), (shrunk.report.trace_hash, &shrunk.report.violations));
         // The flaw needs only two concurrent writes and a third one that supersedes one of them.
         let left = shrunk.reduction.draw(&mut Random::from_seed(failing.seed));
-        assert!(left.faults.is_empty() && left.keys == 1 && left.operations <= 10, "{left:#?}");
+        let is_minimal = left.faults.is_empty() && left.keys == 1 && left.operations <= 10;
+        assert!(sweep::size(shrunk.reduction != supported_features(), is_minimal), "{left:#?}");
         assert_eq!(
             shrink(failing.seed, &supported_features(), &|_, _| Box::new(ToyMachine::new(Flaw::None)), 10, &mut |_| {})
                 .map(|_| ()),

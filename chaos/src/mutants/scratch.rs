@@ -59,14 +59,8 @@ impl Scratch {
     /// The exit status is not enough: a compile error also fails, and a filter that matches no test passes.
     fn run_test(&self, package: &[String], test: &str, result: &str, message: &str) -> io::Result<()> {
         let mut command = self.cargo("test");
-        if let [name, target] = package
-            && target == "--lib"
-        {
-            // A unit test takes far less time to run than to optimize.
-            command.arg(format!("--config=profile.dev.package.{name}.opt-level=0"));
-        }
         command.arg("--package").args(package).args(["--", "--exact", test]);
-        let output = command.env_remove("RUST_TEST_NOCAPTURE").output()?;
+        let output = command.env("DUNLIN_EXHAUSTIVE", "1").env_remove("RUST_TEST_NOCAPTURE").output()?;
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         let status = format!("test {test} ... {result}\n");
         match [&status, message].into_iter().find(|text| !stdout.contains(text)) {
@@ -77,14 +71,15 @@ impl Scratch {
 
     /// Searches for a seed that has an expected violation in the patched simulator, and passes in this unpatched one.
     fn run_seeds(&self, patch: &Patch, seeds: Range<u64>) -> io::Result<String> {
-        let build = self.cargo("build").args(["--release", "--package", "chaos", "--no-default-features"]).output()?;
+        let build =
+            self.cargo("build").args(["--profile=sim", "--package", "chaos", "--no-default-features"]).output()?;
         if !build.status.success() {
             return Err(io::Error::other(format!("the build failed:\n{}", String::from_utf8_lossy(&build.stderr))));
         }
         let mut problem = format!("no seed in {seeds:?} failed");
         for seed in seeds {
             // Each seed has its own process, so that a panic does not end the search.
-            let mut simulator = Command::new(Path::new(ROOT).join(TARGET).join("release/chaos"));
+            let mut simulator = Command::new(Path::new(ROOT).join(TARGET).join("sim/chaos"));
             let output = simulator.args(["sim", "--seed", &seed.to_string()]).output()?;
             if output.status.success() {
                 continue;

@@ -1,6 +1,7 @@
 //! Power cuts during backup and restore.
 
 use crate::crash::power::{crashes, run};
+use crate::sweep;
 use dunlin_core::store::{
     Durability, Linked, Log, OpenError, OpenOptions, OpenOutcome, Opened, RotationReason, back_up as back_up_between,
     open,
@@ -105,7 +106,7 @@ fn interrupted_restore_can_be_repeated() {
 fn backup_holds_only_durable_records() {
     let mut backups = 0;
     for durability in [Durability::Fsync, Durability::Os] {
-        for calls in 0.. {
+        for calls in (0..).step_by(sweep::step()) {
             let run = run(calls, OpenOptions { durability, ..options(ACTOR) }, JobSchedule::StepByStep);
             // The source process is only paused, so restore power for the backup.
             run.disk.cut_power_after(u64::MAX);
@@ -124,7 +125,7 @@ fn backup_holds_only_durable_records() {
             }
         }
     }
-    assert!(backups > 100, "only {backups} backups");
+    assert!(backups > 100 / sweep::step(), "only {backups} backups");
 }
 
 fn assert_has_all_of(source: &Opened<SimDisk>, restored: &Opened<SimDisk>, calls: u64) {

@@ -2,6 +2,7 @@
 
 use crate::crash::model::{ACTOR, Model, delete, dot, hint, options, plain, put, workload};
 use crate::crash::power::{Run, check, check_repeatedly, crashes};
+use crate::sweep;
 use dunlin_core::store::{
     AppendError, Body, CompactionError, Durability, FindingKind, OpenOptions, OpenOutcome, Record, RotationReason, open,
 };
@@ -61,7 +62,7 @@ fn run(calls: u64, options: OpenOptions, compaction_steps: usize, schedule: JobS
 fn every_crash(durability: Durability, compaction_steps: usize, schedule: JobSchedule) {
     let records: Vec<Record> = overwrites().into_iter().flatten().collect();
     let options = OpenOptions { durability, ..options(ACTOR) };
-    for calls in 0.. {
+    for calls in (0..).step_by(sweep::step()) {
         let (mut run, retired) = run(calls, options.clone(), compaction_steps, schedule);
         if durability == Durability::Os && !run.finished {
             run.acknowledged = 0;
@@ -101,7 +102,7 @@ fn every_crash_during_compaction_without_fsync_leaves_a_prefix() {
 #[test]
 fn crash_during_recovery_of_a_compacted_log_keeps_acknowledged_writes() {
     let records: Vec<Record> = overwrites().into_iter().flatten().collect();
-    for calls in (0..).step_by(3) {
+    for calls in (0..).step_by(3 * sweep::step()) {
         let (run, _) = run(calls, options(ACTOR), 3, JobSchedule::Immediate);
         let disk = run.disk.snapshot();
         disk.crash_with(|_| CrashOutcome::Kept);

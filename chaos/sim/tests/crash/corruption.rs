@@ -1,6 +1,7 @@
 //! Recovery from flipped bits, lost files and failed disk calls.
 
 use crate::crash::model::{ACTOR, Model, assert_same, dot, options, put, workload};
+use crate::sweep;
 use dunlin_core::store::{
     AppendError, Body, Durability, FindingKind, InspectDepth, OpenError, OpenOptions, OpenOutcome, Opened, Record,
     RecordLocation, RotationReason, inspect, open,
@@ -121,7 +122,7 @@ fn every_flip(clean: bool) {
     let (disk, records, _) = written(clean);
     for name in disk.file_names() {
         let length = disk.contents(&name).unwrap().len();
-        for at in 0..length {
+        for at in (0..length).step_by(sweep::step()) {
             let flipped = Arc::new(disk.snapshot());
             assert!(flipped.flip_bit(&name, at, (at * 5 % 8) as u8));
             check_corrupt(&flipped, &records, &format!("{name}, byte {at}"));

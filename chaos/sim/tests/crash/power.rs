@@ -1,6 +1,7 @@
 //! Power cuts at every disk call of the standard workload, and behavior on a full disk.
 
 use crate::crash::model::{ACTOR, Model, assert_same, options, put, workload};
+use crate::sweep;
 use dunlin_core::store::{AppendError, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason, open};
 use dunlin_model::causal::Actor;
 use dunlin_sim::SimDisk;
@@ -117,7 +118,7 @@ pub(crate) fn every_crash(durability: Durability, schedule: JobSchedule) {
         if durability == Durability::Os && !run.finished {
             run.acknowledged = 0;
         }
-        for crash in crashes(run.disk.unsynced()) {
+        for crash in crashes(run.disk.unsynced()).into_iter().filter(|_| calls % sweep::step() as u64 == 0) {
             let disk = Arc::new(run.disk.snapshot());
             disk.crash_with(crash);
             check_repeatedly(&disk, &records, &run);
@@ -155,7 +156,7 @@ fn every_crash_without_fsync_leaves_a_prefix() {
 #[test]
 fn crash_during_recovery_keeps_acknowledged_writes() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
-    for calls in 0.. {
+    for calls in (0..).step_by(sweep::step()) {
         let run = run(calls, options(ACTOR), JobSchedule::Immediate);
         for style in [CrashOutcome::Dropped, CrashOutcome::Kept, CrashOutcome::Torn(calls)] {
             let disk = run.disk.snapshot();

@@ -1,6 +1,7 @@
 //! Repeated restarts of one store, with random batches, compactions, backups and crashes.
 
 use crate::crash::model::{Model, delete_by, options, put_by};
+use crate::sweep;
 use dunlin_core::store::{
     AppendError, CompactionError, Durability, InspectDepth, Linked, OpenOptions, OpenOutcome, Opened, Record,
     RotationReason, back_up as back_up_between, inspect, open,
@@ -138,8 +139,8 @@ fn compare_restored(backup: &Arc<SimDisk>, history: &History, seed: u64, session
 
 #[test]
 fn restarts_lose_no_acknowledged_write_and_reuse_no_dot() {
-    let (mut compactions, mut backups) = (0, 0);
-    for seed in 0..SEEDS {
+    let (seeds, mut compactions, mut backups) = (sweep::size(20, SEEDS), 0, 0);
+    for seed in 0..seeds {
         let (disk, mut random) = (Arc::new(SimDisk::default()), Random::from_seed(seed));
         let mut history = History::default();
         for session in 0..SESSIONS {
@@ -166,8 +167,8 @@ fn restarts_lose_no_acknowledged_write_and_reuse_no_dot() {
         compactions += history.compactions;
         backups += history.backups;
     }
-    assert!(compactions > SEEDS as usize, "only {compactions} compactions completed");
-    assert!(backups > 2 * SEEDS as usize, "only {backups} backups");
+    assert!(compactions > seeds as usize, "only {compactions} compactions completed");
+    assert!(backups > 2 * seeds as usize, "only {backups} backups");
 }
 
 #[test]

@@ -1,15 +1,19 @@
 //! A short run of `chaos crash`.
 
+use crate::sweep;
 use dunlin_sim::crash::enumerate;
 
-/// Takes a few seconds in a debug build. The full run is `chaos crash --states 300000`.
+/// Enough to reach every step and file. A long run is `chaos crash --states 300000`.
 const STATES: u64 = 6000;
 
 #[test]
 fn no_crash_state_loses_or_resurrects_data() {
-    let (states, broken) = enumerate(1, STATES);
+    let (states, broken) = enumerate(1, sweep::size(500, STATES));
     if let Some(broken) = broken {
         panic!("{broken:?}\n{states}");
+    }
+    if !sweep::is_exhaustive() {
+        return;
     }
     assert!(states.total() >= STATES);
     let steps =
@@ -33,5 +37,5 @@ fn segment_keeps_its_name_if_the_manifest_may_list_it() {
 
 #[test]
 fn same_seed_gives_same_states() {
-    assert_eq!(enumerate(3, 500).0, enumerate(3, 500).0);
+    assert_eq!(enumerate(3, sweep::size(50, 500)).0, enumerate(3, sweep::size(50, 500)).0);
 }

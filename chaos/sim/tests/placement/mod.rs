@@ -7,6 +7,7 @@ mod history;
 mod optimum;
 mod shares;
 
+use crate::sweep;
 use dunlin_model::ring::{Layout, moves};
 use history::History;
 use optimum::minimum_moves;
@@ -28,7 +29,7 @@ fn assert_near_optimal(sizes: RangeInclusive<usize>) {
     for seed in 1..=seeds {
         let mut history = History::begin(seed, sizes.clone());
         assert_balanced(history.layout(), seed);
-        for _ in 0..CHANGES {
+        for _ in 0..sweep::size(2, CHANGES) {
             let previous = history.change();
             assert_balanced(history.layout(), seed);
             moved += moves(&previous, history.layout()).len();

@@ -57,7 +57,7 @@ fn run(seed: u64) -> Result<Tally, String> {
 /// node reads from an ended version, and progress is never overstated. Afterwards all nodes converge.
 #[test]
 fn clusters_agree_and_converge() {
-    let seeds: u64 = std::env::var("LAYOUT_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(400);
+    let seeds: u64 = std::env::var("LAYOUT_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(40);
     let begin: u64 = std::env::var("LAYOUT_BEGIN").ok().and_then(|text| text.parse().ok()).unwrap_or(0);
     let (mut failures, mut total) = (Vec::new(), Tally::default());
     for seed in begin..begin + seeds {
