@@ -33,6 +33,9 @@ pub enum BenchError {
     /// The peer does not support this operation.
     #[error("the operation {0} is not available over the Redis protocol")]
     Unsupported(&'static str),
+    /// Every write that creates a key failed, for these reasons. Reads would measure only misses.
+    #[error("cannot store any key: {}", .0.join("; "))]
+    NoKeys(Vec<String>),
     /// The timer of the open loop failed.
     #[error("open-loop timer failed: {0}")]
     Timer(io::Error),

@@ -94,6 +94,10 @@ impl Run {
             self.peak = report.per_second;
         }
         eprintln!("{}", report.line());
+        let stats = state.stats.borrow();
+        if stage.role == StageRole::Prepare && stats.operations.is_empty() {
+            return Err(BenchError::NoKeys(stats.failures.keys().cloned().collect()));
+        }
         self.reports.extend((stage.role == StageRole::Measure).then_some(report));
         Ok(())
     }
