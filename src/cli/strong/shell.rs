@@ -102,6 +102,10 @@ fn editor() -> rustyline::Result<impl FnMut(String) -> Line> {
     Ok(move |prompt: String| match editor.readline(prompt.as_str()) {
         Ok(line) => Ok(Some(line)),
         Err(ReadlineError::Interrupted) => Ok(Some(String::new())),
+        Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            eprintln!("error: the line is not valid UTF-8");
+            Ok(Some(String::new()))
+        }
         Err(ReadlineError::Eof) => Ok(None),
         Err(error) => Err(io::Error::other(error)),
     })

@@ -5,7 +5,10 @@ use crate::support::manual_cluster::Node;
 use crate::support::process::{Process, dunlin, runtime, wait_for};
 use crate::support::requests::expect;
 use dunlin_client::{Cluster, RequestError, RetryPolicy, Transaction, TransactionOptions};
+use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
+use rustix::pty;
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -16,6 +19,7 @@ fn clients_and_commands_use_transactions_and_locks() {
     runtime().block_on(check_reruns(nodes[0].url()));
     check_lock(&nodes[1]);
     check_shell(&nodes[2]);
+    check_pasted_lines(&nodes[2]);
 }
 
 async fn check_reruns(url: String) {
@@ -91,4 +95,19 @@ fn check_shell(node: &Node) {
     kill_process(Pid::from_child(&shell), Signal::TERM).unwrap();
     assert_eq!(shell.wait().unwrap().code(), Some(1));
     wait_for("the prefix to be writable", || node.send(put("sh/a", "three")).status.is_success().then_some(()));
+}
+
+fn check_pasted_lines(node: &Node) {
+    let mut keyboard = File::from(pty::openpt(pty::OpenptFlags::RDWR | pty::OpenptFlags::NOCTTY).unwrap());
+    pty::grantpt(&keyboard).and_then(|()| pty::unlockpt(&keyboard)).unwrap();
+    let name = pty::ptsname(&keyboard, Vec::new()).unwrap();
+    let terminal = rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).unwrap();
+    let mut shell = dunlin();
+    shell.args(["shell", "--url", &node.url()]).env("TERM", "xterm").stdout(terminal.try_clone().unwrap());
+    let mut shell = shell.stdin(terminal).spawn().unwrap();
+    BufReader::new(&keyboard).read_until(b'>', &mut Vec::new()).unwrap();
+    keyboard.write_all(b"put pasted/a 1\rput pasted/b 2\r").unwrap();
+    wait_for("the second line to run", || node.send(get("pasted/b")).status.is_success().then_some(()));
+    shell.kill().unwrap();
+    shell.wait().unwrap();
 }
