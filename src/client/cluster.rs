@@ -28,7 +28,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use crate::Cluster;
+/// use dunlin_client::Cluster;
 ///
 /// let cluster = Cluster::connect(["http://127.0.0.1:8101"]).await?;
 /// cluster.put(b"greeting", "hello").await?;

@@ -36,8 +36,8 @@ pub struct TransactionOptions {
 /// An open transaction. If it is dropped without [`commit`](Self::commit) or [`abort`](Self::abort), it expires.
 ///
 /// ```no_run
-/// # async fn example(cluster: crate::Cluster) -> Result<(), crate::RequestError> {
-/// use crate::{Transaction, TransactionOptions};
+/// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), dunlin_client::RequestError> {
+/// use dunlin_client::{Transaction, TransactionOptions};
 ///
 /// // Moves a value to another key. After a conflict, the closure runs again.
 /// Transaction::run(&cluster, &TransactionOptions::default(), async |transaction| {

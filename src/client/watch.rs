@@ -57,8 +57,8 @@ pub enum WatchEvent {
 /// events may repeat.
 ///
 /// ```no_run
-/// # async fn example(cluster: crate::Cluster) -> Result<(), crate::RequestError> {
-/// use crate::{Watch, WatchEvent, WatchOptions};
+/// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), dunlin_client::RequestError> {
+/// use dunlin_client::{Watch, WatchEvent, WatchOptions};
 ///
 /// let options = WatchOptions { values: true, initial: true, after: None };
 /// let mut watch = Watch::start(&cluster, b"config/", options).await?;
