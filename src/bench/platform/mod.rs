@@ -16,7 +16,7 @@ pub(super) struct Usage {
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use super::Usage;
+    use crate::platform::Usage;
     use procfs::net::TcpState;
     use procfs::process::{FDTarget, Process, all_processes};
     use procfs::{CpuInfo, Current};
@@ -81,7 +81,7 @@ mod linux {
 #[cfg(any(test, not(target_os = "linux")))]
 #[cfg_attr(target_os = "linux", expect(dead_code, reason = "on Linux, only the timer is tested"))]
 mod portable {
-    use super::Usage;
+    use crate::platform::Usage;
     use std::collections::BTreeSet;
     use std::io;
     use std::time::{Duration, Instant};
