@@ -160,6 +160,8 @@ impl<S: ObjectStore> Collector<S> {
         if entries.iter().all(|entry| usage.keeps(*entry)) || !self.close(id, &completions).await? {
             return Ok(Progress::Nothing);
         }
+        // A completion may have finished and closed the upload since it was read, and is then not in doubt.
+        let (usage, completions) = self.usage(id, Quorum::Majority).await?;
         let is_in_doubt = completions.key().is_some() && completions.result().is_none();
         // The hash differs if the completion has come into doubt, which needs the longer delay.
         let hash = usage.hash() ^ u64::from(is_in_doubt) << 1;
