@@ -142,10 +142,10 @@ impl Scene {
             complete_by_default: complete,
             findings: Vec::new(),
         };
-        self.start(id, recovered, log);
+        self.start(id, recovered, log, None);
     }
 
-    fn start(&mut self, id: NodeId, recovered: Recovered, log: Vec<Record>) {
+    fn start(&mut self, id: NodeId, recovered: Recovered, log: Vec<Record>, stored: Option<Reader<MemoryDisk>>) {
         self.generation += 1;
         let options = NodeOptions {
             node: id,
@@ -166,7 +166,7 @@ impl Scene {
             reads: VecDeque::new(),
             lists: VecDeque::new(),
             read_mode: ReadMode::Immediate,
-            stored: None,
+            stored,
             resumed: 0,
             lost: BTreeSet::new(),
             rotations: Vec::new(),
@@ -204,8 +204,7 @@ impl Scene {
         log.append(&std::mem::take(&mut self.test_node(id).log)).unwrap();
         log.close().unwrap();
         let Opened { reader, recovered, .. } = open(disk, options).unwrap();
-        self.start(id, recovered, Vec::new());
-        self.test_node(id).stored = Some(reader);
+        self.start(id, recovered, Vec::new(), Some(reader));
     }
 
     /// Restarts a node as if it had found corruption but lost no current record. It gets a new actor and must
@@ -488,7 +487,7 @@ impl Scene {
         let (hints, findings) = Default::default();
         let recovered =
             Recovered { actor, outcome: OpenOutcome::SameActor, tables, hints, complete_by_default: false, findings };
-        self.start(at, recovered, log);
+        self.start(at, recovered, log, None);
     }
 
     /// Returns how often the node has requested actor GC.
