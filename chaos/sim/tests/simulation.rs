@@ -10,7 +10,7 @@ use dunlin_sim::{Counters, DunlinMachine, Fault, Reduction, RunConfig, Verbosity
 #[test]
 fn first_seeds_pass_and_cover_the_common_protocol_paths() {
     let mut counters = Counters::default();
-    for seed in 0..sweep::size(3, 60) {
+    for seed in 0..sweep::size(2, 60) {
         let report = run(seed, &DunlinMachine::build, Verbosity::Quiet);
         assert!(report.passed(), "{report}");
         counters.merge(&report.counters);

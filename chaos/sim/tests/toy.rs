@@ -549,20 +549,23 @@ mod tests {
     #[test]
     fn failing_seed_shrinks_to_a_minimal_run() {
         let flaw = Flaw::TokenCoversAll;
+        let build = |_, _: &mut Random| -> Box<dyn Machine> { Box::new(ToyMachine::new(flaw)) };
+        let start = sweep::size(
+            Reduction { nodes: Some(3), operations: Some(30), ..supported_features() },
+            supported_features(),
+        );
         let failing = (0..100)
-            .map(|seed| toy_run(seed, flaw))
+            .map(|seed| run_reduced(seed, &start, &build, Verbosity::Quiet))
             .find(|report| !report.passed())
             .expect("some seed detects the flaw");
-        let build = |_, _: &mut Random| -> Box<dyn Machine> { Box::new(ToyMachine::new(flaw)) };
-        let shrunk = shrink(failing.seed, &supported_features(), &build, sweep::size(1, 10), &mut |_| {})
-            .expect("the seed fails");
+        let shrunk = shrink(failing.seed, &start, &build, sweep::size(1, 10), &mut |_| {}).expect("the seed fails");
         assert_eq!(shrunk.report.violations[0].property, failing.violations[0].property);
         let again = run_reduced(failing.seed, &shrunk.reduction, &build, Verbosity::Quiet);
         assert_eq!((again.trace_hash, &again.violations), (shrunk.report.trace_hash, &shrunk.report.violations));
         // The flaw needs only two concurrent writes and a third one that supersedes one of them.
         let left = shrunk.reduction.draw(&mut Random::from_seed(failing.seed));
         let is_minimal = left.faults.is_empty() && left.keys == 1 && left.operations <= 10;
-        assert!(sweep::size(shrunk.reduction != supported_features(), is_minimal), "{left:#?}");
+        assert!(sweep::size(shrunk.reduction != start, is_minimal), "{left:#?}");
         assert_eq!(
             shrink(failing.seed, &supported_features(), &|_, _| Box::new(ToyMachine::new(Flaw::None)), 10, &mut |_| {})
                 .map(|_| ()),
