@@ -6,8 +6,8 @@ use dunlin_core::replication::{Failure, Outcome};
 /// Checks one response in a run without faults.
 pub fn check_available(outcome: &Outcome) -> Option<Violation> {
     match outcome {
-        // The clients cause this error themselves.
-        Outcome::Failed(Failure::TooManySiblings { .. }) => None,
+        // The clients cause these errors themselves.
+        Outcome::Failed(Failure::TooManySiblings { .. } | Failure::Transaction(_)) => None,
         Outcome::Failed(failure) => Some(Violation::new(
             Property::Availability,
             format!("a request failed in a run without faults: {failure:?}"),

@@ -32,8 +32,8 @@ pub struct ObservedTransaction {
 pub struct StrongHistory {
     /// The transactions that took effect or may have. Refused transactions are omitted.
     pub transactions: Vec<ObservedTransaction>,
-    /// The values with a TTL. Clocks are arbitrary, so such a value may vanish at any time, but must never return.
-    pub expiring: BTreeSet<u64>,
+    /// The values with a TTL, each with the earliest time at which it may vanish. It must never return.
+    pub expiring: BTreeMap<u64, Time>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -57,7 +57,7 @@ struct Search<'a> {
     required: Vec<(&'a ObservedTransaction, Time)>,
     /// The key and start of each delete that may or may not have taken effect.
     unknown_deletes: Vec<(usize, Time)>,
-    expiring: &'a BTreeSet<u64>,
+    expiring: &'a BTreeMap<u64, Time>,
 }
 
 /// Checks that some order of the transactions respects real time, explains every read, and has increasing revisions.
@@ -113,7 +113,7 @@ impl<'a> Search<'a> {
                 Some(end) => required.push((transaction, end)),
                 None => {
                     // A put with a TTL also removes the previous value, even if it expires before any read.
-                    let removes = |value: &ValueId| value.is_none_or(|value| history.expiring.contains(&value));
+                    let removes = |value: &ValueId| value.is_none_or(|value| history.expiring.contains_key(&value));
                     let deletes = transaction.writes.iter().filter(|(_, value, _)| removes(value));
                     unknown_deletes.extend(deletes.map(|(key, ..)| (*key, transaction.start)));
                 }
@@ -144,7 +144,7 @@ impl<'a> Search<'a> {
         for (key, expected) in &transaction.reads {
             let current = next.keys.entry(*key).or_default();
             if let Some(value) = current.value.take_if(|_| expected.is_none())
-                && !self.expiring.contains(&value)
+                && self.expiring.get(&value).is_none_or(|at| *at > end)
             {
                 current.unknown_deletes += 1;
                 let possible = self.unknown_deletes.iter().filter(|(other, start)| other == key && *start <= end);
@@ -184,7 +184,8 @@ mod tests {
     }
 
     fn passes(transactions: &[ObservedTransaction]) -> bool {
-        check_serializable(&StrongHistory { transactions: transactions.to_vec(), expiring: [9].into() }).is_none()
+        check_serializable(&StrongHistory { transactions: transactions.to_vec(), expiring: [(9, Time(0))].into() })
+            .is_none()
     }
 
     #[test]

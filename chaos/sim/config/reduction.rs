@@ -1,6 +1,7 @@
 //! Restrictions that make the run of a seed smaller, for debugging and shrinking.
 
-use super::run_config::{Encoding, Fault, NetworkFaults, RunConfig, Survivors};
+use super::fault::Fault;
+use super::run_config::{Encoding, NetworkFaults, RunConfig, Survivors};
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::store::Durability;
@@ -73,6 +74,8 @@ pub enum Part {
     UnsyncedWrites,
     /// Nodes that stay down in the liveness phase.
     MissingNodes,
+    /// The checks of progress through lasting faults.
+    Progress,
     /// One class of faults.
     Fault(Fault),
 }
@@ -102,6 +105,7 @@ impl Part {
             Part::Encoding,
             Part::UnsyncedWrites,
             Part::MissingNodes,
+            Part::Progress,
         ];
         parts.into_iter().chain(Fault::ALL.map(Part::Fault))
     }
@@ -109,7 +113,8 @@ impl Part {
     fn disable(self, config: &mut RunConfig) {
         match self {
             Part::Faults => config.faults.clear(),
-            Part::NetworkFaults => config.network = NetworkFaults::NONE,
+            Part::NetworkFaults => (config.network, config.bandwidth) = (NetworkFaults::NONE, None),
+            Part::Progress => config.checks_progress = false,
             Part::LayoutChanges => {
                 (config.layout_changes, config.deaths) = (None, false);
                 (config.initial_nodes, config.max_replicas) = (config.nodes, config.replicas);
@@ -165,7 +170,10 @@ impl FromStr for Part {
 impl Reduction {
     /// Returns a reduction that disables all faults. The workload and the operators remain.
     pub fn without_faults() -> Self {
-        Self { without: vec![Part::Faults, Part::NetworkFaults, Part::Scrub, Part::MissingNodes], ..Self::default() }
+        Self {
+            without: vec![Part::Faults, Part::NetworkFaults, Part::Scrub, Part::MissingNodes, Part::Progress],
+            ..Self::default()
+        }
     }
 
     /// Draws a configuration and applies the restrictions. The run must continue with `random`.

@@ -1,5 +1,6 @@
 //! The configuration that a seed selects: a cluster, a workload, and a subset of faults with their rates.
 
+use super::fault::Fault;
 use crate::oracle::FRAME_BYTES;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
@@ -8,60 +9,6 @@ use dunlin_model::base::Random;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// A class of faults. Each run injects a random subset of the classes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
-    /// A process exits. If the power fails too, unsynced writes are kept, dropped or torn.
-    Crash,
-    /// The power fails during a disk call.
-    PowerCut,
-    /// A process pauses and later resumes with a stale view.
-    Pause,
-    /// A node loses its disk, and restarts with an empty disk or a backup. With the real control plane it may also
-    /// restart with a snapshot, or with the directory that it had before its first start.
-    DiskLoss,
-    /// A sync or a directory operation fails, which leaves the contents of the disk unknown.
-    SyncError,
-    /// Stored bits flip, a block is overwritten, or a file disappears.
-    Corruption,
-    /// Links are cut: around one node, between two halves, in one direction, at random, or to form a bridge or a ring.
-    Partition,
-    /// One link temporarily holds back all messages.
-    SlowLink,
-    /// All messages of one kind are temporarily dropped.
-    DropMessageKind,
-    /// The scripted failure detector reports the wrong state of a peer.
-    WrongDetection,
-    /// A wall clock jumps, freezes, or jumps back and forth.
-    ClockJump,
-    /// A disk is temporarily full.
-    DiskFull,
-    /// A share of a disk's reads temporarily fails.
-    ReadErrors,
-    /// A disk temporarily has high latency.
-    SlowDisk,
-}
-
-impl Fault {
-    /// All classes of faults.
-    pub const ALL: [Fault; 14] = [
-        Fault::Crash,
-        Fault::PowerCut,
-        Fault::Pause,
-        Fault::DiskLoss,
-        Fault::SyncError,
-        Fault::Corruption,
-        Fault::Partition,
-        Fault::SlowLink,
-        Fault::DropMessageKind,
-        Fault::WrongDetection,
-        Fault::ClockJump,
-        Fault::DiskFull,
-        Fault::ReadErrors,
-        Fault::SlowDisk,
-    ];
-}
 
 /// The network faults that apply throughout the safety phase.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -196,6 +143,8 @@ pub struct RunConfig {
     pub segment_bytes: u32,
     /// The network faults.
     pub network: NetworkFaults,
+    /// The bytes of serialized messages that a link carries per second, in all phases, or `None` without a limit.
+    pub bandwidth: Option<u64>,
     /// Whether messages are serialized.
     pub encoding: Encoding,
     /// The kind of failure detector.
@@ -236,6 +185,8 @@ pub struct RunConfig {
     pub durability: Durability,
     /// The nodes that take part in the liveness phase.
     pub survivors: Survivors,
+    /// Whether the run checks that the cluster serves requests through lasting faults.
+    pub checks_progress: bool,
     /// The maximum duration of the safety phase.
     pub max_safety_phase: Duration,
 }
@@ -268,6 +219,8 @@ impl RunConfig {
             faults: BTreeSet::new(),
             hint_bytes: NodeConfig::default().hint_bytes,
             durability: Durability::Fsync,
+            bandwidth: None,
+            checks_progress: false,
             survivors: Survivors::All,
             ..Self::draw(random)
         }
@@ -322,27 +275,42 @@ impl RunConfig {
             hint_bytes: NodeConfig::default().hint_bytes,
             durability: Durability::Fsync,
             survivors: Survivors::All,
+            bandwidth: None,
+            checks_progress: false,
             max_safety_phase: MAX_SAFETY_PHASE,
         };
-        config.draw_compaction(&mut random.clone());
-        config.draw_scrub(&mut random.clone().fork());
-        config.draw_listings(random.clone().fork());
-        config.draw_layout_changes(random.clone().fork().fork());
-        config.draw_actor_gc(random.clone().fork().fork().fork());
-        config.draw_policy_changes(random.clone().fork().fork().fork().fork());
-        config.draw_expiry(random.clone().fork().fork().fork().fork().fork());
-        let mut fork = random.clone().fork().fork().fork().fork().fork().fork();
-        config.draw_survivors(&mut fork);
-        config.draw_durability(&mut fork.fork());
-        config.draw_large_values(&mut fork.fork());
-        config.draw_hint_bytes(&mut fork.fork());
-        config.draw_node_config(&mut fork.fork());
-        config.draw_strong(&mut fork.fork());
-        config.draw_memory(&mut fork.fork());
-        config.draw_replica_groups(&mut fork.fork());
-        config.draw_chunked(&mut fork.fork());
-        config.draw_racing(&mut fork.fork());
+        config.draw_features(random);
         config
+    }
+
+    fn draw_features(&mut self, random: &Random) {
+        self.draw_compaction(&mut random.clone());
+        self.draw_scrub(&mut random.clone().fork());
+        self.draw_listings(random.clone().fork());
+        self.draw_layout_changes(random.clone().fork().fork());
+        self.draw_actor_gc(random.clone().fork().fork().fork());
+        self.draw_policy_changes(random.clone().fork().fork().fork().fork());
+        self.draw_expiry(random.clone().fork().fork().fork().fork().fork());
+        let mut fork = random.clone().fork().fork().fork().fork().fork().fork();
+        self.draw_survivors(&mut fork);
+        self.draw_durability(&mut fork.fork());
+        self.draw_large_values(&mut fork.fork());
+        self.draw_hint_bytes(&mut fork.fork());
+        self.draw_node_config(&mut fork.fork());
+        self.draw_strong(&mut fork.fork());
+        self.draw_memory(&mut fork.fork());
+        self.draw_replica_groups(&mut fork.fork());
+        self.draw_chunked(&mut fork.fork());
+        self.draw_racing(&mut fork.fork());
+        self.draw_bandwidth(&mut fork.fork());
+        self.checks_progress = self.survivors == Survivors::All && fork.chance(0.5);
+    }
+
+    /// Limits the links to about a hundred values per second in half of the runs with faults and serialized messages.
+    fn draw_bandwidth(&mut self, random: &mut Random) {
+        if self.encoding == Encoding::Wire && !self.is_fault_free() && random.chance(0.5) {
+            self.bandwidth = Some(100 * self.padding.max(2_000) as u64);
+        }
     }
 
     /// Makes the clients race in half of the runs without faults. Only such runs check that racing conditional writes

@@ -6,6 +6,8 @@ const CENTURY_MS: i64 = 3_155_760_000_000;
 
 /// Makes a node's wall clock jump, freeze or strobe. The error is between 11 ms and 5 minutes, or rarely decades.
 pub(super) fn inject(world: &mut World, node: usize) {
+    // With an even number of clients, one clock takes all faults, so that most clocks stay right.
+    let node = if world.cx.config().clients.is_multiple_of(2) { 0 } else { node };
     let now = world.cx.now();
     let random = world.cx.random();
     let size = 1.5_f64.powi(random.between(6, 31) as i32) as i64;

@@ -1,6 +1,6 @@
 //! Corruption of stored bytes.
 
-use super::disk_loss::may_lose_disk;
+use super::disk_loss::{MAX_DISK_LOSSES, may_lose_disk};
 use crate::engine::{Event, Stream};
 use crate::world::World;
 
@@ -12,7 +12,10 @@ const VERIFIED_RESTARTS: f64 = 0.3;
 
 /// Corrupts files of `node`. Returns `false` if nothing was corrupted.
 pub(super) fn inject(world: &mut World, node: usize) -> bool {
-    if !may_lose_disk(world, node) {
+    // Corruption can cost votes on strong keys, of which a majority must remain. Eventual keys need no such care.
+    let config = world.cx.config();
+    let may_overlap = config.strong.is_none() && config.replicas >= 3 && world.nodes.disk_losses() < MAX_DISK_LOSSES;
+    if !may_overlap && !may_lose_disk(world, node) {
         return false;
     }
     let scrubs = world.cx.config().scrub.is_some();

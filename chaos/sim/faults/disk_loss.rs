@@ -74,9 +74,12 @@ impl DiskLossInjector {
 
 /// Returns whether the cluster can repair the loss of the disk of `target`.
 ///
-/// That requires three replicas, and that every living node is running, complete, free of undetected corruption, and
-/// not about to fail a sync.
+/// That requires three replicas. The first loss may strike in any state. For a later one, every living node must be
+/// running, complete, free of undetected corruption, and not about to fail a sync.
 pub(super) fn may_lose_disk(world: &mut World, target: usize) -> bool {
+    if world.nodes.disk_losses() == 0 {
+        return world.cx.config().replicas >= 3;
+    }
     let living = world.nodes.living();
     living.iter().all(|node| world.nodes[*node].update_scrubbed())
         && living.iter().all(|node| world.nodes[*node].arming() == Arming::Safe)

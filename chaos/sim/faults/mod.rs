@@ -22,3 +22,4 @@ pub(crate) use policies::PolicyOperator;
 pub(crate) use process::{restart_all_in_memory, restart_in_memory};
 pub(crate) use scheduler::FaultScheduler;
 pub(crate) use strong::StrongOperator;
+pub(crate) use survivors::choose_survivors;

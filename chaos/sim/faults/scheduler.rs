@@ -83,6 +83,7 @@ impl FaultScheduler {
         world.cx.record(NO_NODE, "heal", 0, 0);
         world.cx.begin_liveness_phase();
         world.transport.network().heal();
+        world.cx.events().cancel(|event| matches!(event, Event::HealPartitions | Event::RepairDisk { .. }));
         disk::finish_slow_io(world);
         self.survivors.stop_others(world);
         for node in 0..world.nodes.len() {

@@ -2,7 +2,7 @@
 
 use crate::config::RunConfig;
 use crate::engine::{Phase, Stream};
-use crate::node::SimNode;
+use crate::node::{Nodes, SimNode};
 use crate::workload::STRONG_PREFIX;
 use crate::world::World;
 use dunlin_core::store::Durability;
@@ -43,6 +43,7 @@ impl StrongOperator {
         let (newest, restores) = (layouts.newest(), world.clients.cluster_restores());
         let is_needless = world.cx.phase() == Phase::Safety
             && layouts.versions.len() == 1
+            && !world.cx.config().is_fault_free()
             && world.cx.stream(Stream::Strong).chance(NEEDLESS_RECOVERIES);
         let starts = world.nodes.iter().map(SimNode::boot).sum();
         if world.nodes.views().all(|(_, view)| view.layouts.versions.len() == 1)
@@ -71,6 +72,12 @@ impl StrongOperator {
             Some(_) => return,
         };
         world.propose_layout(node, newest.version, next.expect("the successor of a valid layout is valid"));
+    }
+
+    /// Returns whether all live layouts of all nodes have everything that the operator has decided on.
+    pub(crate) fn is_settled(&self, nodes: &Nodes) -> bool {
+        let mut layouts = nodes.iter().flat_map(|node| node.metadata.layouts().versions());
+        layouts.all(|layout| layout.strong_generation() >= Some(self.base_revision))
     }
 
     /// Returns whether the newest layout has everything that the operator has decided on.

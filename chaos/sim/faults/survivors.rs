@@ -27,7 +27,8 @@ impl SurvivorSelector {
         if self.mode == Survivors::All || world.nodes.disk_losses() > 0 || world.clients.oracle().lost_any_disk() {
             return;
         }
-        let survivors = self.choose(world.nodes.full_layout());
+        let survivors = choose_survivors(world.nodes.full_layout(), 1, &mut self.random);
+        let survivors: Vec<usize> = survivors.into_iter().filter_map(|id| world.nodes.index_of(id)).collect();
         for node in (0..world.nodes.len()).filter(|node| !survivors.contains(node)) {
             world.kill(node);
             world.nodes[node].storage.machine_mut().end_process();
@@ -42,26 +43,21 @@ impl SurvivorSelector {
             world.transport.expect_late_write(at);
         }
     }
-
-    /// Removes nodes in random order as long as every partition keeps a majority of its primaries.
-    fn choose(&mut self, layout: &Layout) -> BTreeSet<usize> {
-        let mut order: Vec<usize> = (0..layout.nodes.len()).collect();
-        self.random.shuffle(&mut order);
-        let mut survivors: BTreeSet<usize> = order.iter().copied().collect();
-        for node in order {
-            survivors.remove(&node);
-            if !has_quorums(layout, &survivors) {
-                survivors.insert(node);
-            }
-        }
-        survivors
-    }
 }
 
-fn has_quorums(layout: &Layout, nodes: &BTreeSet<usize>) -> bool {
-    let ids: BTreeSet<NodeId> = nodes.iter().map(|node| layout.nodes[*node].id).collect();
-    layout.partitioning.all().all(|partition| {
-        let primaries = layout.primaries(partition);
-        2 * primaries.iter().filter(|id| ids.contains(id)).count() > primaries.len()
-    })
+/// Removes nodes in random order as long as `min_nodes` remain, and every partition keeps a majority of its primaries.
+pub(crate) fn choose_survivors(layout: &Layout, min_nodes: usize, random: &mut Random) -> BTreeSet<NodeId> {
+    let mut order: Vec<NodeId> = layout.nodes.iter().map(|node| node.id).collect();
+    random.shuffle(&mut order);
+    let mut survivors: BTreeSet<NodeId> = order.iter().copied().collect();
+    for node in order {
+        survivors.remove(&node);
+        let count = |partition| layout.primaries(partition).iter().filter(|id| survivors.contains(id)).count();
+        if survivors.len() < min_nodes
+            || layout.partitioning.all().any(|partition| 2 * count(partition) <= layout.copies())
+        {
+            survivors.insert(node);
+        }
+    }
+    survivors
 }

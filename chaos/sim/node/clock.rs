@@ -16,6 +16,7 @@ pub(crate) struct NodeClock {
     skew_ms: i64,
     /// Offset of the monotonic clock from virtual time.
     offset_us: u64,
+    was_wrong: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -53,11 +54,16 @@ impl NodeClock {
     }
 
     pub(crate) fn set_skew(&mut self, skew_ms: i64) {
-        self.skew_ms = skew_ms;
+        (self.skew_ms, self.was_wrong) = (skew_ms, true);
     }
 
     pub(crate) fn jump(&mut self, by_ms: i64) {
-        self.skew_ms += by_ms;
+        self.set_skew(self.skew_ms + by_ms);
+    }
+
+    /// Returns whether the wall clock was ever skewed or strobing.
+    pub(crate) fn was_wrong(&self) -> bool {
+        self.was_wrong
     }
 
     /// Stops the wall clock at its current reading.
@@ -67,7 +73,7 @@ impl NodeClock {
 
     /// Makes the wall clock jump back and forth by `by_ms`.
     pub(crate) fn strobe(&mut self, by_ms: i64) {
-        self.mode = Mode::Strobing { by_ms };
+        (self.mode, self.was_wrong) = (Mode::Strobing { by_ms }, true);
     }
 
     /// Ends freezing and strobing. The skew remains.

@@ -16,3 +16,5 @@ pub(crate) use log_queue::FlushResult;
 pub(crate) use metadata::POLICY_NAMES;
 pub(crate) use nodes::Nodes;
 pub(crate) use sim_node::{Death, SimNode};
+
+pub(crate) use clock::NodeClock;

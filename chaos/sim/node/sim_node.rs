@@ -10,7 +10,7 @@ use crate::machine::{Arming, BootOptions, JobStep, Machine, Process};
 use dunlin_core::control::{Control, ControlInput, StoreCheck, View};
 use dunlin_core::node::{Input, StoreResponse};
 use dunlin_core::store::{KeyQuery, Record, RecordLocation};
-use dunlin_model::base::{Key, NodeId, Time};
+use dunlin_model::base::{Key, NodeId, Now, Time};
 use dunlin_model::causal::{Actor, Outline};
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::BTreeSet;
@@ -111,6 +111,12 @@ impl SimNode {
     /// Returns the view of the node's control plane, if it is running one.
     pub(crate) fn view(&self) -> Option<&View> {
         self.control().map(|control| &**control.view())
+    }
+
+    /// Returns the node's monotonic time and its estimate of the cluster time.
+    pub(crate) fn cluster_time(&self, now: Time) -> Now {
+        let now = self.clock.read(now);
+        self.view().map_or(now, |view| view.time.correct(now))
     }
 
     /// Returns whether a write that this node coordinated has not reached its log. If no peer has it either, its dot

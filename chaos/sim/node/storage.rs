@@ -10,6 +10,8 @@ pub(crate) struct Storage {
     machine: Box<dyn Machine>,
     slow_until: Time,
     max_extra_latency: Duration,
+    /// Whether no operation completes, apart from reads from the page cache.
+    is_stalled: bool,
     /// Set while corruption may be undetected: the number of scrub rounds that the current process must reach.
     required_scrub_rounds: Option<u64>,
     /// Whether the disk was corrupted in a run with scrubbing. Even a corrupt record that is obsolete can make a later
@@ -27,6 +29,7 @@ impl Storage {
             machine,
             slow_until: Time(0),
             max_extra_latency: Duration::ZERO,
+            is_stalled: false,
             required_scrub_rounds: None,
             was_corrupted: false,
             tail_may_be_corrupt: false,
@@ -51,7 +54,16 @@ impl Storage {
     pub(crate) fn heal(&mut self) {
         self.clear_faults();
         self.machine.clear_pending_faults();
-        self.slow_until = Time(0);
+        (self.slow_until, self.is_stalled) = (Time(0), false);
+    }
+
+    /// Makes all operations hang until [`Self::heal`].
+    pub(crate) fn stall(&mut self) {
+        self.is_stalled = true;
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled
     }
 
     /// Returns whether an injected sync failure has occurred since the machine was in state `before`.

@@ -5,6 +5,7 @@
 use super::write_set::{WriteId, WriteSet};
 use dunlin_model::base::Time;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The effect of a write on its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum Seen {
     Exactly(WriteSet),
     /// The write has no token and was acknowledged. According to the response's context, it supersedes at least these.
     Claimed(WriteSet),
-    /// The write has no token and was not acknowledged. It may supersede any write that its coordinator saw.
+    /// The write has no token and was not acknowledged. It may supersede any write sent before its execution.
     Unknown,
 }
 
@@ -60,7 +61,7 @@ pub struct Write {
     pub reads: usize,
     /// Whether only primaries count toward the quorums.
     pub strict: bool,
-    /// The earliest time at which the value can expire on any node's clock, if it has a TTL.
+    /// The earliest time at which the value can expire with correct clocks, if it has a TTL.
     pub expires: Option<Time>,
 }
 
@@ -71,6 +72,10 @@ pub struct Oracle {
     by_key: Vec<Vec<WriteId>>,
     /// For each plain write, the writes recorded by [`Oracle::may_supersede`].
     maybe_superseded: BTreeMap<WriteId, WriteSet>,
+    /// The latest time at which a coordinator may have executed each write that was executed at all.
+    executed: BTreeMap<WriteId, Time>,
+    /// The largest difference between the errors of the cluster time so far, on any nodes at any times.
+    clock_spread: Duration,
     /// The time of each disk loss.
     losses: Vec<Time>,
     /// The time of each power loss that may have lost acknowledged but unsynced writes.
@@ -118,6 +123,26 @@ impl Oracle {
     /// that fact from all disks (clock-reset rule).
     pub fn may_supersede(&mut self, id: WriteId, victim: WriteId) {
         self.maybe_superseded.entry(id).or_default().insert(victim);
+    }
+
+    /// Records that a coordinator may have executed the write `id`.
+    pub fn record_execution(&mut self, id: WriteId, at: Time) {
+        self.executed.insert(id, at);
+    }
+
+    /// Returns the last time recorded by [`Oracle::record_execution`]. The write supersedes no later request.
+    pub fn executed_at(&self, id: WriteId) -> Option<Time> {
+        self.executed.get(&id).copied()
+    }
+
+    /// Lets values expire up to `spread` early, because the cluster time has varied by that much.
+    pub fn set_clock_spread(&mut self, spread: Duration) {
+        self.clock_spread = spread;
+    }
+
+    /// Returns how much too early a value may expire.
+    pub fn clock_spread(&self) -> Duration {
+        self.clock_spread
     }
 
     /// Records the loss of all data on one disk.
@@ -213,15 +238,11 @@ impl Oracle {
     }
 
     /// Returns whether the write was acknowledged and more copies were requested than can have been lost since.
-    ///
-    /// A write to fewer than a majority of replicas need not survive any loss. A bootstrap reads from N - W + 1
-    /// replicas, where W is a majority (complete-replica rule).
     pub fn must_survive(&self, id: WriteId) -> bool {
         let write = self.write(id);
         let since = |times: &[Time]| times.iter().filter(|at| **at >= write.invoked).count();
         let lost = since(&self.losses) + since(&self.unsynced_crashes) + self.missing_copies(write);
-        let safe = lost == 0 || (write.copies > self.replicas / 2 && lost < write.copies);
-        write.status == WriteStatus::Acknowledged && safe
+        write.status == WriteStatus::Acknowledged && lost < write.copies
     }
 
     /// Returns the number of copies that may be on nodes that stay down. The copies of a sloppy write can be on any
@@ -240,16 +261,15 @@ impl Oracle {
         let mut open: Vec<WriteId> = observed.iter().filter(|id| self.contains(*id)).collect();
         for id in self.possible(key, horizon) {
             let write = self.write(id);
-            if (write.kind == WriteKind::Delete || write.expires.is_some_and(|at| at <= horizon))
-                && accounted.insert(id)
-            {
+            let has_expired = write.expires.is_some_and(|at| at.since(horizon) <= self.clock_spread);
+            if (write.kind == WriteKind::Delete || has_expired) && accounted.insert(id) {
                 open.push(id);
             }
         }
         while let Some(id) = open.pop() {
             let mut victims = match self.past(id) {
                 Some(past) => past.clone(),
-                None => self.possible(key, horizon).collect(),
+                None => self.executed_at(id).into_iter().flat_map(|at| self.possible(key, at.min(horizon))).collect(),
             };
             if let Some(possible) = self.maybe_superseded.get(&id) {
                 victims.union(possible);
@@ -356,12 +376,14 @@ mod tests {
     }
 
     #[test]
-    fn unacknowledged_plain_write_may_supersede_any_write_before_the_horizon() {
+    fn unacknowledged_plain_write_may_supersede_only_writes_before_its_execution() {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Exactly(set(&[]))));
         let b = oracle.begin(put(Seen::Unknown));
         let late = oracle.begin(Write { invoked: Time(50), ..put(Seen::Exactly(set(&[]))) });
-        let accounted = oracle.accounted(0, &set(&[b]), Time(9));
+        assert!(!oracle.accounted(0, &set(&[b]), Time::NEVER).contains(a));
+        oracle.record_execution(b, Time(1));
+        let accounted = oracle.accounted(0, &set(&[b]), Time::NEVER);
         assert!(accounted.contains(a) && !accounted.contains(late));
         oracle.end(b, WriteStatus::Acknowledged, Time(2));
         assert!(!oracle.accounted(0, &set(&[b]), Time(9)).contains(a), "the response to b does not cover a");

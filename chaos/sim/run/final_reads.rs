@@ -7,6 +7,7 @@ use crate::oracle::WriteSet;
 use crate::world::World;
 use dunlin_core::node::NodeEvent;
 use dunlin_core::replication::{Outcome, Quorum};
+use dunlin_model::base::WallTime;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ const COLLECTION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The time between two searches for unused chunks.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The time within which the replicas must delete an expired value.
+pub(super) const EXPIRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads every key at every living node, from all replicas or, if nodes stay down, from a majority.
 ///
@@ -42,6 +46,7 @@ pub(super) fn read_all_keys(simulation: &mut Simulation) -> Vec<(usize, usize, O
 
 /// Checks that all nodes return the same values for each key, and that the history explains these values.
 pub(super) fn check_values(simulation: &mut Simulation) {
+    let expired_by = await_expiry(simulation);
     let reads = read_all_keys(simulation);
     if simulation.has_failed() {
         return;
@@ -56,6 +61,15 @@ pub(super) fn check_values(simulation: &mut Simulation) {
             );
             continue;
         };
+        if result
+            .state
+            .versions
+            .iter()
+            .filter_map(|version| version.content.expires_at)
+            .any(|at| Some(at) <= expired_by)
+        {
+            cx.fail(Property::Expiry, format!("key {key} still has a value that expired by {expired_by:?}"));
+        }
         let (values, violations) = clients.workload_mut().observed_values(key, &result);
         cx.report(violations);
         // A value with a TTL can expire between two reads, even long after its deadline if a clock has jumped.
@@ -76,6 +90,20 @@ pub(super) fn check_values(simulation: &mut Simulation) {
     for (key, (_, live, context)) in &first_reads {
         cx.report(clients.workload().check_dots(*key, live, context));
     }
+}
+
+/// Gives the nodes time to delete expired values. Returns the expiry time up to which they must have, if any.
+fn await_expiry(simulation: &mut Simulation) -> Option<WallTime> {
+    let confirmed_time = |simulation: &Simulation| {
+        let times = simulation.world.nodes.iter().filter(|node| node.is_running()).map(|node| {
+            let now = node.cluster_time(simulation.now());
+            node.view().is_none_or(|view| view.time.is_confirmed(now.time)).then_some(now.wall)
+        });
+        times.min().flatten()
+    };
+    let before = confirmed_time(simulation).filter(|_| simulation.world.cx.config().expiring > 0.0)?;
+    simulation.run_for(EXPIRY_TIMEOUT);
+    confirmed_time(simulation).filter(|after| *after > before).and(Some(before))
 }
 
 /// Fails the run if the core itself has reported an inconsistency.

@@ -1,7 +1,7 @@
 //! The main loop of a run: a safety phase with faults and load, then a liveness phase without them.
 
 use super::report::Report;
-use super::{convergence, final_reads};
+use super::{convergence, final_reads, lasting_faults};
 use crate::checkers::{Property, Violation};
 use crate::config::{Detection, Reduction, RunConfig, Survivors};
 use crate::engine::{Event, NO_NODE, Verbosity};
@@ -11,6 +11,7 @@ use crate::node::SimNode;
 use crate::watch::Watchers;
 use crate::workload::Clients;
 use crate::world::World;
+use dunlin_core::store::Durability;
 use dunlin_model::base::{Random, Time};
 use std::time::Duration;
 
@@ -84,6 +85,9 @@ impl Simulation {
                 }
                 self.world.cx.schedule(resume_at, event);
             }
+            _ if event.is_disk_io() && event.node().is_some_and(|node| self.world.nodes[node].storage.is_stalled()) => {
+                self.world.cx.after(CHECK_INTERVAL, event);
+            }
             _ => self.dispatch(event),
         }
         true
@@ -92,6 +96,18 @@ impl Simulation {
     pub(crate) fn run_for(&mut self, duration: Duration) {
         let until = self.now() + duration;
         while self.step(until) {}
+    }
+
+    /// Runs until `is_done` returns true or the run has failed. Returns `false` after `timeout`.
+    pub(super) fn wait_until(&mut self, timeout: Duration, mut is_done: impl FnMut(&mut Self) -> bool) -> bool {
+        let end = self.now() + timeout;
+        while !self.has_failed() && !is_done(self) {
+            if self.now() >= end {
+                return false;
+            }
+            self.run_for(CHECK_INTERVAL);
+        }
+        true
     }
 
     fn dispatch(&mut self, event: Event) {
@@ -178,6 +194,13 @@ impl Simulation {
     /// Ends all faults, waits for convergence, and checks the final value of every key at every node.
     pub(crate) fn run_liveness_phase(&mut self) {
         self.faults.heal(&mut self.world);
+        let checks_progress = self.world.cx.config().checks_progress;
+        let heals_majority_first = checks_progress && !self.has_failed() && self.any_majority_can_serve();
+        if heals_majority_first {
+            self.world.cx.count("progress: only a majority healed");
+            lasting_faults::faulty_minority(self);
+            self.faults.heal(&mut self.world);
+        }
         self.converge();
         if !self.has_failed() && self.world.nodes.iter().any(|node| node.storage.tail_may_be_corrupt()) {
             // The scrubber visits only sealed segments. Corruption elsewhere is repaired after a read has hit it.
@@ -198,6 +221,18 @@ impl Simulation {
         if !self.has_failed() {
             final_reads::check_chunks(self);
         }
+        if checks_progress && !heals_majority_first && !self.has_failed() {
+            lasting_faults::faulty_minority(self);
+        }
+    }
+
+    /// Returns whether the safety phase has left no bootstrap or layout change, which would need all nodes.
+    fn any_majority_can_serve(&self) -> bool {
+        let (config, nodes) = (self.world.cx.config(), &self.world.nodes);
+        let has_lost_data = nodes.disk_losses() > 0 || config.durability != Durability::Fsync;
+        !has_lost_data
+            && config.layout_changes.is_none()
+            && self.strong.as_ref().is_none_or(|operator| operator.is_settled(nodes))
     }
 
     /// Waits until the map of every watcher equals the store. It must precede the final writes, whose events would hide

@@ -314,7 +314,7 @@ impl Toy {
         self.appends.insert(id, then);
         let state_context = state.context.clone();
         let object = Object { versions: state.versions, residual: state.context };
-        let body = Body::Object { key: key.clone(), object, dots: state_context, allocated: None };
+        let body = Body::Object { key: key.clone(), object, dots: state_context, allocated: Some(0) };
         effects.push(Effect::Append { shard: 0, id, record: Record { partition: self.partition(key), body } });
     }
 
@@ -503,11 +503,19 @@ mod tests {
 
     fn supported_features() -> Reduction {
         let lost = [Fault::DiskLoss, Fault::Corruption, Fault::SyncError].map(Part::Fault);
-        let without =
-            [Part::Listings, Part::Watchers, Part::LayoutChanges, Part::ActorGc, Part::Strong, Part::ChunkedValues]
-                .into_iter()
-                .chain(lost)
-                .collect();
+        let without = [
+            Part::Listings,
+            Part::Watchers,
+            Part::LayoutChanges,
+            Part::ActorGc,
+            Part::Strong,
+            Part::ChunkedValues,
+            Part::Expiry,
+            Part::Progress,
+        ]
+        .into_iter()
+        .chain(lost)
+        .collect();
         Reduction { without, ..Reduction::default() }
     }
 

@@ -2,20 +2,21 @@
 
 use super::chunked::{self, ChunkedClients};
 use super::copies::DurableCopies;
+use super::executions::Executions;
 use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
 use super::strong::StrongClients;
 use super::strong_keys::STRONG_PREFIX;
-use crate::checkers::{InFlightRequests, RequestStatus, Violation, check_durable};
+use crate::checkers::{InFlightRequests, RequestStatus, Violation, check_available, check_durable};
 use crate::config::RunConfig;
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
 use crate::oracle::Oracle;
 use dunlin_core::control::View;
-use dunlin_core::node::Input;
+use dunlin_core::node::{Effect, Input};
 use dunlin_core::replication::{Command, Outcome};
 use dunlin_core::store::Record;
-use dunlin_model::base::{Key, Random, Time};
+use dunlin_model::base::{Key, NodeId, Random, Time};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, Partitioning};
 use std::collections::BTreeMap;
@@ -30,6 +31,9 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time after which a client tries again if no node is running.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The prefix of the eventual keys of probes, which are requests outside the checked histories.
+pub(crate) const PROBE_PREFIX: &str = "probe/";
+
 /// The clients of a run and their requests in flight.
 pub(crate) struct Clients {
     workload: Workload,
@@ -40,6 +44,9 @@ pub(crate) struct Clients {
     partitioning: Partitioning,
     in_flight: InFlightRequests,
     copies: DurableCopies,
+    executions: Executions,
+    /// The id of the last probe.
+    probe: Option<u64>,
     /// Responses received after the random workload has ended, for the final checks and for scenarios.
     responses: BTreeMap<u64, Outcome>,
     last_request: u64,
@@ -55,6 +62,8 @@ impl Clients {
             partitioning,
             in_flight: InFlightRequests::default(),
             copies: DurableCopies::default(),
+            executions: Executions::default(),
+            probe: None,
             responses: BTreeMap::new(),
             last_request: 0,
         }
@@ -93,7 +102,11 @@ impl Clients {
         if strong.map_or(self.workload.is_exhausted(), StrongClients::is_exhausted) || cx.phase() == Phase::Liveness {
             return;
         }
-        let has_namespace = |(_, view): (usize, &View)| view.layouts.newest().strong_generation().is_some();
+        // With faults, requests also race with the creation of the namespace.
+        let has_namespace = |(_, view): (usize, &View)| {
+            let layout = if cx.config().is_fault_free() { view.layouts.oldest() } else { view.layouts.newest() };
+            layout.strong_generation().is_some()
+        };
         if strong.is_some() && !nodes.views().all(has_namespace) {
             return cx.after(RETRY_DELAY, Event::Client { client });
         }
@@ -123,7 +136,8 @@ impl Clients {
 
     /// Checks the history of the strong keys.
     pub(crate) fn check_strong(&mut self) -> Vec<Violation> {
-        self.strong.as_mut().map(StrongClients::check).unwrap_or_default()
+        let clock_spread = self.oracle().clock_spread();
+        self.strong.as_mut().map(|strong| strong.check(clock_spread)).unwrap_or_default()
     }
 
     /// Returns whether all clients have sent their last request.
@@ -173,6 +187,29 @@ impl Clients {
         request
     }
 
+    /// Sends a probe and returns its id. Only one may be in flight.
+    pub(crate) fn send_probe(&mut self, cx: &mut Context, node: &SimNode, probe: ClientRequest) -> u64 {
+        let request = self.next_request();
+        self.probe = Some(request);
+        self.send_request(cx, node, request, probe);
+        request
+    }
+
+    /// Must be called before `node` handles an input.
+    pub(crate) fn observe_input(&mut self, now: Time, node: NodeId, input: &Input) {
+        let write = if let Input::Command { request, .. } = input { self.workload.write_of(*request) } else { None };
+        self.executions.on_input(now, node, input, write);
+    }
+
+    pub(crate) fn observe_effect(&mut self, now: Time, node: NodeId, effect: &Effect) {
+        self.executions.on_effect(now, node, effect, self.workload.oracle_mut());
+    }
+
+    /// Must be called after `node` has handled a tick.
+    pub(crate) fn observe_tick(&mut self, now: Time, node: NodeId) {
+        self.executions.on_timers_fired(now, node);
+    }
+
     /// Removes and returns the response to a scripted request, if it has arrived.
     pub(crate) fn take_response(&mut self, request: u64) -> Option<Outcome> {
         self.responses.remove(&request)
@@ -206,7 +243,12 @@ impl Clients {
         if let Some(violation) = self.in_flight.responded(request, node) {
             return cx.report([violation]);
         }
+        if self.probe == Some(request) {
+            self.responses.insert(request, outcome);
+            return;
+        }
         if let Some(strong) = self.strong.as_mut().filter(|strong| strong.owns(request)) {
+            cx.report(check_available(&outcome).filter(|_| cx.config().is_fault_free()));
             cx.count(&format!("strong: {}", outcome_name(&outcome)));
             match strong.on_outcome(request, Some(&outcome), cx.now()) {
                 Some(HARNESS) | None => _ = self.responses.insert(request, outcome),
@@ -215,7 +257,10 @@ impl Clients {
             return;
         }
         if let Outcome::Listed(page) = &mut outcome {
-            page.keys.retain(|key| !key.as_bytes().starts_with(STRONG_PREFIX.as_bytes()) && !chunked::is_key(key));
+            let has_prefix = |key: &Key, prefix: &str| key.as_bytes().starts_with(prefix.as_bytes());
+            page.keys.retain(|key| {
+                !has_prefix(key, STRONG_PREFIX) && !has_prefix(key, PROBE_PREFIX) && !chunked::is_key(key)
+            });
         }
         if let (Outcome::Written(written), Some(key)) = (&outcome, self.workload.key_of(request)) {
             let durable_on = self.copies.count(self.partitioning.of(key), &written.live);

@@ -8,7 +8,7 @@ use crate::checkers::{
     check_integrity, check_listing, check_one_winner, check_quorum, check_resurrected, check_siblings, check_stale,
     covers,
 };
-use crate::config::{Fault, RunConfig};
+use crate::config::RunConfig;
 use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus, value_of, write_of};
 use dunlin_core::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadRepair, ReadResult,
@@ -76,7 +76,7 @@ struct PendingRequest {
 }
 
 /// A generated request.
-pub(super) enum ClientRequest {
+pub(crate) enum ClientRequest {
     /// A read or write of one key.
     Command(Command),
     /// A listing of one page of keys.
@@ -288,7 +288,7 @@ impl Workload {
             copies: pending.copies,
             reads: pending.reads,
             strict: pending.strict,
-            expires: ttl_ms.map(|ttl_ms| self.earliest_expiry(pending.begun, ttl_ms)),
+            expires: ttl_ms.map(|ttl_ms| pending.begun + Duration::from_millis(ttl_ms)),
         };
         let id = self.oracle.begin(write);
         pending.write = Some(id);
@@ -328,11 +328,6 @@ impl Workload {
     fn draw_ttl(&mut self) -> Option<u64> {
         let expires = self.config.expiring > 0.0 && self.random.chance(self.config.expiring);
         expires.then(|| self.random.between(1, MAX_TTL_MS))
-    }
-
-    /// Returns the earliest time at which a value can expire. With clock faults, that can be immediately.
-    fn earliest_expiry(&self, begun: Time, ttl_ms: u64) -> Time {
-        if self.config.faults.contains(&Fault::ClockJump) { begun } else { begun + Duration::from_millis(ttl_ms) }
     }
 
     fn content(&mut self, id: WriteId, ttl_ms: Option<u64>) -> NewContent {

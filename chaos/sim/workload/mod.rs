@@ -4,12 +4,13 @@ mod causal_history;
 mod chunked;
 mod clients;
 mod copies;
+mod executions;
 mod generator;
 mod outcomes;
 mod pages;
 mod strong;
 mod strong_keys;
 
-pub(crate) use clients::{Clients, RESPONSE_MARGIN};
-pub(crate) use generator::Workload;
+pub(crate) use clients::{Clients, PROBE_PREFIX, RESPONSE_MARGIN};
+pub(crate) use generator::{ClientRequest, Workload};
 pub(crate) use strong_keys::STRONG_PREFIX;

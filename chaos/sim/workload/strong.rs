@@ -12,6 +12,7 @@ use dunlin_core::replication::{
 use dunlin_core::store::{KeyQuery, PageEnd};
 use dunlin_model::base::{Key, KeyPrefix, Random, Time};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The TTL of interactive transactions in milliseconds.
 const TRANSACTION_TTL_MS: u64 = 4_000;
@@ -371,8 +372,8 @@ impl StrongClients {
     }
 
     /// Checks the history of all clients. Their unfinished jobs end.
-    pub(super) fn check(&mut self) -> Vec<Violation> {
+    pub(super) fn check(&mut self, clock_spread: Duration) -> Vec<Violation> {
         std::mem::take(&mut self.continuing).into_values().for_each(|job| self.give_up(job, Time::default()));
-        self.keys.check()
+        self.keys.check(clock_spread)
     }
 }

@@ -6,6 +6,7 @@ use dunlin_model::base::{Key, Random, Time};
 use dunlin_model::causal::{Actor, live_hash};
 use dunlin_model::register::revision_dot;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The prefix of all strong keys.
 pub(crate) const STRONG_PREFIX: &str = "strong/";
@@ -25,7 +26,9 @@ pub(super) struct StrongKeys {
     expiring: f64,
     padding: usize,
     last_value: u64,
-    history: StrongHistory,
+    transactions: Vec<ObservedTransaction>,
+    /// The TTL of each value that has one.
+    ttls: BTreeMap<u64, Duration>,
     /// The revision of each value that a response has reported, by key and value.
     revisions: BTreeMap<(usize, u64), u64>,
     /// The last value that any client has seen for each key, for conditions that often hold.
@@ -37,8 +40,20 @@ pub(super) struct StrongKeys {
 
 impl StrongKeys {
     pub(super) fn new(count: usize, expiring: f64, padding: usize) -> Self {
-        let (history, revisions, latest, exclusive, violations) = Default::default();
-        Self { count, restores: 0, expiring, padding, last_value: 0, history, revisions, latest, exclusive, violations }
+        let (transactions, ttls, revisions, latest, exclusive, violations) = Default::default();
+        Self {
+            count,
+            restores: 0,
+            expiring,
+            padding,
+            last_value: 0,
+            transactions,
+            ttls,
+            revisions,
+            latest,
+            exclusive,
+            violations,
+        }
     }
 
     /// Returns the indices of the keys in use.
@@ -65,7 +80,7 @@ impl StrongKeys {
         }
         self.last_value += 1;
         let ttl_ms = random.chance(self.expiring).then(|| random.between(1, MAX_TTL_MS));
-        self.history.expiring.extend(ttl_ms.map(|_| self.last_value));
+        self.ttls.extend(ttl_ms.map(|ttl_ms| (self.last_value, Duration::from_millis(ttl_ms))));
         let value = self.bytes_of(self.last_value);
         (
             Some(self.last_value),
@@ -119,7 +134,7 @@ impl StrongKeys {
     }
 
     pub(super) fn record(&mut self, transaction: ObservedTransaction) {
-        self.history.transactions.push(transaction);
+        self.transactions.push(transaction);
     }
 
     pub(super) fn record_exclusive(&mut self, from: Time, until: Time) {
@@ -130,16 +145,21 @@ impl StrongKeys {
         self.violations.push(Violation::new(Property::Serializability, detail));
     }
 
-    /// Checks the whole history.
-    pub(super) fn check(&self) -> Vec<Violation> {
-        let writes = self.history.transactions.iter().filter(|transaction| !transaction.writes.is_empty());
+    /// Checks the whole history. Values may expire up to `clock_spread` early.
+    pub(super) fn check(&self, clock_spread: Duration) -> Vec<Violation> {
+        let mut history = StrongHistory { transactions: self.transactions.clone(), expiring: BTreeMap::new() };
+        for ObservedTransaction { start, writes, .. } in &self.transactions {
+            let ttls = writes.iter().filter_map(|(_, value, _)| self.ttls.get_key_value(value.as_ref()?));
+            history.expiring.extend(ttls.map(|(value, ttl)| (*value, *start + ttl.saturating_sub(clock_spread))));
+        }
+        let writes = self.transactions.iter().filter(|transaction| !transaction.writes.is_empty());
         let intruders = writes.filter(|write| {
             self.exclusive.iter().any(|(from, until)| write.start > *from && write.end.is_some_and(|end| end < *until))
         });
         let intruded = intruders.map(|write| {
             Violation::new(Property::Serializability, format!("{write:?} succeeded during an exclusive transaction"))
         });
-        self.violations.iter().cloned().chain(intruded).chain(check_serializable(&self.history)).collect()
+        self.violations.iter().cloned().chain(intruded).chain(check_serializable(&history)).collect()
     }
 }
 

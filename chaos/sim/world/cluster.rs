@@ -4,6 +4,7 @@ use super::control_monitor::{
     ControlMonitor, Removal, check_confirmation, check_rollback, count_change, count_member_event,
 };
 use super::network::Network;
+use super::time_monitor::TimeMonitor;
 use super::transport::Transport;
 use crate::checkers::Property;
 use crate::config::{Detection, RunConfig, full_layout, view_of};
@@ -44,6 +45,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) watchers: Watchers,
     pub(crate) monitor: ControlMonitor,
+    time_monitor: TimeMonitor,
     last_admin_request: u64,
 }
 
@@ -58,7 +60,16 @@ impl World {
         let watchers = Watchers::new(config.watchers);
         let cx = Context::new(config, random, verbosity);
         let nodes = Nodes::new(&cx, layout, machines);
-        Self { cx, nodes, transport, clients, watchers, monitor: ControlMonitor::default(), last_admin_request: 0 }
+        Self {
+            cx,
+            nodes,
+            transport,
+            clients,
+            watchers,
+            monitor: ControlMonitor::default(),
+            time_monitor: TimeMonitor::default(),
+            last_admin_request: 0,
+        }
     }
 
     /// Starts a process on `node`, unless one is running or the node must stay down.
@@ -166,6 +177,7 @@ impl World {
             ProcessEvent::Tick => {
                 if driver.tick().fire(now) {
                     self.feed(node, Input::Tick);
+                    self.clients.observe_tick(now, self.nodes[node].id());
                 }
             }
             ProcessEvent::ControlTick => {
@@ -270,12 +282,15 @@ impl World {
     /// Passes an input to the core and executes its effects, including reads that complete immediately.
     fn feed(&mut self, node: usize, input: Input) {
         let mut inputs = VecDeque::from([input]);
-        let mut effects = Vec::new();
+        let (mut effects, id) = (Vec::new(), self.nodes[node].id());
+        self.clients.oracle_mut().set_clock_spread(self.time_monitor.observe(&mut self.cx, &self.nodes, node));
         while let Some(input) = inputs.pop_front() {
+            self.clients.observe_input(self.cx.now(), id, &input);
             let now = self.nodes[node].clock.read(self.cx.now());
             let Some(driver) = self.nodes[node].driver_mut() else { return };
             driver.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
+                self.clients.observe_effect(self.cx.now(), id, &effect);
                 self.execute(node, effect, &mut inputs);
             }
         }

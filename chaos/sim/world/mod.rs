@@ -3,6 +3,7 @@
 mod cluster;
 mod control_monitor;
 mod network;
+mod time_monitor;
 mod transport;
 
 pub(crate) use cluster::World;

@@ -18,6 +18,9 @@ const EXTRA_SHARE: f64 = 0.2;
 /// In a smaller ring, every node would be connected to all others.
 const MIN_RING_NODES: usize = 4;
 
+/// A link of finite bandwidth drops a message that would wait for longer than this, like a full send queue.
+const MAX_QUEUE_DELAY: Duration = Duration::from_secs(2);
+
 /// Decides when each message arrives. Links are directed, and messages may be reordered.
 pub(crate) struct Network {
     random: Random,
@@ -28,6 +31,8 @@ pub(crate) struct Network {
     cuts: BTreeSet<(usize, usize)>,
     /// Links that hold back all messages until the given time.
     slow_links: BTreeMap<(usize, usize), Time>,
+    /// The time at which each link of finite bandwidth has sent all its queued messages.
+    busy_until: BTreeMap<(usize, usize), Time>,
     /// A kind of message that all links drop until the given time.
     dropped_kind: Option<(&'static str, Time)>,
 }
@@ -54,8 +59,18 @@ impl Network {
             faults,
             cuts: BTreeSet::new(),
             slow_links: BTreeMap::new(),
+            busy_until: BTreeMap::new(),
             dropped_kind: None,
         }
+    }
+
+    /// Queues a message that occupies `link` for `duration`. Returns when it has been sent, unless the queue is full.
+    pub(super) fn transmit(&mut self, now: Time, link: (usize, usize), duration: Duration) -> Option<Time> {
+        let busy_until = self.busy_until.entry(link).or_default();
+        (busy_until.since(now) <= MAX_QUEUE_DELAY).then(|| {
+            *busy_until = now.max(*busy_until) + duration;
+            *busy_until
+        })
     }
 
     /// Returns the arrival times of a message that is sent now. There may be none, one or several.

@@ -73,7 +73,12 @@ impl Transport {
             };
             cx.record(from, kind, to as u64, content);
             self.count_sent(kind, packet.size());
-            let (arrivals, anomaly) = self.network.route(cx.now(), (from, to), kind);
+            let micros = cx.config().bandwidth.map_or(0, |rate| packet.size() as u64 * 1_000_000 / rate);
+            let Some(sent_at) = self.network.transmit(cx.now(), (from, to), Duration::from_micros(micros)) else {
+                cx.count("message: send queue full");
+                continue;
+            };
+            let (arrivals, anomaly) = self.network.route(sent_at, (from, to), kind);
             if let Some(anomaly) = anomaly {
                 cx.count(&format!("message: {anomaly:?}"));
             }

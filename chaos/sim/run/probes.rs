@@ -1,0 +1,103 @@
+//! Requests that check whether a cluster serves its clients. They use keys outside the checked histories.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dunlin_core::replication::{
+    Command, Condition, KeyOperation, ListCommand, NewContent, Operation, Options, Outcome, StrongCommand,
+    StrongOperation, Transaction,
+};
+use dunlin_core::store::KeyQuery;
+use dunlin_model::base::Key;
+
+use super::final_reads::EXPIRY_TIMEOUT;
+use super::simulation::Simulation;
+use crate::checkers::Property;
+use crate::workload::{ClientRequest, PROBE_PREFIX, STRONG_PREFIX};
+
+/// Requests must succeed after this time. It covers failure detection, and the messages that faults have delayed.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The number of consecutive rounds in which every request must succeed, and the pause between two rounds.
+const ROUNDS: usize = 3;
+const ROUND_PAUSE: Duration = Duration::from_secs(2);
+
+/// The number of eventual keys, and of strong keys.
+const KEYS: usize = 4;
+
+const TTL_MS: u64 = 500;
+
+/// The time to wait for a response. It exceeds the timeout of a request.
+const MAX_WAIT: Duration = Duration::from_secs(4);
+
+/// Checks that `nodes` serve reads, writes, listings and transactions without errors, and delete expired values.
+/// `situation` describes the faults.
+pub(super) fn check_progress(simulation: &mut Simulation, nodes: &[usize], situation: &str) {
+    let mut prefixes = vec![PROBE_PREFIX.to_owned()];
+    prefixes.extend(simulation.world.cx.config().strong.map(|_| format!("{STRONG_PREFIX}{PROBE_PREFIX}")));
+    let (end, mut rounds) = (simulation.now() + PROGRESS_TIMEOUT, 0);
+    while rounds < ROUNDS && !simulation.has_failed() {
+        let mut outcomes = prefixes.iter().flat_map(|prefix| round(prefix)).map(|probe| call(simulation, nodes, probe));
+        match outcomes.find(|outcome| matches!(outcome, None | Some(Outcome::Failed(_)))) {
+            None => rounds += 1,
+            Some(_) if simulation.now() < end => rounds = 0,
+            Some(outcome) => simulation.world.cx.fail(Property::Availability, format!("{situation}: {outcome:?}")),
+        }
+        simulation.run_for(ROUND_PAUSE);
+    }
+    // Expiry needs a majority of the nodes to be reachable and to agree on the time.
+    if simulation.world.nodes.iter().any(|node| node.clock.was_wrong()) {
+        return;
+    }
+    for prefix in prefixes {
+        let is_empty = |outcome| matches!(outcome, Some(Outcome::Listed(page)) if page.keys.is_empty());
+        if !simulation.wait_until(EXPIRY_TIMEOUT, |simulation| is_empty(call(simulation, nodes, list(&prefix)))) {
+            simulation.world.cx.fail(Property::Expiry, format!("{situation}: expired keys remain in {prefix}"));
+        }
+    }
+}
+
+fn round(prefix: &str) -> Vec<ClientRequest> {
+    let keys = (0..KEYS).map(|number| key(&format!("{prefix}{number}")));
+    let content = NewContent { ttl_ms: Some(TTL_MS), ..NewContent::default() };
+    let put = |condition| Operation::Write { content: Some(content.clone()), seen: None, condition };
+    let mut probes = vec![list(prefix)];
+    for key in keys.clone() {
+        let operations = [put(Condition::Always), put(Condition::Exists), Operation::Get];
+        probes.extend(operations.map(|operation| command(key.clone(), operation)));
+    }
+    if prefix.starts_with(STRONG_PREFIX) {
+        let then = keys.map(|key| (key, KeyOperation::Put(content.clone()))).collect();
+        let operation = StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() });
+        probes.push(ClientRequest::Strong(StrongCommand { operation, timeout_ms: Options::default().timeout_ms }));
+    }
+    probes
+}
+
+pub(super) fn key(name: &str) -> Key {
+    Key::new(name).expect("the key is short")
+}
+
+pub(super) fn command(key: Key, operation: Operation) -> ClientRequest {
+    ClientRequest::Command(Command { key, operation, options: Options::default() })
+}
+
+/// Returns a listing, which includes the expired keys that are still stored.
+fn list(prefix: &str) -> ClientRequest {
+    let query = KeyQuery { prefix: prefix.to_owned().into(), from: Bytes::new(), limit: KEYS, filter: None };
+    ClientRequest::List(ListCommand { query, options: Options::default() })
+}
+
+/// Sends a request to one of `nodes` and waits for its outcome. Returns `None` if that node is not running.
+pub(super) fn call(simulation: &mut Simulation, nodes: &[usize], probe: ClientRequest) -> Option<Outcome> {
+    let world = &mut simulation.world;
+    let node = *world.cx.random().pick(nodes).filter(|node| world.nodes[**node].is_running())?;
+    let request = world.clients.send_probe(&mut world.cx, &world.nodes[node], probe);
+    let until = simulation.now() + MAX_WAIT;
+    while simulation.step(until) {
+        if let Some(outcome) = simulation.world.clients.take_response(request) {
+            return Some(outcome);
+        }
+    }
+    None
+}

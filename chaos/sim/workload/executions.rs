@@ -1,0 +1,86 @@
+//! Observes when coordinators execute plain writes. Even without a response, that bounds what a write supersedes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dunlin_core::node::{Effect, Input};
+use dunlin_core::replication::{Command, Message, Operation};
+use dunlin_core::store::Body;
+use dunlin_model::base::{Key, NodeId, Time};
+
+use crate::oracle::{Oracle, WriteId, write_of};
+
+/// Follows plain deletes from their clients to their coordinators. A put needs no tracking, because its value names it.
+#[derive(Debug, Default)]
+pub(super) struct Executions {
+    open: Vec<OpenDelete>,
+    /// The deletes that a forwarded request may carry, by its sender and id.
+    forwarded: BTreeMap<(NodeId, u64), Vec<WriteId>>,
+}
+
+/// A plain delete that a node has received and may still execute.
+#[derive(Debug)]
+struct OpenDelete {
+    node: NodeId,
+    key: Key,
+    write: WriteId,
+    deadline: Time,
+}
+
+impl Executions {
+    /// Must be called before `node` handles `input`. `write` is the write of a client's request.
+    pub(super) fn on_input(&mut self, now: Time, node: NodeId, input: &Input, write: Option<WriteId>) {
+        let (command, writes) = match input {
+            Input::Command { command, .. } if is_plain_delete(command) => (command, Vec::from_iter(write)),
+            Input::Message { from, message: Message::Forward { request, command, .. } } => {
+                (command, self.forwarded.get(&(*from, *request)).cloned().unwrap_or_default())
+            }
+            _ => return,
+        };
+        let deadline = now + Duration::from_millis(command.options.timeout_ms);
+        self.open.extend(writes.into_iter().map(|write| OpenDelete {
+            node,
+            key: command.key.clone(),
+            write,
+            deadline,
+        }));
+    }
+
+    /// Must be called after `node` has fired its timers. A paused node can execute a request after its deadline.
+    pub(super) fn on_timers_fired(&mut self, now: Time, node: NodeId) {
+        self.open.retain(|open| open.node != node || open.deadline > now);
+    }
+
+    pub(super) fn on_effect(&mut self, now: Time, node: NodeId, effect: &Effect, oracle: &mut Oracle) {
+        let body = match effect {
+            Effect::Send { message: Message::Forward { request, command, .. }, .. } if is_plain_delete(command) => {
+                let writes = self.deletes_of(node, &command.key);
+                return self.forwarded.entry((node, *request)).or_default().extend(writes);
+            }
+            Effect::Append { record, .. } => &record.body,
+            _ => return,
+        };
+        let (key, versions, dots, allocated) = match body {
+            Body::Object { key, object, dots, allocated } => (key, &object.versions, dots, *allocated),
+            Body::Hint(hint) => (&hint.key, &hint.state.versions, &hint.dots, hint.allocated),
+            _ => return,
+        };
+        let Some(counter) = allocated else { return };
+        for put in versions.iter().filter_map(|version| write_of(&version.content.value)) {
+            if oracle.executed_at(put).is_none() {
+                oracle.record_execution(put, now);
+            }
+        }
+        if !versions.iter().any(|version| version.dot.counter == counter && dots.contains(version.dot)) {
+            self.deletes_of(node, key).into_iter().for_each(|delete| oracle.record_execution(delete, now));
+        }
+    }
+
+    fn deletes_of(&self, node: NodeId, key: &Key) -> Vec<WriteId> {
+        self.open.iter().filter(|open| open.node == node && open.key == *key).map(|open| open.write).collect()
+    }
+}
+
+fn is_plain_delete(command: &Command) -> bool {
+    matches!(command.operation, Operation::Write { content: None, seen: None, .. })
+}
