@@ -6,10 +6,11 @@ use crate::process::block_on::{block_on, cannot_start};
 use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use anyhow::{Result, anyhow};
-use rustyline::completion::{Completer, extract_word};
+use rustix::termios;
+use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
 use rustyline::history::DefaultHistory;
-use rustyline::{Config, Context, Editor, Helper};
+use rustyline::{CompletionType, Config, Context, Editor, Helper};
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
 use std::sync::mpsc;
@@ -53,11 +54,16 @@ impl Shell {
         let mut signals = Signals::new().map_err(no_handlers)?;
         let result = if io::stdin().is_terminal() {
             let mut hangup = signal(SignalKind::hangup()).map_err(no_handlers)?;
-            tokio::select! {
+            let mode = termios::tcgetattr(io::stdin())?;
+            let result = tokio::select! {
                 result = prompt(&mut session) => result,
                 () = signals.next() => Err(anyhow!("interrupted")),
                 _ = hangup.recv() => Err(anyhow!("the terminal was closed")),
-            }
+            };
+            // The editor may still be reading. Flushing keeps the rest of a paste from reaching the parent shell. This
+            // fails only if the terminal is gone.
+            let _ = termios::tcsetattr(io::stdin(), termios::OptionalActions::Flush, &mode);
+            result
         } else {
             tokio::select! {
                 result = script(&mut session) => result,
@@ -97,29 +103,32 @@ impl Input {
 fn editor() -> rustyline::Result<impl FnMut(String) -> Line> {
     // With bracketed paste, several pasted lines would become one command.
     let config = Config::builder().max_history_size(MAX_HISTORY_LINES)?.auto_add_history(true).bracketed_paste(false);
-    let mut editor = Editor::<CommandCompleter, DefaultHistory>::with_config(config.build())?;
+    let mut editor =
+        Editor::<CommandCompleter, DefaultHistory>::with_config(config.completion_type(CompletionType::List).build())?;
     editor.set_helper(Some(CommandCompleter));
     Ok(move |prompt: String| match editor.readline(prompt.as_str()) {
         Ok(line) => Ok(Some(line)),
         Err(ReadlineError::Interrupted) => Ok(Some(String::new())),
-        Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-            eprintln!("error: the line is not valid UTF-8");
-            Ok(Some(String::new()))
-        }
         Err(ReadlineError::Eof) => Ok(None),
+        // The editor drops the buffered input after an error, so the session must not continue with later lines.
+        Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(io::Error::other("the line is not valid UTF-8"))
+        }
         Err(error) => Err(io::Error::other(error)),
     })
 }
 
-/// Completes the word before the cursor to one of [`COMMANDS`].
+/// Completes the first word to one of [`COMMANDS`]. Elsewhere, the Tab key inserts a tab, which may have been pasted.
 struct CommandCompleter;
 
 impl Completer for CommandCompleter {
     type Candidate = &'static str;
 
     fn complete(&self, line: &str, cursor: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<&'static str>)> {
-        let (start, word) = extract_word(line, cursor, None, char::is_whitespace);
-        Ok((start, COMMANDS.iter().copied().filter(|command| command.starts_with(word)).collect()))
+        let word = line.get(..cursor).unwrap_or_default().trim_start();
+        let completes = |command: &&str| !word.is_empty() && command.starts_with(word) && *command != word;
+        let commands: Vec<_> = COMMANDS.iter().copied().filter(completes).collect();
+        Ok(if commands.is_empty() { (cursor, vec!["\t"]) } else { (cursor - word.len(), commands) })
     }
 }
 

@@ -108,8 +108,9 @@ fn check_pasted_lines(node: &Node) {
     shell.args(["shell", "--url", &node.url()]).env("TERM", "xterm").stdout(terminal.try_clone().unwrap());
     let mut shell = shell.stdin(terminal).spawn().unwrap();
     BufReader::new(&keyboard).read_until(b'>', &mut Vec::new()).unwrap();
-    keyboard.write_all(b"put pasted/a 1\rput pasted/b 2\r").unwrap();
+    keyboard.write_all(b"put pasted/a 1\r\tput\tpasted/b 'x \t\ty'\r").unwrap();
     wait_for("the second line to run", || node.send(get("pasted/b")).status.is_success().then_some(()));
-    shell.kill().unwrap();
-    shell.wait().unwrap();
+    assert_eq!(node.send(get("pasted/b")).body, "x \t\ty");
+    keyboard.write_all(b"put pasted/c \xe9 x\r").unwrap();
+    assert!(!wait_for("invalid input to end the shell", || shell.try_wait().unwrap()).success());
 }
