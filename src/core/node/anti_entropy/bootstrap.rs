@@ -1,7 +1,7 @@
 //! Decides which sources a bootstrapping replica needs, and when it is complete (complete-replica rule).
 //!
 //! A replica bootstraps when it is new, wiped, restored or corrupt. It becomes complete after it has synchronized with
-//! N-W+1 other complete replicas. The first source needs a full sync. For further sources it is often enough to pull
+//! all other replicas. The first source needs a full sync. For further sources it is often enough to pull
 //! the missing dots. `SyncSessions` owns this state and runs the sessions.
 
 use super::progress::{BootstrapProgress, ProgressEstimate};
@@ -193,8 +193,8 @@ impl Bootstrap {
         }
     }
 
-    /// Returns whether N-W+1 complete sources have been synchronized, or else all other owners that are not declared
-    /// dead. In the second case there is no more data to get.
+    /// Returns whether all other owners that are not declared dead have been synchronized. Each request chooses its own
+    /// W, so any one of them may have the last copy of a write that this replica acknowledged on a lost disk.
     fn has_enough_sources(&self, cx: &Context, rebalance: &Rebalance, partition: PartitionId) -> bool {
         let owners = cx.primaries(partition);
         let others: Nodes = owners
@@ -208,10 +208,7 @@ impl Bootstrap {
                 && cx.view.layouts.freshness == LayoutFreshness::Current
                 && rebalance.may_bootstrap(cx, partition);
         };
-        let majority = owners.len() / 2 + 1;
-        let needed = owners.len() - majority + 1;
-        let complete = others.iter().filter(|node| sources.get(node) == Some(&SourceState::Complete)).count();
-        complete >= needed || others.iter().all(|node| sources.contains_key(node))
+        others.iter().all(|node| sources.contains_key(node))
     }
 
     /// Updates how long bootstrap has been stalled. Time during which it may not run does not count.
