@@ -76,6 +76,14 @@ groups:
           summary: "the disk of {{ $labels.instance }} is full, or will be within a day"
           description: "{{ $value | humanize1024 }}B are free. Below storage.reserve_bytes, puts are refused but deletes still work."
 
+      - alert: DunlinDiskStalled
+        expr: dunlin_disk_stalled == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "a write, fsync or read hangs on the disk of {{ $labels.instance }}"
+          description: The other replicas serve its keys. Check the device, and replace the node if it does not recover.
+
       - alert: DunlinCorruption
         expr: increase(dunlin_corrupt_records_total[1d]) > 0
         labels: {severity: warning}

@@ -41,6 +41,9 @@ pub struct ClusterStatus {
     /// The memory use of this node's store in in-memory mode, otherwise null.
     #[schema(required)]
     pub memory: Option<MemoryStatus>,
+    /// Whether a write, `fsync` or read on this node has been hanging for two seconds or more.
+    #[serde(default)]
+    pub disk_stalled: bool,
     /// Whether the node is ready to serve clients.
     pub ready: bool,
     /// The reasons why the node is not ready.

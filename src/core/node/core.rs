@@ -66,6 +66,8 @@ pub struct NodeStatus {
     pub bootstrap: BootstrapProgress,
     /// Number of owned partitions in which this node does not vote on strong keys yet. Zero if no key is strong.
     pub missing_votes: usize,
+    /// Whether the disk has stopped completing appends or reads.
+    pub is_disk_stalled: bool,
     /// Bootstrap progress by source node.
     pub transfers: BTreeMap<NodeId, Transfer>,
     /// How long bootstrap has been stalled.
@@ -332,6 +334,7 @@ impl Node {
             let bootstrapping = shard.bootstrapping();
             status.bootstrap.add(&shard.bootstrap_progress(&bootstrapping));
             status.bootstrapping.extend(bootstrapping);
+            status.is_disk_stalled |= shard.is_disk_stalled();
             for (target, (count, bytes)) in shard.store().hints().by_target() {
                 let total = status.hints.entry(*target).or_default();
                 *total = (total.0 + count, total.1 + bytes);

@@ -24,7 +24,7 @@ use crate::replication::{
     AntiEntropyMessage, ClockReport, Eligibility, Failure, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
     StrongMessage, StrongResponse,
 };
-use crate::store::{Durability, PartitionTable, RecoveredHint, Sequence};
+use crate::store::{PartitionTable, RecoveredHint, Sequence};
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{NodeId, Now, Time};
 use dunlin_model::causal::Actor;
@@ -133,6 +133,7 @@ impl Shard {
             self.on_rollback();
         }
         self.resync.report(&mut self.cx, &self.store);
+        self.cx.observe_disk(self.store.oldest_append(), self.store.loads().oldest());
         self.cx.exit(effects);
     }
 
@@ -536,7 +537,7 @@ impl Shard {
     }
 
     pub(super) fn deadline(&self) -> Time {
-        self.cx.timers.next()
+        self.cx.timers.next().min(self.cx.disk.deadline())
     }
 
     pub(super) fn store(&self) -> &LocalStore {
@@ -559,20 +560,12 @@ impl Shard {
         partitions
     }
 
-    /// Returns the number of partitions that this node owns in all live layouts without being one of their voters.
-    /// In in-memory mode, any live layout counts, because a restart loses the votes in arriving and leaving partitions too.
     pub(super) fn missing_votes(&self) -> usize {
-        let (me, layouts) = (self.cx.me.node, &self.cx.view.layouts);
-        if layouts.newest().strong_generation().is_none() {
-            return 0;
-        }
-        let in_memory = self.cx.config.durability == Durability::Memory;
-        let in_all = |partition| layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
-        let is_owned = |partition| in_all(partition) || (in_memory && layouts.is_replica(partition, me));
-        let votes = |partition| {
-            self.store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.newest()))
-        };
-        self.cx.shard_partitions().into_iter().filter(|partition| is_owned(*partition) && !votes(*partition)).count()
+        strong::missing_votes(&self.cx, &self.store)
+    }
+
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        self.cx.disk.is_stalled()
     }
 
     #[cfg(test)]

@@ -282,7 +282,7 @@ pub enum Refusal {
     DiskFull,
     /// The hint budget is used up.
     HintsFull,
-    /// Too many updates are waiting for the key.
+    /// Too many updates are waiting for the key, or the disk is behind or stalled.
     Overloaded,
     /// The replica cannot read or trust its own state of the key.
     Unreadable,

@@ -17,7 +17,7 @@ use crate::storage::flusher::FlushResponse;
 use crate::storage::handle::{StorageEvent, StorageHandle};
 use crate::transport::Received;
 use dunlin_core::control::{ControlInput, PolicyInput, RunInput, View};
-use dunlin_core::node::{Effect, Input, Node, StoreResponse};
+use dunlin_core::node::{Effect, Input, Node, NodeEvent, StoreResponse};
 use dunlin_core::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::Time;
@@ -260,7 +260,12 @@ impl ShardDriver {
                 control.report(ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));
             }
             Effect::ActorGcNeeded { .. } => control.report(ControlInput::ActorGcNeeded),
-            Effect::Event(event) => self.context.metrics.count_event(event),
+            Effect::Event(event) => {
+                self.context.metrics.count_event(event);
+                if matches!(event, NodeEvent::DiskStalled | NodeEvent::DiskRecovered) {
+                    self.publish_status();
+                }
+            }
         }
     }
 

@@ -72,6 +72,7 @@ impl StatusAggregator {
             node.transfer_idle = node.transfer_idle.max(part.transfer_idle);
             node.residual_contexts += part.residual_contexts;
             node.keys += part.keys;
+            node.is_disk_stalled |= part.is_disk_stalled;
             node.missing_votes += part.missing_votes;
         }
         node.bootstrapping.sort_unstable();

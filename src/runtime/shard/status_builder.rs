@@ -94,6 +94,7 @@ impl StatusBuilder {
             partitions_bootstrapping: node.bootstrapping.iter().map(|partition| partition.0).collect(),
             missing_votes: node.missing_votes,
             memory: None,
+            disk_stalled: node.is_disk_stalled,
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),
@@ -145,6 +146,9 @@ impl StatusBuilder {
         }
         if view.layouts.freshness == LayoutFreshness::Unknown {
             reasons.push("the disk is new or restored, and no peer has confirmed the current layout yet".into());
+        }
+        if node.is_disk_stalled {
+            reasons.push("the disk is stalled: a write, fsync or read has not completed for seconds".into());
         }
         if view.time.is_measuring {
             reasons.push("the clock has not been compared with the peers' clocks yet".into());

@@ -57,6 +57,13 @@ impl NodeSupervisor {
     pub(super) fn publish_status(&mut self, context: &ShardContext, view: &View) {
         if let Some((node, partitions)) = context.statuses.merged() {
             let (status, memory) = (self.status_builder.status(view, &node, partitions), context.memory.as_ref());
+            match (self.status.borrow().disk_stalled, status.disk_stalled) {
+                (false, true) => {
+                    tracing::warn!("the disk is stalled: a write, fsync or read hangs; other nodes take over")
+                }
+                (true, false) => tracing::info!("the disk works again"),
+                _ => {}
+            }
             self.status.send_replace(Arc::new(ClusterStatus { memory: memory.map(MemoryMeter::status), ..status }));
         }
     }

@@ -106,7 +106,7 @@ impl SyncSessions {
         kind: SyncKind,
     ) {
         let (peer, partition) = (source.0, report.partition);
-        if self.is_syncing(partition) || !cx.is_replica(partition) {
+        if self.is_syncing(partition) || !cx.is_replica(partition) || cx.disk.is_stalled() {
             return;
         }
         let replica = store.replica(partition);

@@ -144,6 +144,9 @@ pub enum NodeEvent {
     /// resolves the siblings.
     ObjectTooLarge,
     AppendFailed,
+    /// The disk has completed no append, or no read, for two seconds (stalled-disk rule).
+    DiskStalled,
+    DiskRecovered,
     DataHashesDiffer,
     /// A context contains a dot of this node's actor that is above its counter, so the store was rolled back. Such
     /// writes are refused until the node has a new actor (unique-dot rule).

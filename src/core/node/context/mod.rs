@@ -3,6 +3,7 @@
 mod client_activity;
 mod client_latency;
 mod config;
+mod disk_monitor;
 mod effect;
 mod hedge_delay;
 mod ids;
@@ -27,6 +28,7 @@ pub(crate) use transfer_windows::{Reservation, TransferWindows};
 use crate::control::View;
 use crate::replication::{Failure, Message, Outcome, Want};
 use client_latency::ClientLatency;
+use disk_monitor::DiskMonitor;
 use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time, WallTime};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
@@ -61,6 +63,7 @@ pub(crate) struct Context {
     pub(crate) timers: Timers,
     pub(crate) random: Random,
     pub(crate) peers: Peers,
+    pub(crate) disk: DiskMonitor,
     pub(crate) client_latency: ClientLatency,
     /// Shared by bootstrap, anti-entropy and hinted handoff.
     pub(crate) limiter: RateLimiter,
@@ -86,6 +89,7 @@ impl Context {
             timers: Timers::default(),
             random,
             peers: Peers::default(),
+            disk: DiskMonitor::default(),
             client_latency: ClientLatency::default(),
             limiter: RateLimiter::new(config.max_transfer_rate.map_or(UNLIMITED_RATE, |rate| rate / me.shards as u64)),
             traces: RequestTraces::default(),
@@ -100,6 +104,13 @@ impl Context {
     pub(crate) fn enter(&mut self, now: Now, effects: &mut Vec<Effect>) {
         (self.now, self.first_effect) = (self.view.time.correct(now), effects.len());
         std::mem::swap(&mut self.effects, effects);
+    }
+
+    /// Records the ids of the oldest disk operations in flight, and reports the start and the end of a stall.
+    pub(crate) fn observe_disk(&mut self, append: Option<u64>, read: Option<u64>) {
+        if self.disk.update(self.now.time, append, read) {
+            self.emit(if self.disk.is_stalled() { NodeEvent::DiskStalled } else { NodeEvent::DiskRecovered });
+        }
     }
 
     /// Finishes handling an input and returns the effect buffer to the driver.

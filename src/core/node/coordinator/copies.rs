@@ -36,6 +36,8 @@ pub(super) struct Copies {
     /// Whether the coordinator stores the write as an owner or as a fallback. Fixed when the write starts.
     role: CopyKind,
     is_sent: bool,
+    /// Whether the hint delay has passed since the write was sent.
+    is_late: bool,
     tally: WriteTally,
     /// The other owners that have not acknowledged the write.
     missing: NodeMap<HintState>,
@@ -95,6 +97,7 @@ impl Copies {
             sloppiness,
             role: if replicas.contains(&cx.me.node) { CopyKind::Primary } else { CopyKind::Hint },
             is_sent: false,
+            is_late: false,
             tally,
             missing: replicas
                 .into_iter()
@@ -113,6 +116,10 @@ impl Copies {
 
     pub(super) fn tally(&self) -> &WriteTally {
         &self.tally
+    }
+
+    pub(super) fn is_late(&self) -> bool {
+        self.is_late
     }
 
     pub(super) fn is_sent(&self) -> bool {
@@ -197,6 +204,7 @@ impl Copies {
 
     /// Sends hints for the primaries that have not acknowledged within the hint delay.
     pub(super) fn on_acks_late(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion) {
+        self.is_late = true;
         if self.sloppiness == Sloppiness::Strict {
             return;
         }

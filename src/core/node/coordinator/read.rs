@@ -77,6 +77,10 @@ impl Read {
             // Read the local copy first, so that peers with the same state need not send it (unchanged-response rule).
             read.candidates.pop();
             read.query_local(cx, store);
+            if read.local_in_flight {
+                let hedge_at = cx.now.time + cx.hedge_delay(None, Want::Values, read.timeout_ms);
+                cx.timers.set(hedge_at, CoordinatorTimer::ReadHedge(id));
+            }
         } else {
             read.query(cx, store, required);
         }

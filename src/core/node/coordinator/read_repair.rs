@@ -26,7 +26,7 @@ pub(super) fn repair_stale_replicas(
 ) {
     let mut stale = tally.stale_nodes();
     stale.retain(|node| cx.view.layouts.is_replica(partition, *node));
-    if key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_REPAIRS {
+    if cx.disk.is_stalled() || (key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_REPAIRS) {
         stale.retain(|node| *node != cx.me.node);
     }
     if stale.is_empty() {

@@ -52,7 +52,7 @@ enum Phase {
     /// Waiting for the local store to read the key. Holds the contexts that were received.
     Loading(ReadTally),
     /// Waiting for the local record to become durable. Peers may already be acknowledging their copies.
-    Appending(NewVersion, WriteResult),
+    Appending(NewVersion, Option<WriteResult>),
     /// Waiting for the other copies. The result is `None` once it has been sent.
     Replicating(NewVersion, Option<WriteResult>),
     Finished,
@@ -251,7 +251,7 @@ impl Write {
             store.mark_sent(self.partition);
             self.copies.send(cx, store, &version);
         }
-        self.phase = Phase::Appending(version, result);
+        self.phase = Phase::Appending(version, Some(result));
         Ok(())
     }
 
@@ -319,7 +319,7 @@ impl Write {
 
     fn end_append(&mut self, cx: &mut Context) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Finished) {
-            Phase::Appending(version, result) => Phase::Replicating(version, Some(result)),
+            Phase::Appending(version, result) => Phase::Replicating(version, result),
             other => other,
         };
         self.check_quorum(cx);
@@ -343,7 +343,12 @@ impl Write {
 
     /// Responds once W copies are durable, and finishes once no primary is left without a copy or hint.
     pub(super) fn check_quorum(&mut self, cx: &mut Context) {
-        let Phase::Replicating(_, result) = &mut self.phase else { return };
+        let result = match &mut self.phase {
+            Phase::Replicating(_, result) => result,
+            // A slow local disk must not fail a write that has enough other copies.
+            Phase::Appending(_, result) if self.copies.is_late() => result,
+            _ => return,
+        };
         let tally = self.copies.tally();
         if tally.is_enough()
             && let Some((origin, result)) = self.origin.take().zip(result.take())

@@ -175,6 +175,9 @@ impl LocalStore {
 
     /// Reads a key's durable state. Returns `None` if the result requires a disk read and will be delivered with `tag`.
     pub(crate) fn read(&mut self, cx: &mut Context, partition: PartitionId, key: &Key, tag: ReadTag) -> Option<Found> {
+        if !cx.disk.can_read() {
+            return Some(Found::Failed);
+        }
         self.loads.read_key(cx, &mut self.replicas, partition, key, tag)
     }
 
@@ -198,6 +201,9 @@ impl LocalStore {
         key: &Key,
         tag: ReadTag,
     ) -> Option<Found> {
+        if !cx.disk.can_read() {
+            return Some(Found::Failed);
+        }
         self.loads.read_hints(cx, &self.hints, partition, key, tag)
     }
 
@@ -333,10 +339,11 @@ impl LocalStore {
         Ok(Merged::Appended)
     }
 
-    /// Returns whether a partition may acknowledge writes: it is not waiting for a clock reset or fenced after a
-    /// restore.
+    /// Returns whether a partition may acknowledge writes: the disk is not stalled, and the partition is not waiting for
+    /// a clock reset or fenced after a restore.
     fn accepts_writes(&self, cx: &Context, partition: PartitionId) -> bool {
-        self.get(partition).is_none_or(|replica| !replica.needs_reset())
+        !cx.disk.is_stalled()
+            && self.get(partition).is_none_or(|replica| !replica.needs_reset())
             && !self.restore_fence.blocks(cx, &self.replicas, partition)
     }
 

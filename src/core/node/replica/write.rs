@@ -107,7 +107,7 @@ fn admit(
     if is_obsolete(cx, from, *layout) {
         return Err(Refusal::NotOwner);
     }
-    if key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_INTERNAL {
+    if cx.disk.is_stalled() || (key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_INTERNAL) {
         return Err(Refusal::Overloaded);
     }
     if request.is_some() {

@@ -62,7 +62,7 @@ fn vote(
     partition: PartitionId,
     decide: impl FnOnce(&RegisterVote) -> Option<RegisterVote>,
 ) {
-    if !may_vote(cx, store, partition) {
+    if !may_vote(cx, store, partition) || cx.disk.is_stalled() {
         return respond(cx, caller, StrongResponse::Unavailable);
     }
     let current = store.replica(partition).pending_vote();
@@ -165,4 +165,18 @@ fn report<T: Default>(vote: &RegisterVote, detail: impl FnOnce(&Register) -> T) 
         head: register.map(|register| register.head.clone()).unwrap_or_default(),
         detail: register.map(detail).unwrap_or_default(),
     }
+}
+
+/// Returns the number of partitions that this node owns in all live layouts without being one of their voters.
+/// In in-memory mode, any live layout counts, because a restart loses the votes in arriving and leaving partitions too.
+pub(crate) fn missing_votes(cx: &Context, store: &LocalStore) -> usize {
+    let (me, layouts) = (cx.me.node, &cx.view.layouts);
+    if layouts.newest().strong_generation().is_none() {
+        return 0;
+    }
+    let in_memory = cx.config.durability == Durability::Memory;
+    let in_all = |partition| layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
+    let is_owned = |partition| in_all(partition) || (in_memory && layouts.is_replica(partition, me));
+    let votes = |partition| store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.newest()));
+    cx.shard_partitions().into_iter().filter(|partition| is_owned(*partition) && !votes(*partition)).count()
 }

@@ -28,7 +28,7 @@ mod request;
 mod sweep;
 mod voters;
 
-pub(crate) use acceptor::{on_key_loaded, on_vote_durable, on_vote_failed};
+pub(crate) use acceptor::{missing_votes, on_key_loaded, on_vote_durable, on_vote_failed};
 
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};

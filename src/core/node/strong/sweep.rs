@@ -78,6 +78,11 @@ impl Sweep {
 
     /// Starts the jobs that are due, those that have waited longest first.
     pub(super) fn scan(&mut self, cx: &mut Context, store: &LocalStore, executor: &mut Executor) {
+        // The registers on a stalled disk miss the renewals of leases.
+        if cx.disk.is_stalled() {
+            self.due.clear();
+            return Self::schedule(cx);
+        }
         let (mut found, blank) = (Found::new(), RegisterVote::default());
         for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
             let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);

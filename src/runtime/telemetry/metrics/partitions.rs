@@ -14,6 +14,7 @@ pub(super) struct PartitionMetrics {
     residual_contexts: Gauge,
     clock_gaps: Gauge,
     missing_votes: Gauge,
+    disk_stalled: Gauge,
     register_entries: Gauge,
 }
 
@@ -29,6 +30,7 @@ impl PartitionMetrics {
         registry.register("clock_gaps", gaps, self.clock_gaps.clone());
         let votes = "Partitions of this node in which it does not vote on strong keys";
         registry.register("missing_votes", votes, self.missing_votes.clone());
+        registry.register("disk_stalled", "1 while a write, fsync or read hangs", self.disk_stalled.clone());
         let entries = "Pending writes, locks and transaction records of strong keys on this node";
         registry.register("register_entries", entries, self.register_entries.clone());
     }
@@ -41,6 +43,7 @@ impl PartitionMetrics {
         self.residual_contexts.set(sum(|partition| partition.residual_contexts as u64));
         self.clock_gaps.set(sum(|partition| partition.gaps as u64));
         self.register_entries.set(sum(|partition| partition.register_entries as u64));
+        self.disk_stalled.set(status.disk_stalled.into());
         self.missing_votes.set(gauge(status.missing_votes as u64));
     }
 }

@@ -113,6 +113,7 @@ pub(crate) fn status() -> ClusterStatus {
         transfer_idle_seconds: 4,
         missing_votes: 0,
         memory: None,
+        disk_stalled: false,
         ready: true,
         reasons: Vec::new(),
         rows: Arc::new(rows.collect()),
