@@ -269,7 +269,9 @@ impl Shard {
                 self.handoff.deliver(cx, store);
                 self.sessions.pull_queued(cx, store);
             }
-            Timer::Expiry => self.expiry.on_timer(cx, store, self.coordinator.internal_writes()),
+            Timer::Expiry => {
+                self.expiry.on_timer(cx, store, self.coordinator.internal_writes() + self.strong.expiring())
+            }
             Timer::Rebalance => {
                 for partition in self.rebalance.check_drained(cx, store, self.coordinator.oldest_revision()) {
                     self.restart_bootstrap(partition, RestartCause::StaleClock);
@@ -321,7 +323,7 @@ impl Shard {
         let Self { cx, store, .. } = self;
         self.source.on_commit(cx, commit);
         self.handoff.on_commit(cx, store, commit);
-        self.expiry.on_commit(commit);
+        self.expiry.on_commit(cx, commit);
         self.change_log.on_commit(cx, commit);
         self.sessions.on_commit(cx, store);
         if matches!(commit.change, Change::Metadata) {
@@ -369,7 +371,7 @@ impl Shard {
             ReadTag::AbsentKey(id) => self.sessions.on_local_key(cx, store, id, found.into_state().map(|(key, _)| key)),
             ReadTag::Residual => self.actor_gc.on_local_read(cx, partition, found),
             ReadTag::Strong(caller) => strong::on_key_loaded(cx, store, partition, caller, found),
-            ReadTag::Expiry => match self.expiry.on_local_read(cx, found) {
+            ReadTag::Expiry(hash) => match self.expiry.on_local_read(cx, hash, found) {
                 Some(delete) if cx.is_strong(&delete.key) => self.strong.expire(cx, delete.key),
                 Some(delete) => {
                     self.coordinator.start_write(cx, store, Origin::Internal, delete, Eligibility::Complete)

@@ -39,7 +39,7 @@ pub struct NodeConfig {
     /// Budget for hints, on disk and in memory together, in bytes. Above it, the node refuses new hints and the
     /// coordinator tries another fallback.
     pub hint_bytes: u64,
-    /// Maximum number of scheduled expiries per shard, at about 25 bytes each. The latest ones are left to a slow sweep.
+    /// Maximum number of scheduled expiries per shard, at about 25 bytes each. The latest ones are left to a sweep.
     pub max_scheduled_expiries: usize,
     /// When the store acknowledges appends. A node with [`Durability::Os`] does not vote on strong keys.
     pub durability: Durability,

@@ -74,7 +74,7 @@ impl Loads {
     /// Returns the number of disk reads in flight for expiry.
     pub(crate) fn expiry_reads(&self) -> usize {
         let is_expiry = |load: &&Load| {
-            matches!(load.purpose, Purpose::Slot { tag: ReadTag::Expiry, .. } | Purpose::Read(_, ReadTag::Expiry))
+            matches!(load.purpose, Purpose::Slot { tag: ReadTag::Expiry(_), .. } | Purpose::Read(_, ReadTag::Expiry(_)))
         };
         self.in_flight.values().filter(is_expiry).count()
     }
@@ -358,7 +358,7 @@ fn cached_outline(replica: &Replica, key: &Key, tag: ReadTag) -> Option<Outline>
 
 fn durable_state(replica: &Replica, key: Key, object: Object, tag: ReadTag) -> Found {
     // Corruption may have been found since the read started.
-    let needs_complete_replica = matches!(tag, ReadTag::Peer(_) | ReadTag::Coordinator(_) | ReadTag::Expiry);
+    let needs_complete_replica = matches!(tag, ReadTag::Peer(_) | ReadTag::Coordinator(_) | ReadTag::Expiry(_));
     if needs_complete_replica && !replica.is_readable() {
         return Found::NotReadable;
     }

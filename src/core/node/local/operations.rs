@@ -19,8 +19,8 @@ pub(crate) enum ReadTag {
     Coordinator(ReadId),
     /// An object for a page that a peer is pulling.
     Pull(PageId),
-    /// A key that may have expired versions.
-    Expiry,
+    /// The key with this hash, which may have expired versions.
+    Expiry(u64),
     /// A local key that a full sync may not have included.
     AbsentKey(SessionId),
     /// A key whose residual context must reach the other owners before actor GC.

@@ -1,217 +1,212 @@
 //! Removes expired versions to reclaim their space (expiry rule). Readers hide them before that.
 //!
-//! One replica removes expired versions with an ordinary delete whose context covers only those versions. It finds them
-//! in two ways: a schedule of the TTLs committed by this process, and a slow sweep over all keys. The sweep covers
-//! restarts and overflows of the schedule.
+//! A replica removes expired versions with an ordinary delete whose context covers only those versions. Every replica
+//! schedules each TTL, a little later than the replica before it, and retries until the version is gone. So the duty
+//! passes on whatever keeps a replica from performing it. A sweep over all keys finds the TTLs that the schedule has
+//! lost in a restart or an overflow.
 
-use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
-use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag};
+use crate::node::context::{AntiEntropyTimer, Context, DiskSpace, NodeEvent, Timer};
+use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
 use crate::replication::{Command, Condition, Operation, Options};
-use crate::store::RecordLocation;
 use dunlin_model::base::{Key, Time, WallTime};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Time between two passes.
+/// Time between two passes while keys are about to expire.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Number of passes that are batched into one wake-up while nothing is about to expire.
-const IDLE_BATCH: u32 = 4;
+/// Time between two passes while there is a backlog. The limit on deletes in flight then sets the rate.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Longest delay of an idle batch so that it can share the wake-up of an anti-entropy round.
-const MAX_IDLE_DELAY: Duration = Duration::from_secs(2);
+/// The range of the time between two passes otherwise. They share the wake-up of an anti-entropy round if they can.
+const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Maximum number of reads and deletes in flight. This allows about a thousand removals per second.
-const MAX_IN_FLIGHT: usize = 256;
+/// How much later than the replica before it each replica deletes a version, in milliseconds.
+const TAKEOVER_DELAY_MS: u64 = 1_000;
 
-/// Keys that the sweep reads per pass: 256 per second, about 1% of a core if none is cached. With ten million keys and
-/// three replicas, a sweep takes four hours.
-const SWEEP_KEYS: usize = 64;
+/// Time until a replica checks a key again after an attempt to delete it, in milliseconds.
+const RETRY_DELAY_MS: u64 = 2_000;
 
-/// Keys that the sweep reads per pass if it has not found a TTL recently. The first sweep never slows down, because it
-/// rebuilds the schedule that the restart has lost.
-const IDLE_SWEEP_KEYS: usize = 4;
+/// Maximum number of reads and deletes in flight. A client would need more requests in flight to write faster.
+const MAX_IN_FLIGHT: usize = 2_048;
 
-/// Average record size at which the sweep slows down. This limits it to 4 MiB per second.
+/// Maximum number of scheduled keys that one pass examines, and the size of the records at which it stops reading.
+const MAX_PASS_KEYS: usize = 4_096;
+const MAX_PASS_BYTES: usize = 16 << 20;
+
+/// The least rate of the sweep: 256 keys per second, about 1% of a core if none is cached.
+const SWEEP_TIME_PER_KEY: Duration = Duration::from_micros(1_000_000 / 256);
+
+/// A larger record counts as several keys of the sweep, which limits the least rate to 4 MiB per second.
 const SWEEP_BYTES_PER_KEY: usize = 16 << 10;
 
-/// Number of passes for which the sweep runs at full speed after it has found a TTL.
-const ACTIVE_PASSES: u32 = 240;
+/// The sweep reads this many further keys for each expired key that it finds. It therefore runs at full speed for as
+/// long as one in this many keys has expired.
+const SWEEP_KEYS_PER_EXPIRED: usize = 64;
 
-/// Maximum number of partitions that one pass visits.
-const SWEEP_PARTITIONS: usize = 64;
-
-/// Pause between two sweeps.
-const SWEEP_PAUSE: Duration = Duration::from_secs(3600);
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Expiry {
-    /// Expiry times and key hashes.
+    /// The times at which to check keys, with their hashes.
     schedule: BTreeSet<(WallTime, u64)>,
     max_scheduled: usize,
+    /// The earliest time that the schedule has lost since the last sweep began. The next sweep begins then.
+    first_unscheduled: Option<WallTime>,
     /// The partitions that the current sweep has not finished, each with the key hash at which it continues.
     unswept: VecDeque<(PartitionId, u64)>,
-    /// Whether a sweep has finished since the process started.
-    has_swept: bool,
-    sweep_paused_until: Time,
-    /// Remaining passes at full speed.
-    active_passes: u32,
+    /// The number of keys that the sweep may read.
+    sweep_budget: usize,
+    last_pass: Time,
 }
 
 impl Expiry {
     pub(crate) fn new(max_scheduled: usize) -> Self {
-        Self { max_scheduled, ..Self::default() }
+        let (schedule, unswept, sweep_budget, last_pass) = Default::default();
+        Self { schedule, max_scheduled, first_unscheduled: Some(WallTime(0)), unswept, sweep_budget, last_pass }
     }
 
     /// Schedules the committed versions that have a TTL.
-    pub(crate) fn on_commit(&mut self, commit: &Commit) {
-        if let Change::Stored { key, object } = &commit.change {
-            object.versions.iter().filter_map(|version| version.content.expires_at).for_each(|at| self.add(at, key));
+    pub(crate) fn on_commit(&mut self, cx: &Context, commit: &Commit) {
+        if let Change::Stored { key, object } = &commit.change
+            && let Some(first) = object.versions.iter().filter_map(|version| version.content.expires_at).min()
+        {
+            self.add(turn_of(cx, key, first), key.hash64());
         }
     }
 
     /// Reads the keys that are due and advances the sweep. `deletes_in_flight` counts the deletes from earlier passes.
     pub(crate) fn on_timer(&mut self, cx: &mut Context, store: &mut LocalStore, deletes_in_flight: usize) {
-        let (next, passes) = self.next_wake_up(cx);
-        cx.timers.set(next, Timer::Expiry);
-        let free_slots = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads());
-        if free_slots == 0 || !cx.view.time.is_confirmed(cx.now.time) {
+        cx.timers.set(self.next_wake_up(cx), Timer::Expiry);
+        if !cx.view.time.is_confirmed(cx.now.time) || cx.disk.is_stalled() {
             return;
         }
-        for hash in self.take_due(cx.now.wall, free_slots) {
-            let partition = cx.view.layout().partitioning.partition_of_hash(hash);
-            if self.is_responsible(cx, store, partition) {
-                let locations: Vec<_> = store.replica(partition).table().index.candidates(hash).collect();
-                locations
-                    .into_iter()
-                    .for_each(|location| store.read_slot(cx, partition, (hash, location), ReadTag::Expiry));
-            }
+        let free_slots = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads());
+        self.read_due(cx, store, free_slots);
+        let has_backlog = self.schedule.first().is_some_and(|(at, _)| *at <= cx.now.wall);
+        if has_backlog || self.sweep(cx, store, free_slots) {
+            cx.timers.set(cx.now.time + BACKLOG_INTERVAL, Timer::Expiry);
         }
-        (0..passes).for_each(|_| self.sweep(cx, store));
     }
 
-    /// Schedules a key's future expiries, and returns the delete for its expired versions, if any.
-    pub(crate) fn on_local_read(&mut self, cx: &mut Context, found: Found) -> Option<Command> {
-        let (key, state) = found.into_state()?;
-        if state.versions.iter().any(|version| version.content.expires_at.is_some()) {
-            self.active_passes = ACTIVE_PASSES;
-        }
+    /// Schedules the next check of the key with `hash`, and returns the delete for its expired versions, if any.
+    pub(crate) fn on_local_read(&mut self, cx: &mut Context, hash: u64, found: Found) -> Option<Command> {
         // The confirmation may have ended during the read.
-        if !cx.view.time.is_confirmed(cx.now.time) {
+        let Some((key, state)) = found.into_state().filter(|_| cx.view.time.is_confirmed(cx.now.time)) else {
+            self.retry(cx, hash);
+            return None;
+        };
+        let expiring = state.versions.iter().filter_map(|version| Some((version.content.expires_at?, version.dot)));
+        let due = turn_of(cx, &key, expiring.clone().min()?.0);
+        if due > cx.now.wall {
+            self.add(due, key.hash64());
             return None;
         }
-        let mut expired = DotSet::EMPTY;
-        for version in &state.versions {
-            match version.content.expires_at {
-                Some(at) if at <= cx.now.wall => expired.insert(version.dot),
-                Some(at) => self.add(at, &key),
-                None => {}
-            }
-        }
-        if expired.is_empty() {
-            return None;
+        self.retry(cx, key.hash64());
+        if !self.unswept.is_empty() && cx.now.wall.0 - due.0 > TAKEOVER_DELAY_MS {
+            self.sweep_budget += SWEEP_KEYS_PER_EXPIRED;
+            cx.timers.set(cx.timers.deadline(Timer::Expiry).min(cx.now.time + BACKLOG_INTERVAL), Timer::Expiry);
         }
         cx.emit(NodeEvent::VersionExpired);
+        let expired: DotSet = expiring.filter(|(at, _)| *at <= cx.now.wall).map(|(_, dot)| dot).collect();
         let operation = Operation::Write { content: None, seen: Some(expired), condition: Condition::Always };
         Some(Command { key, operation, options: Options::default() })
     }
 
-    fn add(&mut self, expires_at: WallTime, key: &Key) {
-        self.schedule.insert((expires_at, key.hash64()));
-        if self.schedule.len() > self.max_scheduled {
-            self.schedule.pop_last();
+    fn add(&mut self, at: WallTime, hash: u64) {
+        self.schedule.insert((at, hash));
+        if self.schedule.len() > self.max_scheduled
+            && let Some((last, _)) = self.schedule.pop_last()
+        {
+            self.first_unscheduled = Some(self.first_unscheduled.map_or(last, |first| first.min(last)));
         }
     }
 
-    /// Removes and returns the hashes of up to `limit` keys that are due.
-    fn take_due(&mut self, wall: WallTime, limit: usize) -> Vec<u64> {
-        let due =
-            std::iter::from_fn(|| if self.schedule.first()?.0 <= wall { self.schedule.pop_first() } else { None });
-        due.take(limit).map(|(_, hash)| hash).collect()
+    fn retry(&mut self, cx: &Context, hash: u64) {
+        self.add(WallTime(cx.now.wall.0.saturating_add(RETRY_DELAY_MS)), hash);
     }
 
-    /// Returns the time of the next wake-up and the number of passes to run now.
-    fn next_wake_up(&self, cx: &Context) -> (Time, u32) {
+    /// Reads up to `limit` of the keys that are due. A key that is gone needs no read.
+    fn read_due(&mut self, cx: &mut Context, store: &mut LocalStore, limit: usize) {
+        let (mut slots, mut bytes) = (BTreeSet::new(), 0);
+        for _ in 0..MAX_PASS_KEYS {
+            let may_continue = slots.len() < limit && bytes < MAX_PASS_BYTES;
+            let Some(&(_, hash)) = self.schedule.first().filter(|(at, _)| may_continue && *at <= cx.now.wall) else {
+                break;
+            };
+            self.schedule.pop_first();
+            let partition = cx.view.layout().partitioning.partition_of_hash(hash);
+            let Some(replica) = store.get(partition).filter(|_| cx.is_replica(partition)) else { continue };
+            for location in replica.table().index.candidates(hash) {
+                if !can_delete(cx, partition, replica) {
+                    self.retry(cx, hash);
+                } else if slots.insert((partition, hash, location)) {
+                    bytes += location.length as usize;
+                }
+            }
+        }
+        for (partition, hash, location) in slots {
+            store.read_slot(cx, partition, (hash, location), ReadTag::Expiry(hash));
+        }
+    }
+
+    fn next_wake_up(&self, cx: &Context) -> Time {
         let now = cx.now.time;
-        let soon = WallTime(cx.now.wall.0.saturating_add(MAX_IDLE_DELAY.as_millis() as u64));
-        let is_sweeping = self.active_passes > 0 && now >= self.sweep_paused_until;
-        if is_sweeping || self.schedule.first().is_some_and(|(at, _)| *at <= soon) {
-            return (now + INTERVAL, 1);
+        let soon = WallTime(cx.now.wall.0.saturating_add(MAX_IDLE_INTERVAL.as_millis() as u64));
+        if self.schedule.first().is_some_and(|(at, _)| *at <= soon) {
+            return now + INTERVAL;
         }
-        let (earliest, round) = (now + INTERVAL * IDLE_BATCH, cx.timers.deadline(AntiEntropyTimer::Round));
-        (if (earliest..=now + MAX_IDLE_DELAY).contains(&round) { round } else { earliest }, IDLE_BATCH)
+        let (earliest, round) = (now + MIN_IDLE_INTERVAL, cx.timers.deadline(AntiEntropyTimer::Round));
+        if (earliest..=now + MAX_IDLE_INTERVAL).contains(&round) { round } else { earliest }
     }
 
-    /// Returns whether this node is the first primary that is up, and its replica is readable. If two nodes both
-    /// conclude so, both delete, which is harmless.
-    fn is_responsible(&self, cx: &Context, store: &mut LocalStore, partition: PartitionId) -> bool {
-        let first = cx.primaries(partition).iter().find(|node| cx.view.is_up(**node));
-        first == Some(&cx.me.node) && store.replica(partition).is_readable()
-    }
-
-    /// Reads the next few keys of the sweep.
-    fn sweep(&mut self, cx: &mut Context, store: &mut LocalStore) {
-        if cx.now.time < self.sweep_paused_until {
-            return;
+    /// Reads up to `limit` further keys of the sweep. Returns whether it should continue at once.
+    fn sweep(&mut self, cx: &mut Context, store: &mut LocalStore, limit: usize) -> bool {
+        let elapsed = cx.now.time.since(std::mem::replace(&mut self.last_pass, cx.now.time)).min(MAX_IDLE_INTERVAL);
+        if self.unswept.is_empty() && self.first_unscheduled.take_if(|at| *at <= cx.now.wall).is_some() {
+            self.unswept = store.replicas().map(|(partition, _)| (partition, 0)).collect();
+            // With a fixed order, a node that restarts often would never reach the last partitions.
+            cx.random.shuffle(self.unswept.make_contiguous());
         }
-        if self.unswept.is_empty() {
-            self.unswept = cx.shard_partitions().into_iter().map(|partition| (partition, 0)).collect();
-            // With a fixed start, a node that restarts often would never reach the last partitions.
-            self.unswept.rotate_left((cx.now.wall.0 as usize).checked_rem(self.unswept.len()).unwrap_or(0));
-        }
-        let mut keys = if self.active_passes > 0 || !self.has_swept { SWEEP_KEYS } else { IDLE_SWEEP_KEYS };
-        let mut bytes = keys * SWEEP_BYTES_PER_KEY;
-        self.active_passes = self.active_passes.saturating_sub(1);
-        for _ in 0..SWEEP_PARTITIONS {
+        // Puts may be waiting for the space of expired values.
+        let is_urgent = store.space() != DiskSpace::Available;
+        let earned = std::mem::take(&mut self.sweep_budget) + elapsed.div_duration_f64(SWEEP_TIME_PER_KEY) as usize;
+        let mut budget = if is_urgent { limit } else { limit.min(earned) };
+        for _ in 0..self.unswept.len() {
             let Some((partition, from)) = self.unswept.pop_front() else { break };
-            // A replica that bootstraps after a restart must not wait for the next sweep.
-            if cx.is_primary(partition) && store.get(partition).is_some_and(|replica| !replica.is_readable()) {
+            let Some(replica) = store.get(partition).filter(|_| cx.is_replica(partition)) else { continue };
+            if !replica.is_readable() {
                 self.unswept.push_back((partition, from));
                 continue;
             }
-            if !self.is_responsible(cx, store, partition) {
-                continue;
+            let (mut slots, mut next) = (Vec::new(), None);
+            for (hash, location) in replica.table().index.from(from) {
+                if budget == 0 && slots.last().is_none_or(|(last, _)| *last != hash) {
+                    next = Some(hash);
+                    break;
+                }
+                budget = budget.saturating_sub(1 + location.length as usize / SWEEP_BYTES_PER_KEY);
+                slots.push((hash, location));
             }
-            let index = &store.replica(partition).table().index;
-            let fits = |(_, location): &(u64, RecordLocation)| {
-                let before = bytes;
-                bytes = before.saturating_sub(location.length as usize);
-                before > 0
-            };
-            let slots: Vec<_> = index.from(from).take(keys).take_while(fits).collect();
-            let next = slots.last().and_then(|&(last, _)| index.from(last).find(|(hash, _)| *hash > last));
-            if let Some((next, _)) = next {
+            slots.into_iter().for_each(|slot| store.read_slot(cx, partition, slot, ReadTag::Expiry(slot.0)));
+            if let Some(next) = next {
                 self.unswept.push_front((partition, next));
-            }
-            keys -= slots.len();
-            slots.into_iter().for_each(|slot| store.read_slot(cx, partition, slot, ReadTag::Expiry));
-            if keys == 0 || bytes == 0 {
-                break;
+                self.sweep_budget = earned.saturating_sub(limit).min(MAX_IN_FLIGHT);
+                return is_urgent || self.sweep_budget > 0;
             }
         }
-        if self.unswept.is_empty() {
-            (self.has_swept, self.sweep_paused_until) = (true, cx.now.time + SWEEP_PAUSE);
-        }
+        false
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the time at which this replica deletes a version of `key` that expires at `expires_at`.
+fn turn_of(cx: &Context, key: &Key, expires_at: WallTime) -> WallTime {
+    let earlier = cx.primaries(cx.partition_of(key)).iter().take_while(|node| **node != cx.me.node).count();
+    WallTime(expires_at.0.saturating_add(earlier as u64 * TAKEOVER_DELAY_MS))
+}
 
-    #[test]
-    fn schedule_yields_due_keys_in_order_and_drops_the_latest_when_full() {
-        const MAX_SCHEDULED: usize = 100;
-        let mut expiry = Expiry::new(MAX_SCHEDULED);
-        expiry.schedule.extend([(WallTime(5), 50), (WallTime(3), 30), (WallTime(9), 90)]);
-        assert_eq!(expiry.take_due(WallTime(5), 1), [30]);
-        assert_eq!(expiry.take_due(WallTime(5), 9), [50]);
-        assert_eq!(expiry.take_due(WallTime(8), 9), [0; 0]);
-        expiry.schedule = (0..MAX_SCHEDULED as u64).map(|at| (WallTime(at), 1)).collect();
-        expiry.add(WallTime(0), &Key::new("k").unwrap());
-        let last = (WallTime(MAX_SCHEDULED as u64 - 2), 1);
-        assert_eq!((expiry.schedule.len(), expiry.schedule.last()), (MAX_SCHEDULED, Some(&last)));
-    }
+/// Returns whether this node may coordinate a delete.
+fn can_delete(cx: &Context, partition: PartitionId, replica: &Replica) -> bool {
+    cx.is_primary(partition) && replica.is_readable()
 }

@@ -41,10 +41,12 @@ use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::ring::PartitionId;
 use executor::Executor;
+use futures_util::FutureExt;
 use open_transactions::OpenTransactions;
 use proposer::{Proposal, ProposerHandle};
 use request::Request;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use sweep::Sweep;
 
@@ -57,6 +59,8 @@ pub(crate) struct Strong {
     /// Only the first shard has interactive transactions.
     transactions: OpenTransactions,
     sweep: Sweep,
+    /// Each delete of an expired key holds a clone while it is in progress.
+    expiring: Arc<()>,
 }
 
 impl Strong {
@@ -64,7 +68,7 @@ impl Strong {
         let executor = Executor::new(cx);
         Sweep::schedule(cx);
         let transactions = OpenTransactions::new(executor.io());
-        Self { executor, proposers: BTreeMap::new(), transactions, sweep: Sweep::default() }
+        Self { executor, proposers: BTreeMap::new(), transactions, sweep: Sweep::default(), expiring: Arc::default() }
     }
 
     /// Starts a client's read or write of a strong key.
@@ -117,7 +121,13 @@ impl Strong {
     /// Requests that the proposer deletes a key if it has expired by the proposer's clock (strong-expiry rule).
     pub(crate) fn expire(&mut self, cx: &mut Context, key: Key) {
         let job = sweep::Job::Step(cx.partition_of(&key), Box::new(Step::Get(key)));
-        self.executor.enter(cx, |io| io.spawn(job.run(io.clone())));
+        let expiring = Arc::clone(&self.expiring);
+        self.executor.enter(cx, |io| io.spawn(job.run(io.clone()).map(move |()| drop(expiring))));
+    }
+
+    /// Returns the number of unfinished calls of [`Self::expire`].
+    pub(crate) fn expiring(&self) -> usize {
+        Arc::strong_count(&self.expiring) - 1
     }
 
     pub(crate) fn on_message(
@@ -178,7 +188,7 @@ impl Strong {
 
     /// Stops waiting for peers that have gone down or restarted since the `previous` view.
     pub(crate) fn on_view_change(&mut self, cx: &mut Context, previous: &View) {
-        let view = std::sync::Arc::clone(&cx.view);
+        let view = Arc::clone(&cx.view);
         self.executor.enter(cx, |io| io.abandon(|peer| previous.boot_id_of(peer) != view.boot_id_of(peer)));
         Sweep::schedule(cx);
     }

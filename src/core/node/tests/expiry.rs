@@ -4,7 +4,7 @@ use super::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, wr
 use crate::control::{ClusterTime, View};
 use crate::node::{Input, NodeEvent};
 use crate::replication::{Command, Condition, Failure, Operation, Outcome};
-use dunlin_model::base::{NodeId, Time, WallTime};
+use dunlin_model::base::{Key, NodeId, Time, WallTime};
 use std::time::Duration;
 
 fn expiring(mut command: Command, ttl_ms: u64) -> Command {
@@ -138,5 +138,36 @@ fn node_that_is_measuring_clocks_serves_no_keys() {
     set_time(&mut scene, leader, ClusterTime { is_measuring: true, ..unconfirmed() });
     for command in [get("k"), put("k", "1")] {
         assert_eq!(failure(Some(scene.run(leader, command))), Failure::NotReady);
+    }
+}
+
+#[test]
+fn next_replica_takes_over_from_one_that_fails_undetected() {
+    let mut scene = Scene::of(3);
+    let [leader, ..] = scene.primaries();
+    scene.run(leader, expiring(put("k", "goes"), 1_000));
+    for _ in 0..10 {
+        scene.wait(250);
+        scene.settle_without(&[leader]);
+    }
+    assert_eq!(keys(&mut scene)[1..], [0, 0]);
+}
+
+#[test]
+fn backlog_is_deleted_without_pauses_even_after_a_restart() {
+    for restarts in [0, 3] {
+        let mut scene = Scene::of(3);
+        let nodes = scene.primaries();
+        for number in 0..2_500 {
+            let key = Key::new(number.to_string()).unwrap();
+            scene.command(nodes[0], Command { key, ..expiring(put("k", "goes"), 1_000) });
+        }
+        scene.settle();
+        nodes[..restarts].iter().for_each(|node| scene.restart(*node));
+        for wait_ms in [2_500, 5, 5, 5, 5] {
+            scene.wait(wait_ms);
+            scene.settle();
+        }
+        assert_eq!(keys(&mut scene), [0, 0, 0]);
     }
 }
