@@ -12,6 +12,10 @@ pub(crate) const JOB_DONE: &str = "job: done";
 /// The name of the step in which the log accepts the result of a job.
 pub(crate) const JOB_COMMITTED: &str = "job: committed";
 
+/// The names of the last steps of compactions that reclaim nothing.
+pub(super) const NO_CANDIDATE: &str = "compaction: no candidate";
+pub(super) const ABANDONED: &str = "compaction: abandoned";
+
 /// The number of bytes to copy per step. It is small, so that a segment takes several steps.
 const BUDGET_BYTES: usize = 2048;
 
@@ -33,10 +37,10 @@ pub(super) enum CompactionState<D: Disk> {
 
 impl<D: Disk> CompactionState<D> {
     /// Runs one step.
-    pub(super) fn step(&mut self, log: &mut Log<D>, node: &Node, seed: u64) -> JobStep {
+    pub(super) fn step(&mut self, log: &mut Log<D>, node: &Node, seed: u64, urgent_share: Option<f64>) -> JobStep {
         match std::mem::replace(self, CompactionState::Idle) {
             CompactionState::Idle => {
-                let options = CompactionOptions { seed, lowest_live_share: LOWEST_LIVE_SHARE };
+                let options = CompactionOptions { seed, lowest_live_share: urgent_share.unwrap_or(LOWEST_LIVE_SHARE) };
                 *self = CompactionState::Copying(log.begin_compaction(options));
                 JobStep::Progress("compaction: started")
             }
@@ -51,7 +55,7 @@ impl<D: Disk> CompactionState<D> {
                         *self = CompactionState::Copying(compaction);
                         JobStep::Progress(if copies { "compaction: copying" } else { "compaction: choosing" })
                     }
-                    Ok(Progress::Nothing) => JobStep::Finished("compaction: no candidate"),
+                    Ok(Progress::Nothing) => JobStep::Finished(NO_CANDIDATE),
                     Ok(Progress::Copied) => {
                         *self = CompactionState::Copied(compaction);
                         JobStep::Progress("compaction: copied")
@@ -131,7 +135,7 @@ impl<D: Disk> LogJobState<D> {
 
 fn abandon<D: Disk>(log: &mut Log<D>, compaction: Compaction<D>, error: CompactionError) -> JobStep {
     match log.abandon(compaction, error) {
-        Ok(()) => JobStep::Finished("compaction: abandoned"),
+        Ok(()) => JobStep::Finished(ABANDONED),
         Err(_) => JobStep::Poisoned,
     }
 }

@@ -1,6 +1,6 @@
 //! The real core and store on a simulated disk.
 
-use super::compaction::{CompactionState, LogJobState};
+use super::compaction::{ABANDONED, CompactionState, LogJobState, NO_CANDIDATE};
 use super::scrubber::Scrubber;
 use super::stored_states::stored_states;
 use super::traits::{
@@ -8,11 +8,11 @@ use super::traits::{
 };
 use crate::checkers::ReplicaState;
 use crate::disk::SimDisk;
-use dunlin_core::node::{DiskSpace, Effect, Input, Node, NodeOptions};
+use dunlin_core::node::{Effect, Input, Node, NodeOptions};
 use dunlin_core::store::{
-    AppendError, CodecOptions, Compression, Disk, Encryption, FileName, InitialState, InspectDepth, KeyFinder, KeyPage,
-    KeyQuery, Linked, Log, OpenOptions, OpenOutcome, Reader, Record, RecordLocation, RotationReason, Search, SecretKey,
-    Sequence, back_up, inspect, open,
+    AppendError, CodecOptions, Compression, Disk, DiskSpace, Encryption, FileName, InitialState, InspectDepth,
+    KeyFinder, KeyPage, KeyQuery, Linked, Log, OpenOptions, OpenOutcome, Reader, Record, RecordLocation, Reserve,
+    RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{Key, NodeId, Now, Random, Time};
@@ -35,12 +35,17 @@ const BLOCK_BYTES: usize = 512;
 /// Share of the corrupt blocks that are zeroed by a lost write, and not overwritten by a misdirected one.
 const SHARE_OF_STALE_BLOCKS: f64 = 0.3;
 
+/// The least reserve. With tiny segments, it must mostly hold manifests, checkpoints and large batches.
+const MIN_RESERVE_BYTES: u64 = 512 << 10;
+
 /// A machine that runs the real core and store on a [`SimDisk`].
 pub struct DunlinMachine {
     disk: Arc<SimDisk>,
     /// The number of power losses so far.
     power_cycles: u64,
     faults: DiskFaults,
+    /// The size of the disk in bytes.
+    capacity: u64,
     backup: Option<SimDisk>,
     snapshot: Option<SimDisk>,
     /// The random actor value of the first boot. It selects which copy of the data keys may be corrupted.
@@ -52,8 +57,8 @@ pub struct DunlinMachine {
 
 struct DunlinProcess {
     disk: Arc<SimDisk>,
-    /// The size of two segments, which is enough to start a new segment and seal the old one.
-    reserve_bytes: u64,
+    reserve: Reserve,
+    space: DiskSpace,
     node: Node,
     log: Log<SimDisk>,
     compaction: CompactionState<SimDisk>,
@@ -74,6 +79,7 @@ impl DunlinMachine {
             disk: Arc::new(SimDisk::default()),
             power_cycles: 0,
             faults: DiskFaults::default(),
+            capacity: u64::MAX,
             backup: None,
             snapshot: None,
             first_actor: None,
@@ -83,6 +89,7 @@ impl DunlinMachine {
     }
 
     fn replace_disk(&mut self, disk: SimDisk) {
+        self.capacity = u64::MAX;
         disk.set_capacity(u64::MAX);
         self.disk = Arc::new(disk);
         let faults = std::mem::take(&mut self.faults);
@@ -140,6 +147,7 @@ impl DunlinMachine {
         OpenOptions {
             fresh_actor,
             segment_bytes: boot.segment_bytes,
+            reserve: reserve_for(boot.segment_bytes),
             durability: boot.durability,
             boot: self.power_cycles,
             initial_state: match boot.empty_disk {
@@ -165,6 +173,10 @@ impl DunlinMachine {
     pub fn build(_: NodeId, _: &mut Random) -> Box<dyn Machine> {
         Box::new(Self::new())
     }
+}
+
+fn reserve_for(segment_bytes: u32) -> Reserve {
+    Reserve::new(MIN_RESERVE_BYTES.max(4 * u64::from(segment_bytes)), segment_bytes.into())
 }
 
 /// Returns the last record that recovery would keep, or the maximum if recovery would reset the clocks.
@@ -193,7 +205,8 @@ impl Machine for DunlinMachine {
         let hints = opened.recovered.hints.values().map(|hint| (hint.partition, hint.dots.clone()));
         Some(Box::new(DunlinProcess {
             disk: self.disk.clone(),
-            reserve_bytes: 2 * u64::from(boot.segment_bytes),
+            reserve: reserve_for(boot.segment_bytes),
+            space: DiskSpace::Available,
             recovered: tables.chain(hints).collect(),
             log: opened.log,
             node: Node::new(options, boot.view.clone(), opened.recovered),
@@ -301,13 +314,21 @@ impl Machine for DunlinMachine {
         stored_states(&self.disk, self.open_options(boot, Actor::from_random(0, boot.actor)), partition, key, clock)
     }
 
+    fn limit_space(&mut self, writable_bytes: Option<u64>) {
+        let reserve = self.last_boot.as_ref().map_or(0, |boot| reserve_for(boot.segment_bytes).bytes());
+        self.capacity = writable_bytes.map_or(u64::MAX, |bytes| self.disk.used() + reserve + bytes);
+        if !self.faults.full {
+            self.disk.set_capacity(self.capacity);
+        }
+    }
+
     fn faults(&self) -> DiskFaults {
         self.faults
     }
 
     fn set_faults(&mut self, faults: DiskFaults) {
         if faults.full != self.faults.full {
-            self.disk.set_capacity(if faults.full { self.disk.used() } else { u64::MAX });
+            self.disk.set_capacity(if faults.full { self.disk.used() } else { self.capacity });
         }
         match faults.calls_until_power_loss {
             // Do not restore the power before the process exits, because a background job may still hold the error.
@@ -377,7 +398,14 @@ impl Process for DunlinProcess {
     fn maintain(&mut self, seed: u64) -> JobStep {
         // Log jobs run on their own thread in the runtime, so they interleave with compaction.
         let step = if seed.is_multiple_of(2) { self.log_job.step(&mut self.log) } else { None };
-        step.unwrap_or_else(|| self.compaction.step(&mut self.log, &self.node, seed))
+        let urgent_share = self.reserve.urgent_live_share(&*self.disk, self.space);
+        let step = step.unwrap_or_else(|| self.compaction.step(&mut self.log, &self.node, seed, urgent_share));
+        let is_stuck =
+            matches!(step, JobStep::Finished(NO_CANDIDATE | ABANDONED)) && self.space != DiskSpace::Available;
+        if is_stuck && matches!(self.log.seal_tail(), Err(AppendError::Poisoned(_))) {
+            return JobStep::Poisoned;
+        }
+        step
     }
 
     fn scrub(&mut self) -> JobStep {
@@ -429,16 +457,14 @@ impl Process for DunlinProcess {
             is_slow = self.random.chance(0.1);
             // An armed fault is meant for the log.
             let updates = if self.disk.has_pending_faults() { 0 } else { self.random.below(4) };
-            (0..updates).for_each(|_| drop(self.finder.update_indexes(&snapshot, &indexes, self.reserve_bytes)));
+            (0..updates).for_each(|_| drop(self.finder.update_indexes(&snapshot, &indexes, self.reserve.bytes())));
         }
         self.finder.page(&snapshot, Search { query, wanted: &wanted, indexes: &indexes, is_due: &|| is_slow }).ok()
     }
 
-    fn space(&self) -> DiskSpace {
-        match self.disk.free_space() {
-            Ok((free, _)) if free < self.reserve_bytes => DiskSpace::ReserveOnly,
-            _ => DiskSpace::Available,
-        }
+    fn space(&mut self) -> DiskSpace {
+        self.space = self.disk.free_space().map_or(self.space, |(free, _)| self.reserve.space(free, self.space));
+        self.space
     }
 
     fn take_recovered(&mut self) -> Vec<(PartitionId, DotSet)> {

@@ -5,8 +5,8 @@
 
 use crate::checkers::ReplicaState;
 use dunlin_core::control::View;
-use dunlin_core::node::{DiskSpace, Effect, Input, NodeConfig};
-use dunlin_core::store::{Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
+use dunlin_core::node::{Effect, Input, NodeConfig};
+use dunlin_core::store::{DiskSpace, Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
 use dunlin_model::base::{Key, NodeId, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet, Outline};
 use dunlin_model::ring::PartitionId;
@@ -58,6 +58,9 @@ pub trait Machine {
     fn stored_states(&self, _partition: PartitionId, _key: &Key, _clock: DotSet) -> Option<Vec<Outline>> {
         None
     }
+    /// Resizes the disk so that `writable_bytes` are free beyond the reserve. `None` makes it unlimited.
+    fn limit_space(&mut self, _writable_bytes: Option<u64>) {}
+
     /// Returns the current disk faults.
     fn faults(&self) -> DiskFaults;
 
@@ -192,7 +195,7 @@ pub trait Process {
         Vec::new()
     }
     /// Returns whether the free disk space is above the reserve.
-    fn space(&self) -> DiskSpace {
+    fn space(&mut self) -> DiskSpace {
         DiskSpace::Available
     }
     /// Returns the number of hints for `targets`.

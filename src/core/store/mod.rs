@@ -10,7 +10,7 @@
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `disk` | The file system interface |
+//! | `disk` | The file system interface, and the [`Reserve`] of free space |
 //! | `format` | Records, the manifest, the checkpoint, file names |
 //! | `memory` | A file system in memory: [`MemoryDisk`] |
 //! | `cipher`, `codec` | Encryption and compression |
@@ -43,6 +43,7 @@ pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, 
 pub use compaction::{
     Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, MAX_COMPACTION_KEY_FILES, Progress, RecordRef,
 };
+pub use disk::reserve::{DiskSpace, Reserve};
 pub use disk::{Disk, DiskError, DiskErrorKind, FileName};
 pub use format::error::{OpenError, ReadError};
 pub use format::finding::{Finding, FindingKind};

@@ -1,6 +1,6 @@
 //! Throttles compaction: full speed on an idle node, and only as fast as necessary while clients are active.
 
-use dunlin_core::node::{Clients, DiskSpace};
+use dunlin_core::node::Clients;
 use std::time::{Duration, Instant};
 
 /// Bytes compacted per byte written while clients are active. A record is copied about 2.3 times, so this rate keeps
@@ -50,24 +50,20 @@ impl CompactionThrottle {
         self.last_sample = (now, written);
     }
 
-    /// Returns the pause after a step that cost `spent` bytes. Uses the maximum rate when disk space is low, because
-    /// puts then depend on compaction.
-    pub(super) fn pause(&self, spent: u64, clients: Clients, space: DiskSpace) -> Duration {
+    /// Returns the pause after a step that cost `spent` bytes.
+    pub(super) fn pause(&self, spent: u64, clients: Clients) -> Duration {
         let needed = self.written_per_second.saturating_mul(COPIED_PER_WRITTEN);
-        let rate = match (clients, space) {
-            (Clients::Idle, _) | (_, DiskSpace::CopiesOnly | DiskSpace::ReserveOnly) => self.max_rate,
-            (Clients::Active, DiskSpace::Available) => needed.clamp(self.max_rate / MIN_RATE_DIVISOR, self.max_rate),
+        let rate = match clients {
+            Clients::Idle => self.max_rate,
+            Clients::Active => needed.clamp(self.max_rate / MIN_RATE_DIVISOR, self.max_rate),
         };
         Duration::from_secs_f64(spent as f64 / rate.max(1) as f64)
     }
 
-    /// Returns the pause after freeing a file, or zero when disk space is low. The pause also applies on an idle node,
+    /// Returns the pause after freeing a file. The pause also applies on an idle node,
     /// where the first request would otherwise wait for all frees.
-    pub(super) fn pause_after_freeing(took: Duration, space: DiskSpace) -> Duration {
-        match space {
-            DiskSpace::Available => took.saturating_mul(PAUSE_FACTOR_AFTER_FREEING).min(MAX_PAUSE_AFTER_FREEING),
-            DiskSpace::CopiesOnly | DiskSpace::ReserveOnly => Duration::ZERO,
-        }
+    pub(super) fn pause_after_freeing(took: Duration) -> Duration {
+        took.saturating_mul(PAUSE_FACTOR_AFTER_FREEING).min(MAX_PAUSE_AFTER_FREEING)
     }
 }
 
@@ -76,7 +72,7 @@ mod tests {
     use super::*;
 
     /// Returns the compaction rate in MB/s after `written` MB were written in ten seconds.
-    fn rate_after(written: u64, clients: Clients, space: DiskSpace) -> u64 {
+    fn rate_after(written: u64, clients: Clients) -> u64 {
         let begun = Instant::now();
         let mut throttle = CompactionThrottle::new(32_000_000, begun);
         assert!(!throttle.is_due(begun));
@@ -84,25 +80,23 @@ mod tests {
         assert!(throttle.is_due(now));
         throttle.record_sample(now, written * 1_000_000);
         assert!(!throttle.is_due(now));
-        (1.0 / throttle.pause(1_000_000, clients, space).as_secs_f64()).round() as u64
+        (1.0 / throttle.pause(1_000_000, clients).as_secs_f64()).round() as u64
     }
 
     #[test]
     fn rate_follows_the_write_rate_while_clients_are_active() {
-        let rate = |written| rate_after(written, Clients::Active, DiskSpace::Available);
+        let rate = |written| rate_after(written, Clients::Active);
         assert_eq!([0, 5, 30, 300].map(rate), [4, 4, 12, 32]);
     }
 
     #[test]
-    fn rate_is_maximal_when_idle_or_low_on_space() {
-        assert_eq!(rate_after(30, Clients::Idle, DiskSpace::Available), 32);
-        assert_eq!(rate_after(0, Clients::Active, DiskSpace::ReserveOnly), 32);
+    fn rate_is_maximal_when_idle() {
+        assert_eq!(rate_after(30, Clients::Idle), 32);
     }
 
     #[test]
-    fn freeing_a_file_is_followed_by_a_pause_unless_low_on_space() {
-        let pause_ms = |took_ms, space| CompactionThrottle::pause_after_freeing(Duration::from_millis(took_ms), space);
-        assert_eq!([0, 30, 60_000].map(|took_ms| pause_ms(took_ms, DiskSpace::Available).as_millis()), [0, 90, 1_000]);
-        assert_eq!(pause_ms(30, DiskSpace::ReserveOnly), Duration::ZERO);
+    fn freeing_a_file_is_followed_by_a_pause() {
+        let pause_ms = |took_ms| CompactionThrottle::pause_after_freeing(Duration::from_millis(took_ms));
+        assert_eq!([0, 30, 60_000].map(|took_ms| pause_ms(took_ms).as_millis()), [0, 90, 1_000]);
     }
 }

@@ -7,8 +7,10 @@ use super::handle::{MaintenanceHandle, Stopped};
 use crate::memory::MemoryBudget;
 use crate::storage::backend::{NodeDisk, NodeFile};
 use crate::telemetry::metrics::Metrics;
-use dunlin_core::node::{ClientActivity, DiskSpace, Input};
-use dunlin_core::store::{AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, Progress};
+use dunlin_core::node::{ClientActivity, Input};
+use dunlin_core::store::{
+    AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, DiskSpace, Log, Progress, Reserve,
+};
 use dunlin_model::base::Time;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,6 +18,9 @@ use tokio::sync::watch;
 
 /// Interval between checks for a segment worth compacting. A check reads a few blocks from at most 32 key files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval between measurements of the free space, and between checks while it is low.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Only one in this many checks runs while the log is idle. Checks never stop entirely, because they estimate garbage
 /// by sampling.
@@ -40,6 +45,8 @@ pub(crate) struct NodeLoad {
     /// The origin of the core's monotonic time.
     pub(crate) started: Instant,
     pub(crate) space: watch::Receiver<DiskSpace>,
+    pub(crate) disk: Arc<NodeDisk>,
+    pub(crate) reserve: Reserve,
     /// Present in in-memory mode, in which compaction runs on demand and at full speed.
     pub(crate) memory: Option<Arc<MemoryBudget>>,
 }
@@ -79,9 +86,28 @@ pub(crate) fn start(
 impl Compactor {
     fn run(mut self) {
         match self.load.memory.clone() {
-            None => while self.handle.wait(CHECK_INTERVAL).and_then(|()| self.check()).is_ok() {},
+            None => _ = self.maintain_disk(),
             Some(memory) => while self.serve_request(&memory).is_ok() {},
         }
+    }
+
+    fn maintain_disk(&mut self) -> Result<(), Stopped> {
+        let (mut checked_at, mut free) = (Instant::now(), u64::MAX);
+        loop {
+            free = self.load.disk.update_ballast(self.load.reserve, free);
+            self.handle.wait(SPACE_INTERVAL)?;
+            if checked_at.elapsed() >= CHECK_INTERVAL || self.urgent_live_share().is_some() {
+                self.check()?;
+                checked_at = Instant::now();
+            }
+        }
+    }
+
+    /// Returns the live share below which segments are compacted without any pause, if memory or disk space is short.
+    fn urgent_live_share(&self) -> Option<f64> {
+        let NodeLoad { disk, reserve, space, memory, .. } = &self.load;
+        let space = *space.borrow();
+        if memory.is_some() { Some(MEMORY_LIVE_SHARE) } else { reserve.urgent_live_share(&**disk, space) }
     }
 
     /// Waits for the budget to request compaction, and compacts until it is satisfied.
@@ -98,12 +124,17 @@ impl Compactor {
         if self.schedule.is_due(self.handle.with_log(|log| log.written_bytes())?, space) {
             while self.compact()? {}
         }
+        if *self.load.space.borrow() != DiskSpace::Available
+            && let Err(error) = self.handle.with_log(Log::seal_tail)?
+        {
+            tracing::debug!(%error, "cannot start a new segment");
+        }
         Ok(())
     }
 
     /// Runs one compaction. Returns false if there was nothing to compact or the compaction did not finish.
     fn compact(&mut self) -> Result<bool, Stopped> {
-        let lowest_live_share = if self.load.memory.is_some() { MEMORY_LIVE_SHARE } else { DEFAULT_LIVE_SHARE };
+        let lowest_live_share = self.urgent_live_share().unwrap_or(DEFAULT_LIVE_SHARE);
         let options = CompactionOptions { seed: rand::random(), lowest_live_share };
         let mut compaction = self.handle.with_log(move |log| log.begin_compaction(options))?;
         self.free(compaction.take_retired())?;
@@ -147,11 +178,10 @@ impl Compactor {
 
     /// Closes unlinked files one at a time with pauses, because a device that is discarding blocks delays other I/O.
     fn free(&self, files: Vec<NodeFile>) -> Result<(), Stopped> {
-        for file in files.into_iter().filter(|_| self.load.memory.is_none()) {
+        for file in files.into_iter().filter(|_| self.urgent_live_share().is_none()) {
             let begun = Instant::now();
             drop(file);
-            let space = *self.load.space.borrow();
-            self.handle.wait(CompactionThrottle::pause_after_freeing(begun.elapsed(), space))?;
+            self.handle.wait(CompactionThrottle::pause_after_freeing(begun.elapsed()))?;
         }
         Ok(())
     }
@@ -168,16 +198,16 @@ impl Compactor {
 
     /// Pauses after a step that cost `spent` bytes.
     fn wait_for_budget(&mut self, spent: u64) -> Result<(), Stopped> {
-        if self.load.memory.is_some() {
+        if self.urgent_live_share().is_some() {
             return Ok(());
         }
         if self.throttle.is_due(Instant::now()) {
             let written = self.handle.with_log(|log| log.written_bytes())?;
             self.throttle.record_sample(Instant::now(), written);
         }
-        let NodeLoad { activity, started, space, .. } = &self.load;
+        let NodeLoad { activity, started, .. } = &self.load;
         let now = Time(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX));
-        let pause = self.throttle.pause(spent, activity.clients(now), *space.borrow());
+        let pause = self.throttle.pause(spent, activity.clients(now));
         self.handle.wait(pause)
     }
 }
@@ -189,7 +219,7 @@ impl CheckSchedule {
         let is_idle = std::mem::replace(&mut self.written_bytes, written_bytes) == written_bytes;
         self.idle_checks = if is_idle { self.idle_checks.wrapping_add(1) } else { 0 };
         // A full disk also makes the log look idle.
-        self.idle_checks == 0 || self.idle_checks % IDLE_CHECK_RATIO == 1 || space == DiskSpace::ReserveOnly
+        self.idle_checks == 0 || self.idle_checks % IDLE_CHECK_RATIO == 1 || space != DiskSpace::Available
     }
 
     /// Records that a check found work.

@@ -1,6 +1,7 @@
 //! Reports unrecognized files in the data directory.
 
 use crate::storage::backend::NodeDisk;
+use crate::storage::ballast;
 use dunlin_core::store::{Disk, FileName, is_store_file};
 use dunlin_host::data_dir::identity;
 
@@ -19,7 +20,10 @@ pub fn report(disk: &NodeDisk) {
 }
 
 fn unknown(names: Vec<FileName>) -> Vec<FileName> {
-    names.into_iter().filter(|name| !is_store_file(name) && !identity::is_own_file(name)).collect()
+    names
+        .into_iter()
+        .filter(|name| !is_store_file(name) && !identity::is_own_file(name) && *name != ballast::name())
+        .collect()
 }
 
 #[cfg(test)]

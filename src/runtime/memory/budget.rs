@@ -4,8 +4,8 @@
 //! *garbage* is the rest of the log. It starts compaction and then delays appends, so overwrites are not refused.
 
 use dunlin_api::MemoryStatus;
-use dunlin_core::node::{DiskSpace, NodeConfig};
-use dunlin_core::store::MemoryDisk;
+use dunlin_core::node::NodeConfig;
+use dunlin_core::store::{DiskSpace, MemoryDisk};
 use dunlin_host::process::log_throttle::LogThrottle;
 use dunlin_host::settings::{Durability, Settings};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

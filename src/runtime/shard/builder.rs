@@ -16,7 +16,7 @@ use crate::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDr
 use crate::maintenance::{indexer, scrubber};
 use crate::memory::{MemoryBudget, MemoryMeter};
 use crate::service::{ConsistencyMap, CoreHandle, REQUEST_QUEUE_CAPACITY};
-use crate::storage::backend::NodeDisk;
+use crate::storage::backend::{NodeDisk, reserve_of};
 use crate::storage::flusher::FlushRequest;
 use crate::storage::handle::StorageHandle;
 use crate::storage::listing_pool::NodeFinder;
@@ -26,8 +26,8 @@ use crate::telemetry::metrics::Metrics;
 use crate::transport::{Received, Transport};
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
-use dunlin_core::node::{DiskSpace, Node, NodeConfig, NodeOptions, Sharding};
-use dunlin_core::store::{KeyFinder, Opened, Reader};
+use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
+use dunlin_core::store::{DiskSpace, KeyFinder, Opened, Reader};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::Settings;
 use std::sync::Arc;
@@ -102,11 +102,19 @@ impl Drivers {
 
         let (space_sender, space) = watch::channel(DiskSpace::Available);
         let (activity, space) = (node.client_activity(), memory.as_ref().map_or(space, |memory| memory.space()));
-        let load = NodeLoad { activity, started: started.into_std(), space: space.clone(), memory: memory.clone() };
+        let reserve = reserve_of(settings);
+        let load = NodeLoad {
+            activity,
+            disk: Arc::clone(&disk),
+            reserve,
+            started: started.into_std(),
+            space: space.clone(),
+            memory: memory.clone(),
+        };
         let (senders, maintenance) = MaintenanceSenders::new(sharding);
         let threads =
             start_maintenance(settings, &flusher, &senders, &reader, finder, load, &metrics).map_err(cannot_start)?;
-        let space_monitor = SpaceMonitor::new(disk, settings.storage.reserve_bytes.0, Arc::clone(&metrics));
+        let space_monitor = SpaceMonitor::new(disk, reserve, Arc::clone(&metrics));
         let status_builder =
             StatusBuilder::new(&view, &settings.node.name).with_consistency(settings.cluster.consistency);
         let supervisor = NodeSupervisor::new(status_builder, space_monitor, space_sender, threads);

@@ -10,7 +10,7 @@ use crate::memory::MemoryMeter;
 use crate::service::ConsistencyMap;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Transport;
-use dunlin_core::node::DiskSpace;
+use dunlin_core::store::DiskSpace;
 use dunlin_model::base::Now;
 use std::sync::Arc;
 use tokio::sync::watch;

@@ -5,11 +5,10 @@ use super::status_builder::StatusBuilder;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::maintenance::handle::StopOnDrop;
 use crate::memory::MemoryMeter;
-use crate::storage::backend::NodeDisk;
 use crate::storage::space_monitor::SpaceMonitor;
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::{ControlInput, View};
-use dunlin_core::node::DiskSpace;
+use dunlin_core::store::DiskSpace;
 use dunlin_model::causal::Actor;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -19,7 +18,7 @@ use tokio::sync::watch;
 pub(super) struct NodeSupervisor {
     status_builder: StatusBuilder,
     status: watch::Sender<Arc<ClusterStatus>>,
-    space_monitor: SpaceMonitor<NodeDisk>,
+    space_monitor: SpaceMonitor,
     space: watch::Sender<DiskSpace>,
     /// The actor of the most recent rotation request.
     requested_actor: Option<Actor>,
@@ -32,7 +31,7 @@ pub(super) struct NodeSupervisor {
 impl NodeSupervisor {
     pub(super) fn new(
         status_builder: StatusBuilder,
-        space_monitor: SpaceMonitor<NodeDisk>,
+        space_monitor: SpaceMonitor,
         space: watch::Sender<DiskSpace>,
         maintenance: [StopOnDrop; 3],
     ) -> Self {

@@ -4,7 +4,7 @@ use super::encryption::{encryption, key_variable};
 pub use super::node_disk::{NodeDisk, NodeFile};
 use dunlin_core::store::{
     self, CodecOptions, CompressionChoice, Disk, DiskErrorKind, InitialState, OpenOptions, OpenOutcome, Opened,
-    Recovered,
+    Recovered, Reserve,
 };
 use dunlin_host::data_dir::identity::NodeIdentity;
 use dunlin_host::data_dir::storage_mode::{check_durable, claim_for_memory};
@@ -15,6 +15,18 @@ use dunlin_host::settings::{Durability, Settings};
 use dunlin_model::causal::Actor;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::sync::Arc;
+
+/// Deletes the ballast file if the disk is full. A starting node must call this before it writes any file.
+pub fn make_space_to_start(settings: &Settings) {
+    // `open_disk` reports a missing or unusable directory.
+    if let Ok(disk) = NodeDisk::open(&settings.node.data_dir) {
+        disk.update_ballast(Reserve::default(), 0);
+    }
+}
+
+pub(crate) fn reserve_of(settings: &Settings) -> Reserve {
+    Reserve::new(settings.storage.reserve_bytes.0, settings.storage.segment_bytes.0)
+}
 
 /// Locks the data directory, and opens the disk that the settings select.
 pub fn open_disk(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError> {
@@ -59,6 +71,7 @@ pub fn open_store(
         fresh_actor,
         segment_bytes: u32::try_from(settings.storage.segment_bytes.0).unwrap_or(u32::MAX),
         durability: settings.storage.durability,
+        reserve: reserve_of(settings),
         boot: platform().boot_id(),
         initial_state,
         codec: CodecOptions { compression, encryption },

@@ -230,6 +230,7 @@ mod tests {
 
     fn options(actor: u64) -> OpenOptions {
         OpenOptions {
+            reserve: Default::default(),
             fresh_actor: Actor(actor),
             segment_bytes: 8192,
             durability: Durability::Fsync,

@@ -9,7 +9,7 @@ use super::log_jobs::LogJobs;
 use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::StoreResponse;
-use dunlin_core::store::{AppendError, Body, DiskError, Log, Record};
+use dunlin_core::store::{AppendError, DiskError, Log, Record};
 use dunlin_model::causal::Actor;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -339,17 +339,13 @@ impl ShardSenders {
 
 /// Returns the total size of a record's values, which approximates the size of the record.
 pub(crate) fn value_bytes(record: &Record) -> usize {
-    let versions = match &record.body {
-        Body::Object { object, .. } => &object.versions,
-        Body::Hint(hint) => &hint.state.versions,
-        _ => return 0,
-    };
-    versions.iter().map(|version| version.content.value.len()).sum()
+    record.body.versions().iter().map(|version| version.content.value.len()).sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_core::store::Body;
     use dunlin_core::store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
     use dunlin_model::base::{HybridTime, Key};
     use dunlin_model::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
@@ -384,6 +380,7 @@ mod tests {
 
     fn opened(directory: &tempfile::TempDir, segment_bytes: u32) -> Opened<NodeDisk> {
         let options = OpenOptions {
+            reserve: Default::default(),
             fresh_actor: Actor(7),
             segment_bytes,
             durability: Durability::Fsync,

@@ -78,6 +78,7 @@ mod tests {
     /// Returns a log with a pending job.
     fn log(directory: &tempfile::TempDir) -> Log<NodeDisk> {
         let options = OpenOptions {
+            reserve: Default::default(),
             fresh_actor: Actor(7),
             segment_bytes: 4096,
             durability: Durability::Fsync,

@@ -8,6 +8,7 @@
 
 mod append_queue;
 pub mod backend;
+pub(crate) mod ballast;
 mod batch_yield;
 pub mod disk;
 pub mod encryption;

@@ -1,7 +1,8 @@
 //! The disk of a running node, which is its data directory or memory.
 
+use super::ballast;
 use super::disk::{RealDisk, RealFile};
-use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile};
+use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile, Reserve};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -55,6 +56,26 @@ impl NodeDisk {
         Self { memory: Some(Arc::default()), ..self }
     }
 
+    /// Runs an operation that needs space, and repeats it without the ballast if the disk is full.
+    fn with_space<T>(&self, operation: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
+        match operation() {
+            Err(error) if error.kind == DiskErrorKind::Full && ballast::release(&self.directory) => operation(),
+            result => result,
+        }
+    }
+
+    /// Creates the ballast if the disk is filling up. Releases it if the disk is full and was so at the previous call, because
+    /// a program that is still writing would take the space. Returns the free bytes, for the next call.
+    pub(crate) fn update_ballast(&self, reserve: Reserve, previous_free: u64) -> u64 {
+        let free = self.directory.free_space().map_or(u64::MAX, |(free, _)| free);
+        if ballast::is_wanted(reserve, free) && ballast::bytes(&self.directory) == 0 {
+            ballast::create(&self.directory, reserve);
+        } else if free.max(previous_free) < ballast::MIN_FREE_BYTES {
+            ballast::release(&self.directory);
+        }
+        free
+    }
+
     pub(crate) fn directory(&self) -> &RealDisk {
         &self.directory
     }
@@ -69,7 +90,7 @@ impl Disk for NodeDisk {
 
     fn create(&self, name: &FileName) -> Result<NodeFile, DiskError> {
         match &self.memory {
-            None => self.directory.create(name).map(NodeFile::Real),
+            None => self.with_space(|| self.directory.create(name)).map(NodeFile::Real),
             Some(memory) => memory.create(name).map(NodeFile::Memory),
         }
     }
@@ -82,11 +103,11 @@ impl Disk for NodeDisk {
     }
 
     fn allocate(&self, file: &NodeFile, length: u64) -> Result<(), DiskError> {
-        by_file!(self.allocate(file, length))
+        self.with_space(|| by_file!(self.allocate(file, length)))
     }
 
     fn write_at(&self, file: &NodeFile, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        by_file!(self.write_at(file, offset, bytes))
+        self.with_space(|| by_file!(self.write_at(file, offset, bytes)))
     }
 
     fn read_at(&self, file: &NodeFile, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
@@ -126,7 +147,7 @@ impl Disk for NodeDisk {
     }
 
     fn free_space(&self) -> Result<(u64, u64), DiskError> {
-        self.directory.free_space()
+        self.directory.free_space().map(|(free, total)| (free + ballast::bytes(&self.directory), total))
     }
 
     fn lock(&self) -> Result<(), DiskError> {

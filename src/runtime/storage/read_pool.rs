@@ -159,6 +159,7 @@ mod tests {
     fn harness_with(cache_bytes: u64, segment_bytes: u32) -> Harness {
         let directory = tempfile::tempdir().unwrap();
         let options = OpenOptions {
+            reserve: Default::default(),
             fresh_actor: Actor(7),
             segment_bytes,
             durability: Durability::Fsync,

@@ -2,7 +2,7 @@
 
 use crate::control::View;
 use crate::replication::{ChangesCommand, Command, ListCommand, Message, StrongCommand};
-use crate::store::{KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
+use crate::store::{DiskSpace, KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
@@ -86,20 +86,6 @@ pub enum Input {
     View(Arc<View>),
     /// The node's deadline has been reached.
     Tick,
-}
-
-/// The free disk space as last reported by the driver. The disk may fill up before the next report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum DiskSpace {
-    /// All writes are accepted.
-    #[default]
-    Available,
-    /// The node coordinates no puts, but still stores the copies of other nodes' puts. Replicas that reach a common limit
-    /// at slightly different times then refuse a put outright, instead of leaving its outcome unknown.
-    CopiesOnly,
-    /// Only the reserve for deletes, repair and compaction is left. Puts are refused before a dot is allocated
-    /// (failed-append rule).
-    ReserveOnly,
 }
 
 /// The result of an append or a read.

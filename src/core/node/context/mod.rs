@@ -18,7 +18,7 @@ pub use client_activity::{ClientActivity, Clients};
 pub use config::NodeConfig;
 pub use effect::{Effect, NodeEvent, Reuse};
 pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
-pub use input::{DiskSpace, Input, StoreResponse};
+pub use input::{Input, StoreResponse};
 pub(crate) use peers::Work;
 pub use rate_limiter::transfer_cost;
 pub(crate) use rate_limiter::{IDLE_AFTER, MAX_PAGE_COST, UNLIMITED_RATE};

@@ -14,12 +14,13 @@ mod write;
 pub(crate) use listing::{ListingContext, Listings};
 
 use crate::control::ActorGcMode;
-use crate::node::context::{Context, CoordinatorTimer, DiskSpace, ForwardId, NodeEvent, Origin, Work};
+use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
 use crate::replication::{
     Command, Eligibility, Failure, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness, StoreReply, TallyRow,
     WriteId,
 };
+use crate::store::DiskSpace;
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};

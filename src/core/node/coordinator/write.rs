@@ -11,13 +11,13 @@
 use super::context_read::{ContextProgress, ContextRead};
 use super::copies::{Copies, NewVersion};
 use super::hybrid_clock::HybridClock;
-use crate::node::context::{Context, CoordinatorTimer, DiskSpace, NodeEvent, Origin};
+use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError};
 use crate::replication::{
     Command, Condition, CopyKind, Failure, NewContent, Operation, Options, Outcome, ReadReply, ReadTally, TallyRow,
     WriteId, WriteResult, WriteTally,
 };
-use crate::store::{Body, HintBody, PreviousEntry};
+use crate::store::{Body, DiskSpace, HintBody, PreviousEntry};
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};

@@ -31,10 +31,11 @@ pub(crate) use restore_fence::RestoredClock;
 
 use crate::control::{LayoutFreshness, StoreCheck};
 use crate::large::Entry;
-use crate::node::context::{Context, DiskSpace, Effect, NodeEvent};
+use crate::node::context::{Context, Effect, NodeEvent};
 use crate::replication::{ClockReport, NewContent, WriteId};
 use crate::store::{
-    Body, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation, Sequence,
+    Body, DiskSpace, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation,
+    Sequence,
 };
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use dunlin_model::base::{Key, NodeId};

@@ -5,9 +5,10 @@
 //! passes on whatever keeps a replica from performing it. A sweep over all keys finds the TTLs that the schedule has
 //! lost in a restart or an overflow.
 
-use crate::node::context::{AntiEntropyTimer, Context, DiskSpace, NodeEvent, Timer};
+use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
 use crate::replication::{Command, Condition, Operation, Options};
+use crate::store::DiskSpace;
 use dunlin_model::base::{Key, Time, WallTime};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;

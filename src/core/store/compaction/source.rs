@@ -1,6 +1,7 @@
 //! The snapshot of the sealed segments that a compaction works on.
 
 use super::CompactionError;
+use crate::store::disk::reserve::Reserve;
 use crate::store::format::names::segment_name;
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{Descriptor, EntryKind, KeyEntry, KeyFile, KeyFileError};
@@ -28,6 +29,7 @@ pub(crate) struct Source<D: Disk> {
     pub(crate) prioritized: BTreeSet<u32>,
     /// The configured segment size.
     pub(crate) segment_bytes: u64,
+    pub(crate) reserve: Reserve,
     /// A cache of open key files.
     pub(crate) key_files: BTreeMap<u32, KeyFile<D>>,
 }

@@ -145,7 +145,7 @@ impl<D: Disk> Compaction<D> {
                     return Ok(Progress::More);
                 }
                 let estimates = mem::take(estimates);
-                self.begin_copying(&estimates)
+                self.begin_copying(estimates)
             }
             Stage::Copying(copying) => {
                 let Some(output) = copying.step(&mut self.source, budget_bytes.max(1), is_current)? else {
@@ -170,9 +170,11 @@ impl<D: Disk> Compaction<D> {
         }
     }
 
-    fn begin_copying(&mut self, estimates: &[Estimate]) -> Result<Progress, CompactionError> {
-        let (lowest, bytes) = (self.options.lowest_live_share, self.source.segment_bytes as f64);
-        let inputs = choose(estimates, &self.source.prioritized, lowest, bytes);
+    fn begin_copying(&mut self, mut estimates: Vec<Estimate>) -> Result<Progress, CompactionError> {
+        let free = self.source.reserve.free(&*self.source.disk);
+        estimates.retain(|estimate| estimate.live_bytes <= free as f64);
+        let (lowest, bytes) = (self.options.lowest_live_share, self.source.segment_bytes.min(free / 2) as f64);
+        let inputs = choose(&estimates, &self.source.prioritized, lowest, bytes);
         if inputs.is_empty() {
             self.stage = Stage::Finished;
             return Ok(Progress::Nothing);

@@ -1,6 +1,7 @@
 //! The file system interface of the store.
 
 pub(crate) mod files;
+pub(crate) mod reserve;
 
 use std::fmt;
 

@@ -2,7 +2,7 @@
 
 use super::location::Sequence;
 use dunlin_model::base::{Key, NodeId};
-use dunlin_model::causal::{DotSet, Filled, Object};
+use dunlin_model::causal::{DotSet, Filled, Object, Version};
 use dunlin_model::register::RegisterVote;
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
@@ -88,6 +88,15 @@ impl Body {
         match self {
             Body::Object { key, .. } => Some(key),
             _ => None,
+        }
+    }
+
+    /// Returns the live versions in an object or hint record.
+    pub fn versions(&self) -> &[Version] {
+        match self {
+            Body::Object { object, .. } => &object.versions,
+            Body::Hint(hint) => &hint.state.versions,
+            _ => &[],
         }
     }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 pub(super) fn options(segment_bytes: u32) -> OpenOptions {
     OpenOptions {
+        reserve: Default::default(),
         fresh_actor: Actor(7),
         segment_bytes,
         durability: Durability::Fsync,

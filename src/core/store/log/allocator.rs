@@ -1,6 +1,8 @@
 //! Creates segment files, in the background whenever possible.
 
+use crate::store::disk::DiskErrorKind;
 use crate::store::disk::files::remove_if_exists;
+use crate::store::disk::reserve::{Reserve, SegmentUse};
 use crate::store::format::names::{segment_name, unfinished_name};
 use crate::store::segment::header::SEGMENT_HEADER_BYTES;
 use crate::store::{Disk, DiskError, Durability};
@@ -28,6 +30,7 @@ const LARGE_BATCH_BYTES: u32 = 128 << 10;
 /// Assigns segment numbers and supplies the files of new segments.
 pub(crate) struct SegmentAllocator<F> {
     segment_bytes: u32,
+    reserve: Reserve,
     durability: Durability,
     /// The seed for segment generations.
     nonce: u64,
@@ -71,13 +74,33 @@ pub(super) struct NextSegment<F> {
 }
 
 impl<F> SegmentAllocator<F> {
-    pub(crate) fn new(segment_bytes: u32, durability: Durability, nonce: u64, next_number: u32) -> Self {
+    pub(crate) fn new(
+        segment_bytes: u32,
+        reserve: Reserve,
+        durability: Durability,
+        nonce: u64,
+        next_number: u32,
+    ) -> Self {
+        let segment_bytes = u64::from(segment_bytes).min(reserve.max_segment_bytes()) as u32;
         let expedite = Expedite::default();
-        SegmentAllocator { segment_bytes, durability, nonce, next_number, spare: None, expedite, lagging: false }
+        SegmentAllocator {
+            segment_bytes,
+            reserve,
+            durability,
+            nonce,
+            next_number,
+            spare: None,
+            expedite,
+            lagging: false,
+        }
     }
 
     pub(super) fn segment_bytes(&self) -> u32 {
         self.segment_bytes
+    }
+
+    pub(super) fn reserve(&self) -> Reserve {
+        self.reserve
     }
 
     /// Returns an unused segment number.
@@ -91,8 +114,10 @@ impl<F> SegmentAllocator<F> {
         xxhash_rust::xxh3::xxh3_64_with_seed(&segment.to_le_bytes(), self.nonce)
     }
 
-    pub(super) fn has_spare(&self) -> bool {
-        self.spare.is_some()
+    /// Returns whether there is no spare, and the disk has plenty of space for one.
+    pub(super) fn wants_spare(&self, disk: &impl Disk) -> bool {
+        self.spare.is_none()
+            && self.reserve.segment_limit(disk, SegmentUse::Values, 0) >= Some(self.segment_bytes.into())
     }
 
     /// `batch_bytes` is the average size of the recent batches.
@@ -128,6 +153,7 @@ impl<F> SegmentAllocator<F> {
         &mut self,
         disk: &D,
         batch: usize,
+        purpose: SegmentUse,
         active: u32,
     ) -> Result<NextSegment<F>, DiskError> {
         match self.spare.take() {
@@ -146,6 +172,14 @@ impl<F> SegmentAllocator<F> {
             self.lagging = true;
             (self.segment_bytes, Space::Reserved)
         };
+        let limit =
+            self.reserve.segment_limit(disk, purpose, segment_size(0, batch).into()).ok_or_else(|| DiskError {
+                kind: DiskErrorKind::Full,
+                operation: "allocate",
+                file: unfinished_name(self.next_number).0,
+                detail: "the remaining space is reserved".into(),
+            })?;
+        let bytes = u64::from(bytes).min(limit - limit % PAGE_BYTES as u64) as u32;
         let next = NextSegment::create(disk, self.next_number, segment_size(bytes, batch), space, None)?;
         self.next_number += 1;
         Ok(next)

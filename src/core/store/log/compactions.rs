@@ -56,6 +56,7 @@ impl CompactionState {
             excluded: self.excluded.clone(),
             prioritized: self.prioritized.clone(),
             segment_bytes: u64::from(allocator.segment_bytes()),
+            reserve: allocator.reserve(),
             key_files: BTreeMap::new(),
         };
         Compaction::new(source, options, (output, allocator.generation(output)), retired)

@@ -64,6 +64,13 @@ impl JobScheduler {
         self.state == State::Running
     }
 
+    /// Retries the job that ran out of space.
+    pub(super) fn resume(&mut self) {
+        if !self.is_running() {
+            self.state = State::Idle;
+        }
+    }
+
     pub(super) fn next<D: Disk>(
         &mut self,
         directory: &LogDirectory<D>,
@@ -79,7 +86,7 @@ impl JobScheduler {
             return None;
         }
         // When appends are waiting for a seal, they should not wait for preallocation as well.
-        let work = if writer.finished_count() <= MAX_UNSEALED && writer.needs_preallocation() {
+        let work = if writer.finished_count() <= MAX_UNSEALED && writer.needs_preallocation(directory.disk()) {
             Work::Preallocate { task: writer.begin_preallocation(), result: None }
         } else {
             Work::Seal { task: manifest.seal_task(writer.next_to_seal()?.clone()), result: None }

@@ -189,6 +189,19 @@ impl<D: Disk> Log<D> {
         self.compactions.abandon(compaction, error, &mut self.directory, &self.manifest)
     }
 
+    /// Starts a new segment, so that the next jobs seal all records and compaction can reach their garbage. Call it when
+    /// space is short and compaction can do nothing. The segment may use the space of compaction, because only further
+    /// deletes can help then.
+    pub fn seal_tail(&mut self) -> Result<(), AppendError> {
+        self.directory.check()?;
+        self.jobs.resume();
+        self.writer.allocator().discard_spare(self.directory.disk());
+        if self.writer.has_empty_segment() {
+            return Ok(());
+        }
+        self.writer.start_segment(&mut self.directory, &mut self.manifest)
+    }
+
     /// Makes the next compaction take `segment` first. Its corrupt records must already be superseded.
     pub fn prioritize_compaction(&mut self, segment: u32) {
         self.compactions.prioritize(segment);

@@ -3,6 +3,7 @@
 use super::allocator::{NextSegment, PAGE_BYTES, Preallocation, SegmentAllocator};
 use super::directory::{AppendError, LogDirectory};
 use super::manifest::ManifestStore;
+use crate::store::disk::reserve::SegmentUse;
 use crate::store::segment::frame::{EncodedRecord, FramePosition};
 use crate::store::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::store::segment::tail::TailSegment;
@@ -86,6 +87,10 @@ impl<D: Disk> Writer<D> {
         self.finished.iter().map(|tail| &**tail).chain(self.active.as_ref().map(|active| &active.tail))
     }
 
+    pub(super) fn has_empty_segment(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| active.tail.records == 0)
+    }
+
     pub(super) fn finished_count(&self) -> usize {
         self.finished.len()
     }
@@ -118,9 +123,9 @@ impl<D: Disk> Writer<D> {
 
     /// Returns whether the next segment should be preallocated. Waiting until the active one is half full leaves
     /// enough time and saves the space on an idle log.
-    pub(super) fn needs_preallocation(&self) -> bool {
+    pub(super) fn needs_preallocation(&self, disk: &D) -> bool {
         let half_full = self.active.as_ref().is_some_and(|active| active.tail.end > active.bytes / 2);
-        half_full && !self.allocator.has_spare()
+        half_full && self.allocator.wants_spare(disk)
     }
 
     pub(super) fn begin_preallocation(&mut self) -> Preallocation {
@@ -146,7 +151,14 @@ impl<D: Disk> Writer<D> {
         }
         let Some((first, last)) = records.first().zip(records.last()) else { return Ok(Vec::new()) };
         if self.active.as_ref().is_none_or(|active| active.bytes - active.tail.end < total as u32) {
-            self.roll_over(directory, manifest, first.sequence, total)?;
+            let purpose = match self.phase {
+                Phase::Recovering => SegmentUse::Maintenance,
+                Phase::Serving if records.iter().all(|encoded| encoded.record.body.versions().is_empty()) => {
+                    SegmentUse::Deletes
+                }
+                Phase::Serving => SegmentUse::Values,
+            };
+            self.roll_over(directory, manifest, first.sequence, total, purpose)?;
         }
         let active = self.active.as_mut().expect("a rollover leaves an active segment");
         let TailSegment { segment, generation, end, .. } = active.tail;
@@ -189,7 +201,7 @@ impl<D: Disk> Writer<D> {
         directory: &mut LogDirectory<D>,
         manifest: &mut ManifestStore,
     ) -> Result<(), AppendError> {
-        self.roll_over(directory, manifest, Sequence(self.last.0 + 1), 0)
+        self.roll_over(directory, manifest, Sequence(self.last.0 + 1), 0, SegmentUse::Maintenance)
     }
 
     /// Starts a segment with room for `batch` bytes, whose first record will be `first`. Syncs the previous segment
@@ -200,8 +212,9 @@ impl<D: Disk> Writer<D> {
         manifest: &mut ManifestStore,
         first: Sequence,
         batch: usize,
+        purpose: SegmentUse,
     ) -> Result<(), AppendError> {
-        let next = self.allocator.take(directory.disk(), batch, self.active_segment());
+        let next = self.allocator.take(directory.disk(), batch, purpose, self.active_segment());
         let next = next.map_err(|error| directory.poison_unless_full(error))?;
         self.sync_pending(directory)?;
         let NextSegment { segment, ref file, bytes } = next;

@@ -7,6 +7,7 @@ use super::recovered::{OpenOutcome, Recovered};
 use super::replay::Recovery;
 use crate::store::cipher::DataKeys;
 use crate::store::codec::Codec;
+use crate::store::disk::reserve::Reserve;
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
 use crate::store::{AppendError, CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
 use dunlin_model::causal::Actor;
@@ -20,6 +21,8 @@ pub struct OpenOptions {
     pub fresh_actor: Actor,
     /// The size of a new segment in bytes. A larger batch gets a segment of its own.
     pub segment_bytes: u32,
+    /// The free space to keep. It makes segments smaller if it is small, or if the disk is almost full.
+    pub reserve: Reserve,
     /// The point at which appends are acknowledged.
     pub durability: Durability,
     /// Hash of the kernel boot id. Distinguishes a process restart from a reboot.
@@ -36,7 +39,15 @@ impl OpenOptions {
     /// nor encrypts. The boot id is a constant, so set it if the store can outlive a reboot.
     pub fn new(fresh_actor: Actor, segment_bytes: u32) -> Self {
         let (durability, initial_state) = (Durability::Fsync, InitialState::Complete);
-        Self { fresh_actor, segment_bytes, durability, boot: 1, initial_state, codec: CodecOptions::default() }
+        Self {
+            fresh_actor,
+            segment_bytes,
+            reserve: Reserve::default(),
+            durability,
+            boot: 1,
+            initial_state,
+            codec: CodecOptions::default(),
+        }
     }
 }
 

@@ -109,7 +109,7 @@ impl<D: Disk> Recovery<D> {
         // Each attempt needs its own generations, so that it cannot accept frames written by the previous one.
         let nonce = (options.fresh_actor.0 ^ options.boot.rotate_left(32)).wrapping_add(level as u64);
         let segment_bytes = options.segment_bytes.max(MIN_SEGMENT_BYTES);
-        let allocator = SegmentAllocator::new(segment_bytes, options.durability, nonce, highest + 1);
+        let allocator = SegmentAllocator::new(segment_bytes, options.reserve, options.durability, nonce, highest + 1);
         let writer = Writer::recovering(allocator, finished, plan.end, plan.last, durable_in_place(&dir_scan, &plan));
         let (directory, manifest) = (LogDirectory::new(disk, reader), ManifestStore::new(manifest, meta_state));
         let findings = plan.findings.clone();

@@ -1,8 +1,9 @@
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
-use crate::node::{DiskSpace, Input, NodeEvent};
+use crate::node::{Input, NodeEvent};
 use crate::replication::{
     Condition, Explain, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, Sloppiness, StoreReply, WriteId,
 };
+use crate::store::DiskSpace;
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_OBJECT_BYTES;
 use dunlin_model::base::{HybridTime, Key, WallTime};
