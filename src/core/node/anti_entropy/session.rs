@@ -48,6 +48,8 @@ pub(super) struct Session {
     page: Page,
     /// Number of objects received so far.
     received: u64,
+    /// Whether a value was skipped for lack of space. The session still applies deletes, but must not join the clock.
+    has_skipped: bool,
     progress_at: Time,
 }
 
@@ -86,6 +88,8 @@ pub(super) enum SessionStep {
     /// Check whether the page omitted these keys, then call [`Session::finish_one`].
     CheckKeys(Vec<Key>),
     PullNextPage,
+    /// The session has ended without storing all values.
+    NoSpace,
     /// This node no longer owns the partition.
     Abort,
 }
@@ -119,6 +123,7 @@ impl Session {
             pending: 0,
             page: Page::default(),
             received: 0,
+            has_skipped: false,
             progress_at: cx.now.time,
         }
     }
@@ -270,7 +275,12 @@ impl Session {
         base: Result<Base, UpdateError>,
     ) -> Result<(), TransferError> {
         self.page.locations.extend(base.as_ref().ok().and_then(|base| base.previous.location));
-        store.apply(cx, merge, base).map(drop).map_err(|_| TransferError::LocalStore)
+        match store.apply(cx, merge, base) {
+            Ok(_) => {}
+            Err(UpdateError::NoSpace) => self.has_skipped = true,
+            Err(_) => return Err(TransferError::LocalStore),
+        }
+        Ok(())
     }
 
     /// Returns the delete to merge into a local key that the page omitted. The source has no version of the key,
@@ -294,6 +304,11 @@ impl Session {
             return SessionStep::CheckKeys(self.check_local_keys(cx, store, range));
         }
         match self.stage {
+            Stage::LastPage if self.has_skipped => return SessionStep::NoSpace,
+            // An empty replica has nothing to delete.
+            Stage::Pulling if self.has_skipped && store.replica(self.partition).is_empty() => {
+                return SessionStep::NoSpace;
+            }
             Stage::Pulling => return SessionStep::PullNextPage,
             Stage::LastPage if !cx.is_replica(self.partition) => return SessionStep::Abort,
             Stage::LastPage => self.join(cx, store),
@@ -324,7 +339,10 @@ impl Session {
         self.page.checking = Some(checking);
         self.page.unchecked = rest.map(|from| HashRange { from, next: range.next });
         self.pending += slots.len() + pending_keys.len() + 1;
-        store.full_syncs_mut().advance(self.partition, checking, self.report.clock.clone());
+        // The source's clock would make the skipped values look deleted.
+        if !self.has_skipped {
+            store.full_syncs_mut().advance(self.partition, checking, self.report.clock.clone());
+        }
         slots.into_iter().for_each(|slot| store.read_slot(cx, self.partition, slot, ReadTag::AbsentKey(self.id)));
         pending_keys
     }

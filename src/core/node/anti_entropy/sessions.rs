@@ -10,6 +10,7 @@ use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, Session
 use crate::node::local::{Base, LocalStore, Merge, UpdateError};
 use crate::node::rebalance::Rebalance;
 use crate::replication::{ClockReport, PullResponse, PulledObject};
+use crate::store::DiskSpace;
 use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::causal::{Actor, bytes_of_all};
 use dunlin_model::ring::PartitionId;
@@ -23,6 +24,9 @@ const BATCH_DELAY: Duration = Duration::from_millis(2);
 /// writes, whereas repair may have to copy whole partitions.
 const YIELD_TO_HINTS: Duration = Duration::from_secs(1);
 
+/// Time between two sessions of a partition whose values do not fit. They only serve to fetch deletes.
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(15);
+
 /// One shard's running sessions, at most one per partition, and the bootstrap state that they advance.
 #[derive(Debug)]
 pub(crate) struct SyncSessions {
@@ -34,6 +38,8 @@ pub(crate) struct SyncSessions {
     /// Complete partitions that lack data but found no free slot, each with a peer that has the data.
     backlog: BTreeMap<PartitionId, NodeId>,
     yields_to_hints_until: Time,
+    /// The partitions whose values did not fit, each with the time of its next session if the disk is still full.
+    paused_until: BTreeMap<PartitionId, Time>,
 }
 
 impl SyncSessions {
@@ -46,6 +52,7 @@ impl SyncSessions {
             repair_slots: SessionSlots::new(pulls.max_in_flight()),
             pulls,
             backlog: BTreeMap::new(),
+            paused_until: BTreeMap::new(),
             yields_to_hints_until: Time::default(),
         }
     }
@@ -106,7 +113,9 @@ impl SyncSessions {
         kind: SyncKind,
     ) {
         let (peer, partition) = (source.0, report.partition);
-        if self.is_syncing(partition) || !cx.is_replica(partition) || cx.disk.is_stalled() {
+        let is_paused =
+            store.space() == DiskSpace::ReserveOnly && self.paused_until.get(&partition) > Some(&cx.now.time);
+        if is_paused || self.is_syncing(partition) || !cx.is_replica(partition) || cx.disk.is_stalled() {
             return;
         }
         let replica = store.replica(partition);
@@ -305,6 +314,10 @@ impl SyncSessions {
                 self.finish_one(cx, store, id);
             }
             SessionStep::PullNextPage => self.request_page(cx, store, id),
+            SessionStep::NoSpace => {
+                self.paused_until.insert(session.partition(), cx.now.time + NO_SPACE_PAUSE);
+                self.fail(cx, store, id, TransferError::NoSpace);
+            }
             SessionStep::Abort => self.abort(cx, store, id),
         }
     }

@@ -40,6 +40,9 @@ pub enum TransferError {
     /// The source is unreachable.
     #[error("the source is down")]
     Down,
+    /// This node has only its reserve left.
+    #[error("this node has no space for the data; delete keys, add space, or run `dunlin cluster revert`")]
+    NoSpace,
     /// This node failed to read or store an object.
     #[error("the local store could not apply the data")]
     LocalStore,

@@ -194,7 +194,7 @@ impl Copies {
         }
         // No fallback is left, so the coordinator stores the hint. This node already counts as one copy.
         *hint = HintState::Stored;
-        if store.hints().has_capacity() {
+        if store.hints().has_capacity() && store.has_space_for_hint(&version.state) {
             let (key, state) = (version.key.clone(), version.state.clone());
             let body =
                 Body::Hint(HintBody { targets: vec![primary], key, state, dots: version.dot.into(), allocated: None });

@@ -39,7 +39,7 @@ use crate::store::{
 };
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use dunlin_model::base::{Key, NodeId};
-use dunlin_model::causal::{Actor, Dot, DotSet, bytes_of_all};
+use dunlin_model::causal::{Actor, Dot, DotSet, Filled, bytes_of_all};
 use dunlin_model::ring::{Layout, PartitionId};
 use hash_range::FullSyncRanges;
 use loads::Loads;
@@ -144,6 +144,11 @@ impl LocalStore {
 
     pub(crate) fn space(&self) -> DiskSpace {
         self.space
+    }
+
+    /// Returns whether a hint with `state` fits. Only the hints of deletes may use the reserve.
+    pub(crate) fn has_space_for_hint(&self, state: &Filled) -> bool {
+        self.space == DiskSpace::Available || state.versions.is_empty()
     }
 
     pub(crate) fn set_space(&mut self, space: DiskSpace) {
@@ -325,6 +330,9 @@ impl LocalStore {
         let merged = before.clone().merge(&state);
         if superseded.is_none() && merged == before && new_dots.is_empty() && replica.is_settled() {
             return Ok(Merged::AlreadyDurable);
+        }
+        if self.space == DiskSpace::ReserveOnly && merged.versions.iter().any(|version| !before.has(version.dot)) {
+            return Err(UpdateError::NoSpace);
         }
         if bytes_of_all(&merged.versions) > MAX_OBJECT_BYTES {
             cx.emit(NodeEvent::ObjectTooLarge);

@@ -155,6 +155,8 @@ pub(crate) enum UpdateError {
     NotOwner,
     /// The key's record could not be read, or the partition's state cannot be trusted yet.
     Unreadable,
+    /// The state has a new value, and only the reserve is free (reserve rule).
+    NoSpace,
     /// The merged siblings do not fit into one record.
     TooLarge,
 }

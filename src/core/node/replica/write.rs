@@ -44,6 +44,8 @@ impl ReplicaService {
             {
                 self.on_merge_result(cx, ack, result);
             }
+        } else if !store.has_space_for_hint(&state) {
+            refuse(cx, ack, Refusal::DiskFull);
         } else if store.hints().has_capacity() {
             let body = Body::Hint(HintBody { targets: hint_for, key, state, dots, allocated: None });
             store.append(cx, partition, body, Completion::Acknowledge(ack));
@@ -60,7 +62,7 @@ impl ReplicaService {
             Err(UpdateError::Overloaded) => refuse(cx, ack, Refusal::Overloaded),
             Err(UpdateError::NotOwner) => refuse(cx, ack, Refusal::NotOwner),
             Err(UpdateError::Unreadable) => refuse(cx, ack, Refusal::Unreadable),
-            Err(UpdateError::TooLarge) => refuse(cx, ack, Refusal::DiskFull),
+            Err(UpdateError::TooLarge | UpdateError::NoSpace) => refuse(cx, ack, Refusal::DiskFull),
         }
     }
 
@@ -103,7 +105,7 @@ fn admit(
     from: NodeId,
     request: &ReplicateRequest,
 ) -> Result<(), Refusal> {
-    let ReplicateRequest { request, key, state, dots, hint_for, layout } = request;
+    let ReplicateRequest { request, key, dots, hint_for, layout, .. } = request;
     if is_obsolete(cx, from, *layout) {
         return Err(Refusal::NotOwner);
     }
@@ -111,10 +113,6 @@ fn admit(
         return Err(Refusal::Overloaded);
     }
     if request.is_some() {
-        // The sender of a new value can turn to another node. Deletes and read repair may use the disk reserve.
-        if store.space() == DiskSpace::ReserveOnly && state.versions.iter().any(|version| dots.contains(version.dot)) {
-            return Err(Refusal::DiskFull);
-        }
         // Dots below the GC watermark would be ignored, so acknowledging them would count a copy that does not exist.
         let watermark = store.get(partition).map_or(0, |replica| replica.table().clock.gc_watermark());
         if watermark > 0 && !dots.is_empty() && dots.is_subset(&DotSet::from_gc_watermark(watermark)) {
