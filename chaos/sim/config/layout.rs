@@ -66,6 +66,7 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
     let others = layout.nodes.iter().enumerate().filter(|(number, _)| *number != me);
     let peers: BTreeMap<NodeId, PeerState> = others.map(|(number, node)| (node.id, state(number))).collect();
     Arc::new(View {
+        full: Default::default(),
         me: layout.nodes[me].id,
         namespaces: Arc::default(),
         confirmation: Confirmation::Confirmed,

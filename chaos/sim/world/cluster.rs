@@ -276,6 +276,7 @@ impl World {
         if let Some(space) = self.nodes[node].driver_mut().and_then(|driver| driver.update_space()) {
             self.cx.count(if space == DiskSpace::Available { "disk: above reserve" } else { "disk: below reserve" });
             self.feed(node, Input::Space(space));
+            self.control(node, ControlInput::Runs(RunInput::Space(space)));
         }
     }
 

@@ -351,6 +351,10 @@ impl Control {
 
     /// Publishes a view if the state of a peer or of the rollback check has changed.
     fn publish_peers(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
+        let full = self.runs.full_nodes(now.time);
+        if full != self.view.full {
+            self.publish_view(View { full, ..(*self.view).clone() }, effects);
+        }
         let (store_check, checked_by) = (self.runs.check(), self.runs.checked_by());
         if self.peers().eq(self.view.peers.iter().map(|(node, state)| (*node, *state)))
             && (store_check, checked_by) == (self.view.store_check, &self.view.checked_by)

@@ -5,8 +5,8 @@ use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayout
 use super::runs::StoreCheck;
 use crate::replication::Sloppiness;
 use dunlin_model::base::NodeId;
-use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
-use dunlin_model::ring::Layout;
+use dunlin_model::policy::{Namespaces, Policies, Quorum, parse_namespaces};
+use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,6 +19,8 @@ pub struct View {
     pub layouts: Arc<LiveLayouts>,
     /// The state of every other member.
     pub peers: BTreeMap<NodeId, PeerState>,
+    /// The nodes that refuse puts for lack of space.
+    pub full: BTreeSet<NodeId>,
     /// Whether this node has verified that it was not declared dead while it was down.
     pub confirmation: Confirmation,
     /// Whether peers have confirmed that this node's disk was not rolled back.
@@ -55,6 +57,7 @@ impl View {
             me,
             layouts: Arc::clone(layouts.live()),
             peers: BTreeMap::new(),
+            full: BTreeSet::new(),
             confirmation: layouts.confirmation(),
             store_check: StoreCheck::initial(me, layouts.live()),
             checked_by: BTreeSet::new(),
@@ -78,6 +81,16 @@ impl View {
     pub fn is_up(&self, node: NodeId) -> bool {
         let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
         node == self.me || (self.layouts.freshness == LayoutFreshness::Current && is_up())
+    }
+
+    /// Returns whether full owners keep a put from reaching `w` owners in some live layout. Refusing it is better than
+    /// an unknown outcome, or than hints that cannot be delivered.
+    pub(crate) fn lacks_space(&self, partition: PartitionId, w: Quorum) -> bool {
+        let lacks_space = |owners: &[NodeId]| {
+            let usable = owners.iter().filter(|owner| self.is_up(**owner) && !self.full.contains(owner)).count();
+            owners.iter().any(|owner| self.full.contains(owner)) && Some(usable) < w.of(owners.len())
+        };
+        !self.full.is_empty() && self.layouts.versions.iter().any(|layout| lacks_space(layout.primaries(partition)))
     }
 
     /// Returns whether the local copy may count toward a read quorum of `required`.

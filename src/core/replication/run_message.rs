@@ -50,6 +50,8 @@ pub struct RunReport {
     pub unreachable: Vec<NodeId>,
     /// Whether the sender's disk is confirmed, so that it serves the cluster.
     pub is_confirmed: bool,
+    /// Whether the sender refuses puts for lack of space. It then repeats its report every second.
+    pub is_full: bool,
     /// The sender's storage mode. Nodes with incompatible modes do not admit each other.
     pub durability: Durability,
     /// Whether the receiver must respond with a report.

@@ -405,7 +405,11 @@ impl ShardDriver {
 
     fn take_space_change(&mut self) -> Option<Input> {
         let space = &mut self.context.space;
-        space.has_changed().unwrap_or(false).then(|| Input::Space(*space.borrow_and_update()))
+        let space = space.has_changed().unwrap_or(false).then(|| *space.borrow_and_update())?;
+        if self.supervisor.is_some() {
+            self.context.control.report(ControlInput::Runs(RunInput::Space(space)));
+        }
+        Some(Input::Space(space))
     }
 
     fn publish_status(&mut self) {
@@ -568,7 +572,15 @@ mod tests {
     ) -> Drivers {
         let disk = Arc::new(NodeDisk::open(directory).unwrap());
         let (fresh_actor, durability, codec) = (Actor(7), Durability::Fsync, CodecOptions::default());
-        let options = OpenOptions { fresh_actor, segment_bytes: 1 << 20, durability, boot: 1, initial_state, codec };
+        let options = OpenOptions {
+            reserve: Default::default(),
+            fresh_actor,
+            segment_bytes: 1 << 20,
+            durability,
+            boot: 1,
+            initial_state,
+            codec,
+        };
         let store = open(Arc::clone(&disk), options).unwrap();
         let sharding = Sharding::new(Partitioning::default(), 2);
         let (transport, received) = transport(sharding);

@@ -336,6 +336,7 @@ mod tests {
     fn server(directory: &Path) -> JoinServer {
         let layouts = Arc::new(LiveLayouts::single(Arc::new(layout())));
         let view = Arc::new(View {
+            full: Default::default(),
             me: ISSUER,
             namespaces: Arc::default(),
             confirmation: Confirmation::Confirmed,

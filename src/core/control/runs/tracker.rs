@@ -3,7 +3,7 @@
 use super::history::RunHistory;
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
-use crate::store::Durability;
+use crate::store::{DiskSpace, Durability};
 use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +20,11 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// With more peers, announcements become proportionally rarer, which bounds the message rate.
 const PEERS_PER_INTERVAL: usize = 16;
+
+/// A full node repeats its report at this interval. Peers believe it for the longer time, because the report that ends
+/// the state may be lost.
+const FULL_INTERVAL: Duration = Duration::from_secs(1);
+const FULL_LEASE: Duration = Duration::from_secs(4);
 
 /// Minimum interval between two saves that only advance the positions of peers.
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -79,6 +84,8 @@ pub enum RunInput {
     },
     /// The complete set of connected peers, each with its boot id.
     Links(BTreeMap<NodeId, u64>),
+    /// The space of this node has changed. Reports carry it to the peers.
+    Space(DiskSpace),
     /// The layout state has been saved once more.
     LayoutsSaved,
     /// The deadline has passed, or the layouts have changed.
@@ -110,7 +117,9 @@ pub(crate) struct RunTracker {
     rollbacks: u32,
     /// The position that peers may record. It is durable, so a restart finds at least this position.
     durable: DiskPosition,
-    announced: DiskPosition,
+    is_full: bool,
+    /// The last position and value of `is_full` that were sent to all peers.
+    announced: (DiskPosition, bool),
     /// The number of reports sent.
     serial: u64,
     next_announcement: Time,
@@ -126,6 +135,8 @@ struct Link {
     serial: u64,
     /// Whether the peer's last report admitted this node.
     admits: bool,
+    /// The peer counts as full until then.
+    full_until: Time,
 }
 
 /// The progress of the check that follows a start.
@@ -209,7 +220,8 @@ impl RunTracker {
             rollback: None,
             rollbacks: 0,
             durable: history.current().position,
-            announced: history.current().position,
+            is_full: false,
+            announced: (history.current().position, false),
             serial: 0,
             next_announcement: Time(0),
             next_retry: Time(0),
@@ -247,14 +259,29 @@ impl RunTracker {
         self.links.get(&peer).filter(|link| link.admits && self.admits(peer)).map(|link| link.boot_id)
     }
 
+    /// Returns the nodes that refuse puts for lack of space, which may include this one.
+    pub(crate) fn full_nodes(&self, now: Time) -> BTreeSet<NodeId> {
+        let peers = self.links.iter().filter(|(_, link)| now < link.full_until).map(|(peer, _)| *peer);
+        peers.chain(self.is_full.then_some(self.me)).collect()
+    }
+
+    fn announce_at(&self) -> Time {
+        if (self.durable, self.is_full) != self.announced {
+            self.next_announcement
+        } else if self.is_full {
+            self.next_announcement + FULL_INTERVAL
+        } else {
+            Time::NEVER
+        }
+    }
+
     fn admits(&self, peer: NodeId) -> bool {
         self.check() == StoreCheck::Confirmed && self.startup.checked_by.contains(&peer)
     }
 
     pub(crate) fn deadline(&self) -> Time {
         let retry = if self.links.values().all(|link| link.admits) { Time::NEVER } else { self.next_retry };
-        let announce = if self.durable == self.announced { Time::NEVER } else { self.next_announcement };
-        retry.min(announce).min(self.startup.deadline()).min(self.saves.deadline())
+        retry.min(self.announce_at()).min(self.startup.deadline()).min(self.saves.deadline())
     }
 
     /// Handles one input and all expired timers.
@@ -266,10 +293,11 @@ impl RunTracker {
         let was_confirmed = self.check() == StoreCheck::Confirmed;
         let mut recipients = self.apply(now, input, layouts, &mut effects);
         self.advance(now, layouts);
-        let is_announcing = self.durable != self.announced && now >= self.next_announcement;
+        let is_announcing = now >= self.announce_at();
         if is_announcing {
             let intervals = self.links.len().div_ceil(PEERS_PER_INTERVAL).max(1) as u32;
-            (self.announced, self.next_announcement) = (self.durable, now + ANNOUNCE_INTERVAL * intervals);
+            self.announced = (self.durable, self.is_full);
+            self.next_announcement = now + ANNOUNCE_INTERVAL * intervals;
         }
         if is_announcing || was_confirmed != (self.check() == StoreCheck::Confirmed) {
             recipients.extend(self.links.keys().copied());
@@ -303,6 +331,7 @@ impl RunTracker {
             // A log in memory is empty after every start and bootstraps anyway, so that is no rollback.
             RunInput::Appended(_) if self.durability == Durability::Memory => {}
             RunInput::Appended(sequence) => self.durable.log = self.durable.log.max(sequence),
+            RunInput::Space(space) => self.is_full = space != DiskSpace::Available,
             RunInput::LayoutsSaved => {
                 self.history.position_mut().layouts += 1;
                 self.saves.request(now);
@@ -322,7 +351,7 @@ impl RunTracker {
     fn on_links(&mut self, now: Time, links: BTreeMap<NodeId, u64>) {
         self.links.retain(|peer, link| links.get(peer) == Some(&link.boot_id));
         for (peer, boot_id) in links {
-            self.links.entry(peer).or_insert(Link { boot_id, serial: 0, admits: false });
+            self.links.entry(peer).or_insert(Link { boot_id, serial: 0, admits: false, full_until: Time(0) });
         }
         self.next_retry = now;
         // The last position of a peer that has stopped is the one that its next run is checked against.
@@ -351,6 +380,7 @@ impl RunTracker {
             return report.wants_response.then_some(from);
         }
         (link.serial, link.admits) = (report.serial, report.admits);
+        link.full_until = if report.is_full { now + FULL_LEASE } else { now };
         if report.admits {
             self.record_peer(now, from, report.sender);
         }
@@ -418,6 +448,7 @@ impl RunTracker {
             admits: self.admits(peer),
             unreachable,
             is_confirmed: self.check() == StoreCheck::Confirmed,
+            is_full: self.is_full,
             durability: self.durability,
             wants_response: false,
         })

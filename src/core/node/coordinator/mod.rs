@@ -95,8 +95,11 @@ impl Coordinator {
             Eligibility::Any => cx.is_replica(partition),
         };
         // Deletes may use the disk reserve; puts may not.
-        let has_space = store.space() == DiskSpace::Available
-            || !matches!(command.operation, Operation::Write { content: Some(_), .. });
+        let is_put = matches!(command.operation, Operation::Write { content: Some(_), .. });
+        if is_put && cx.view.lacks_space(partition, command.options.w) {
+            return cx.fail(origin, Failure::DiskFull);
+        }
+        let has_space = store.space() == DiskSpace::Available || !is_put;
         let is_able = eligible && has_space && store.may_allocate(cx, partition);
         let needs_first_primary = command.operation.is_conditional() && matches!(origin, Origin::Client { .. });
         if is_able && !needs_first_primary {

@@ -3,7 +3,7 @@
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{Completion, LocalStore, Merge, MergeOrigin, Merged, PendingAck, UpdateError};
 use crate::replication::{Message, Refusal, ReplicateRequest, StoreReply};
-use crate::store::{Body, DiskSpace, HintBody};
+use crate::store::{Body, HintBody};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{NodeId, Time};
 use dunlin_model::causal::{Actor, DotSet};

@@ -9,9 +9,10 @@ use super::{read, replicate};
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{LocalStore, StrongCaller};
 use crate::replication::{Failure, Step, StepResult, StrongRequest, StrongResponse};
-use crate::store::{DiskSpace, Durability};
+use crate::store::Durability;
 use dunlin_model::base::Time;
 use dunlin_model::causal::DotSet;
+use dunlin_model::policy::Quorum;
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -115,7 +116,7 @@ pub(super) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, st
     if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {
         return Err(Failure::NotReady);
     }
-    if store.space() != DiskSpace::Available && step.new_bytes().is_some() {
+    if step.new_bytes().is_some() && cx.view.lacks_space(partition, Quorum::Majority) {
         return Err(Failure::DiskFull);
     }
     if matches!(step, Step::Write { content: Some(content), .. } if !store.may_create(cx, partition, content)) {

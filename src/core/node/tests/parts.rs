@@ -15,6 +15,7 @@ const SHARDS: usize = 2;
 fn parts() -> Vec<Node> {
     let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![LayoutNode::numbered(1)]).unwrap();
     let view = Arc::new(View {
+        full: Default::default(),
         me: NodeId(1),
         namespaces: Arc::default(),
         confirmation: Confirmation::Confirmed,

@@ -228,6 +228,7 @@ impl Scene {
         let peers = self.layout.nodes.iter().map(|node| node.id).filter(|id| *id != me);
         let layouts = self.nodes.get(&me).and_then(|test_node| test_node.layouts.clone());
         Arc::new(View {
+            full: Default::default(),
             me,
             namespaces: Arc::default(),
             layouts: layouts.unwrap_or_else(|| Arc::new(LiveLayouts::single(Arc::clone(&self.layout)))),

@@ -94,6 +94,7 @@ impl TestNode {
         let node = Node::new(
             options,
             Arc::new(View {
+                full: Default::default(),
                 me: ME,
                 namespaces: Arc::default(),
                 confirmation: Confirmation::Confirmed,
