@@ -44,6 +44,9 @@ pub struct ClusterStatus {
     /// Whether a write, `fsync` or read on this node has been hanging for two seconds or more.
     #[serde(default)]
     pub disk_stalled: bool,
+    /// The names of the nodes that refuse puts for lack of disk space or memory.
+    #[serde(default)]
+    pub full_nodes: Vec<String>,
     /// Whether the node is ready to serve clients.
     pub ready: bool,
     /// The reasons why the node is not ready.

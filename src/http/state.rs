@@ -55,7 +55,7 @@ impl HttpState {
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
             watches: NodeIo::new(service.core().clone()),
-            large: LargeValues::new(&service, limits.body_timeout),
+            large: LargeValues::new(&service),
             name,
             service,
             limits,

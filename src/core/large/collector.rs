@@ -1,22 +1,22 @@
 //! Deletes the chunks and records that no version and no open upload needs (chunk-collection rule).
 //!
-//! The first primary of each partition collects its uploads. It keeps nothing on disk, so a restart only delays it.
+//! The first primary that is up collects the uploads of a partition. It keeps nothing on disk, so a restart only delays it.
 
 use super::completion::Completions;
 use super::entry::{Entry, UploadSettings, upload_prefix};
 use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, newest, read, write};
-use crate::replication::{Command, Condition, Operation, Quorum};
+use crate::replication::{Command, Condition, Failure, Operation, Quorum};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, Keyspace, Time, WallTime};
 use dunlin_model::causal::{Filled, UploadId};
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Keys per page. A scan skips the remaining chunks of a part after each page, so small pages suit large values.
 const PAGE_KEYS: usize = 64;
 
-/// Number of uploads that are examined at once, and of the deletes in flight for each. A delete may read its chunk.
+/// Number of uploads that are examined at once.
 const CONCURRENCY: usize = 4;
 
 /// Maximum number of uploads that wait for their grace period, at about 50 bytes each. Others wait for a later pass.
@@ -26,6 +26,9 @@ const MAX_WAITING: usize = 1 << 20;
 /// the write of a strong key while the upload was open, and drops it after at most half this time. A
 /// coordinator may have sent the version to its peers just before it lost its disk.
 const IN_DOUBT_DELAY: Duration = Duration::from_millis(2 * MAX_TIMEOUT_MS);
+
+/// An open upload counts as [`Pass::active`] if it can close within this time.
+const ACTIVE_TIME: Duration = Duration::from_secs(60);
 
 /// Finds and deletes garbage, one pass at a time.
 #[derive(Debug)]
@@ -40,6 +43,8 @@ pub struct Collector<S> {
 pub struct Pass {
     /// Number of uploads for which this node is responsible.
     pub uploads: u32,
+    /// Number of uploads that are open, and close soon unless their clients are active.
+    pub active: u32,
     /// Number of chunks and records that were deleted.
     pub deleted: u64,
     /// Number of uploads with garbage that must wait for their grace period.
@@ -58,6 +63,8 @@ struct Waiting {
 
 enum Progress {
     Nothing,
+    /// The upload is open for this much longer, unless it receives data.
+    Open(Duration),
     Waiting(Waiting),
     Deleted(u64),
 }
@@ -118,6 +125,7 @@ impl<S: ObjectStore> Collector<S> {
                     pass.uploads = pass.uploads.saturating_add(1);
                     match progress {
                         Ok(Progress::Nothing) => _ = self.waiting.remove(id),
+                        Ok(Progress::Open(left)) => pass.active += u32::from(left <= ACTIVE_TIME),
                         Ok(Progress::Deleted(count)) => {
                             self.waiting.remove(id);
                             pass.deleted += count;
@@ -145,23 +153,45 @@ impl<S: ObjectStore> Collector<S> {
         };
         match found.last_mut() {
             Some((last, entries)) if *last == id => entries.extend((entries.last() != Some(&entry)).then_some(entry)),
-            _ if self.store.layout_if_first_primary(key).is_some() => found.push((id, vec![entry])),
+            _ if self.store.collection_duty(key).is_some() => found.push((id, vec![entry])),
             _ => {}
         }
     }
 
     async fn visit(&self, id: UploadId, entries: &[Entry]) -> Result<Progress, UploadError> {
         let (store, waiting) = (&self.store, self.waiting.get(&id).copied());
-        if let Some(waiting) = waiting.filter(|waiting| store.now().time < waiting.until) {
+        let Some(duty) = store.collection_duty(&Entry::Open.key(id)) else { return Ok(Progress::Nothing) };
+        let in_grace = waiting.filter(|waiting| store.now().time < waiting.until);
+        if let Some(waiting) = in_grace.filter(|_| !duty.needs_space) {
             return Ok(Progress::Waiting(waiting));
         }
-        let Some(layout) = store.layout_if_first_primary(&Entry::Open.key(id)) else { return Ok(Progress::Nothing) };
-        let (usage, completions) = self.usage(id, Quorum::Majority).await?;
-        if entries.iter().all(|entry| usage.keeps(*entry)) || !self.close(id, &completions).await? {
+        let (usage, completions) = self.usage(id).await?;
+        if entries.iter().all(|entry| usage.keeps(*entry)) {
             return Ok(Progress::Nothing);
         }
+        if let Some(left) = self.time_to_close(id, &completions).await? {
+            return Ok(Progress::Open(left));
+        }
+        if completions.key().is_none() {
+            // The open record may have been listed before a majority had it, and the upload may be just beginning.
+            if entries == [Entry::Open] && waiting.is_none() {
+                return Ok(Progress::Waiting(Waiting { usage: 0, until: store.now().time }));
+            }
+            return discard(store, id).await.map(Progress::Deleted);
+        }
+        if duty.needs_space && completions.result().is_some() && usage.parts.is_empty() {
+            // The only version of this upload was written to a majority, and has been superseded.
+            close(store, id, Quorum::Majority).await?;
+            let usage = self.final_usage(id, Quorum::Majority).await?;
+            return delete_unused(store, id, &usage).await.map(Progress::Deleted);
+        }
+        if let Some(waiting) = in_grace {
+            return Ok(Progress::Waiting(waiting));
+        }
+        let layout = duty.stable_layout.ok_or(Failure::NotReady)?;
+        close(store, id, Quorum::All).await?;
         // A completion may have finished and closed the upload since it was read, and is then not in doubt.
-        let (usage, completions) = self.usage(id, Quorum::Majority).await?;
+        let (usage, completions) = self.usage(id).await?;
         let is_in_doubt = completions.key().is_some() && completions.result().is_none();
         // The hash differs if the completion has come into doubt, which needs the longer delay.
         let hash = usage.hash() ^ u64::from(is_in_doubt) << 1;
@@ -169,21 +199,30 @@ impl<S: ObjectStore> Collector<S> {
             let delay = if is_in_doubt { self.grace.max(IN_DOUBT_DELAY) } else { self.grace };
             return Ok(Progress::Waiting(Waiting { usage: hash, until: store.now().time + delay }));
         }
-        let is_confirmed = self.usage(id, Quorum::All).await?.0 == usage;
-        if !is_confirmed || store.layout_if_first_primary(&Entry::Open.key(id)) != Some(layout) {
+        let is_confirmed = self.final_usage(id, Quorum::All).await? == usage;
+        if !is_confirmed
+            || store.collection_duty(&Entry::Open.key(id)).and_then(|duty| duty.stable_layout) != Some(layout)
+        {
             return Ok(Progress::Nothing);
         }
-        self.delete_unused(id, &usage).await.map(Progress::Deleted)
+        delete_unused(store, id, &usage).await.map(Progress::Deleted)
     }
 
-    /// Returns what the versions on `quorum` replicas need. For a closed upload, the result from all replicas is final:
-    /// no other version can refer to the upload later.
-    async fn usage(&self, id: UploadId, quorum: Quorum) -> Result<(Usage, Completions), UploadError> {
+    /// Returns the parts and records that the versions on a majority of the replicas need.
+    async fn usage(&self, id: UploadId) -> Result<(Usage, Completions), UploadError> {
+        let completions = Completions::read(&self.store, Attempts::Few, id, Quorum::Majority).await?;
+        let Some(key) = completions.key() else { return Ok((Usage::default(), completions)) };
+        let state = read(&self.store, Attempts::Few, key, Quorum::Majority).await?;
+        Ok((Usage::new(id, &state, completions.is_retained(self.store.now().wall)), completions))
+    }
+
+    /// Like [`Self::usage`] for `quorum` replicas and a closed upload. They accept no other version of it afterwards.
+    async fn final_usage(&self, id: UploadId, quorum: Quorum) -> Result<Usage, UploadError> {
         let store = &self.store;
         let completions = Completions::read(store, Attempts::Few, id, quorum).await?;
-        let Some(key) = completions.key() else { return Ok((Usage::default(), completions)) };
-        let (is_final, is_strong) = (quorum == Quorum::All, store.is_strong(&key));
-        if is_final && is_strong {
+        let Some(key) = completions.key() else { return Ok(Usage::default()) };
+        let is_strong = store.is_strong(&key);
+        if is_strong {
             // A write whose condition is never true still takes a round, which decides all earlier proposals.
             let operation =
                 Operation::Write { content: None, seen: None, condition: Condition::LiveHashIn(Vec::new()) };
@@ -191,46 +230,50 @@ impl<S: ObjectStore> Collector<S> {
                 .await?;
         }
         let state = read(store, Attempts::Few, key.clone(), quorum).await?;
-        if is_final && !is_strong {
+        if !is_strong {
             // Each replica must know of every version that is superseded, or a hint could still deliver it.
             let superseded = state.context.without(&state.live_dots());
             apply(store, Attempts::Few, write(key, None, Some(superseded), quorum)).await?;
         }
-        Ok((Usage::new(id, &state, completions.is_retained(store.now().wall)), completions))
+        Ok(Usage::new(id, &state, completions.is_retained(store.now().wall)))
     }
 
-    /// Closes an upload on all replicas and returns `true`, unless a client may still be using it.
-    async fn close(&self, id: UploadId, completions: &Completions) -> Result<bool, UploadError> {
+    /// Returns how much longer an upload stays open without new data, or `None` if no client can still be using it.
+    async fn time_to_close(&self, id: UploadId, completions: &Completions) -> Result<Option<Duration>, UploadError> {
         let store = &self.store;
-        let open = read(store, Attempts::Few, Entry::Open.key(id), Quorum::All).await?;
-        if let Some(opened) = newest(&open).filter(|_| completions.result().is_none()) {
-            let activity = read(store, Attempts::Few, Entry::Activity.key(id), Quorum::Majority).await?;
-            let (settings, started_at): (UploadSettings, WallTime) = decode(opened)?;
-            let last: WallTime = newest(&activity).map_or(Ok(started_at), decode)?;
-            // A time in the far future comes from a wrong clock, and must not keep the upload open until then.
-            if store.now().wall.0.abs_diff(last.0) < settings.idle_ms {
-                return Ok(false);
-            }
-        }
-        apply(store, Attempts::Few, write(Entry::Open.key(id), None, Some(open.context), Quorum::All)).await?;
-        Ok(true)
+        let open = read(store, Attempts::Few, Entry::Open.key(id), Quorum::Majority).await?;
+        let Some(opened) = newest(&open).filter(|_| completions.result().is_none()) else { return Ok(None) };
+        let activity = read(store, Attempts::Few, Entry::Activity.key(id), Quorum::Majority).await?;
+        let (settings, started_at): (UploadSettings, WallTime) = decode(opened)?;
+        let last: WallTime = newest(&activity).map_or(Ok(started_at), decode)?;
+        // A time in the far future comes from a wrong clock, and must not keep the upload open until then.
+        Ok(settings.idle_ms.checked_sub(store.now().wall.0.abs_diff(last.0)).map(Duration::from_millis))
     }
+}
 
-    async fn delete_unused(&self, id: UploadId, usage: &Usage) -> Result<u64, UploadError> {
-        let (mut deleted, mut after) = (0, None);
-        loop {
-            let mut page = objects::list(&self.store, upload_prefix(id), after, PAGE_KEYS).await?;
-            page.keys.retain(|key| Entry::parse(key).is_some_and(|(_, entry)| !usage.keeps(entry)));
-            for keys in page.keys.chunks(CONCURRENCY) {
-                let delete =
-                    |key: &Key| apply(&self.store, Attempts::Few, write(key.clone(), None, None, Quorum::Majority));
-                let deletes: Vec<_> = keys.iter().map(delete).collect();
-                deleted += try_join_all(deletes).await?.len() as u64;
-            }
-            after = page.reach.through().cloned();
-            if after.is_none() {
-                return Ok(deleted);
-            }
+/// Closes an upload, and deletes all of it unless a request has begun to complete it (discard rule). Returns the number
+/// of deleted objects.
+pub(super) async fn discard(store: &impl ObjectStore, id: UploadId) -> Result<u64, UploadError> {
+    close(store, id, Quorum::Majority).await?;
+    let completions = Completions::read(store, Attempts::Few, id, Quorum::Majority).await?;
+    if completions.key().is_some() { Ok(0) } else { delete_unused(store, id, &Usage::default()).await }
+}
+
+pub(super) async fn close(store: &impl ObjectStore, id: UploadId, quorum: Quorum) -> Result<(), UploadError> {
+    let open = read(store, Attempts::Few, Entry::Open.key(id), quorum).await?;
+    apply(store, Attempts::Few, write(Entry::Open.key(id), None, Some(open.context), quorum)).await
+}
+
+async fn delete_unused(store: &impl ObjectStore, id: UploadId, usage: &Usage) -> Result<u64, UploadError> {
+    let (mut deleted, mut after) = (0, None);
+    loop {
+        let mut page = objects::list(store, upload_prefix(id), after, PAGE_KEYS).await?;
+        page.keys.retain(|key| Entry::parse(key).is_some_and(|(_, entry)| !usage.keeps(entry)));
+        objects::delete_all(store, &page.keys).await?;
+        deleted += page.keys.len() as u64;
+        after = page.reach.through().cloned();
+        if after.is_none() {
+            return Ok(deleted);
         }
     }
 }

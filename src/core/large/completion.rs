@@ -1,7 +1,7 @@
 //! Writes the value of an upload at most once (single-completion rule).
 
 use super::entry::{Completion, Entry};
-use super::objects::{Attempts, ObjectStore, UploadError, apply, decode, encode, read, write};
+use super::objects::{Attempts, ObjectStore, UploadError, apply, check_open, decode, encode, read, write};
 use crate::replication::{Command, NewContent, Outcome, Quorum, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Dot, DotSet, UploadId};
@@ -74,6 +74,10 @@ pub(super) async fn write_once(
             let found = Completions::read(store, Attempts::Many, id, Quorum::Majority).await?;
             let own = found.dots_of(record.request);
             if !own.is_empty() && found.0.iter().all(|(_, other)| other.request == record.request) {
+                // A request that discards the upload either finds the record, or has closed the upload by now.
+                if let Err(error) = check_open(store, id).await {
+                    return replace(store, id, own, None).await.and(Err(error));
+                }
                 return Ok(write_value(store, id, (record, own), command).await);
             }
             replace(store, id, own, None).await?;

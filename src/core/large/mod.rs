@@ -25,7 +25,7 @@ mod writer;
 pub use collector::{Collector, Pass};
 pub use entry::{Entry, UploadSettings};
 pub use named::NamedUpload;
-pub use objects::{ObjectStore, UploadError};
+pub use objects::{CollectionDuty, ObjectStore, UploadError};
 pub use reader::{ChunkRange, ChunkRanges};
 pub use upload::{Upload, UploadState};
 pub use writer::PartWriter;

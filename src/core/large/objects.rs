@@ -1,5 +1,6 @@
 //! Reads and writes of internal objects. They use strict quorums, so no hint ever holds one.
 
+use super::entry::Entry;
 use crate::replication::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
 };
@@ -7,7 +8,8 @@ use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::base::{Key, Now};
-use dunlin_model::causal::{DotSet, Filled, Version};
+use dunlin_model::causal::{DotSet, Filled, UploadId, Version};
+use futures_util::future::try_join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -18,6 +20,9 @@ const TIMEOUT_MS: u64 = 10_000;
 /// The pause before the first retry. It doubles up to the maximum.
 const MIN_RETRY_PAUSE: Duration = Duration::from_millis(50);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Number of deletes in flight for one upload. A delete may read its chunk.
+const CONCURRENT_DELETES: usize = 4;
 
 /// The cluster, as seen from one node.
 pub trait ObjectStore: Clone + Send + Sync + 'static {
@@ -42,8 +47,17 @@ pub trait ObjectStore: Clone + Send + Sync + 'static {
     /// Returns whether a client's key is strong.
     fn is_strong(&self, key: &Key) -> bool;
 
-    /// Returns the layout version, if it is the only live one and this node is the first primary of `key`.
-    fn layout_if_first_primary(&self, key: &Key) -> Option<u64>;
+    /// Returns the conditions for collecting `key`, if this node is the first of its primaries that is up.
+    fn collection_duty(&self, key: &Key) -> Option<CollectionDuty>;
+}
+
+/// The state of the cluster that decides how a partition's uploads are collected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CollectionDuty {
+    /// The layout version, if it is the only live one and all primaries of the partition are up.
+    pub stable_layout: Option<u64>,
+    /// Whether a node refuses puts for lack of space.
+    pub needs_space: bool,
 }
 
 /// Why a request for an upload or a chunk failed.
@@ -145,6 +159,21 @@ pub(super) async fn retry(
 /// Executes a write that may take effect more than once.
 pub(super) async fn apply(store: &impl ObjectStore, attempts: Attempts, command: Command) -> Result<(), UploadError> {
     retry(store, attempts, move |_| command.clone()).await.map(drop)
+}
+
+pub(super) async fn delete_all(store: &impl ObjectStore, keys: &[Key]) -> Result<(), UploadError> {
+    for keys in keys.chunks(CONCURRENT_DELETES) {
+        let delete = |key: &Key| apply(store, Attempts::Few, write(key.clone(), None, None, Quorum::Majority));
+        let deletes: Vec<_> = keys.iter().map(delete).collect();
+        try_join_all(deletes).await?;
+    }
+    Ok(())
+}
+
+/// Fails with [`UploadError::NotFound`] if an upload has been closed.
+pub(super) async fn check_open(store: &impl ObjectStore, upload: UploadId) -> Result<(), UploadError> {
+    let open = read(store, Attempts::Many, Entry::Open.key(upload), Quorum::Majority).await?;
+    if open.versions.is_empty() { Err(UploadError::NotFound) } else { Ok(()) }
 }
 
 pub(super) async fn read(

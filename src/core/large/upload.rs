@@ -1,5 +1,6 @@
 //! An open upload.
 
+use super::collector;
 use super::completion::{self, Completions};
 use super::entry::{Entry, UploadSettings, parts_prefix};
 use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, encode, newest, read, write};
@@ -151,6 +152,16 @@ impl<S: ObjectStore> Upload<S> {
 
     /// Closes the upload. The collector then deletes its chunks, unless a version refers to them.
     pub async fn close(&self) -> Result<(), UploadError> {
-        apply(&self.store, Attempts::Few, write(Entry::Open.key(self.id), None, None, Quorum::Majority)).await
+        collector::close(&self.store, self.id, Quorum::Majority).await
+    }
+
+    /// Closes the upload, and deletes its chunks at once unless a request has begun to complete it.
+    pub async fn discard(&self) -> Result<(), UploadError> {
+        collector::discard(&self.store, self.id).await.map(drop)
+    }
+
+    /// Postpones the expiry of the upload. Fails if it has been closed.
+    pub async fn keep_open(&self) -> Result<(), UploadError> {
+        record_activity(self.store.clone(), self.id).await
     }
 }

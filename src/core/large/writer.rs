@@ -1,7 +1,9 @@
 //! Writes the chunks of one part, several at a time.
 
 use super::entry::{Entry, UploadSettings};
-use super::objects::{Attempts, ObjectStore, UploadError, apply, content, encode, read, retry, write};
+use super::objects::{
+    Attempts, ObjectStore, UploadError, apply, check_open, content, delete_all, encode, retry, write,
+};
 use crate::replication::Quorum;
 use bytes::Bytes;
 use dunlin_model::base::Time;
@@ -26,6 +28,7 @@ pub struct PartWriter<S> {
     quorum: Quorum,
     part: Part,
     next_index: u32,
+    is_finished: bool,
     activity_interval: Duration,
     next_activity: Time,
     in_flight: FuturesUnordered<BoxFuture<'static, Result<(), UploadError>>>,
@@ -39,6 +42,7 @@ impl<S: ObjectStore> PartWriter<S> {
             quorum,
             part: Part { id: store.random(), size: 0 },
             next_index: 0,
+            is_finished: false,
             activity_interval,
             next_activity: store.now().time + activity_interval,
             in_flight: FuturesUnordered::new(),
@@ -88,9 +92,21 @@ impl<S: ObjectStore> PartWriter<S> {
     }
 
     /// Waits until all chunks are durable.
-    pub async fn finish(mut self) -> Result<Part, UploadError> {
+    pub async fn finish(&mut self) -> Result<Part, UploadError> {
         self.flush().await?;
+        self.is_finished = true;
         Ok(self.part)
+    }
+
+    /// Returns the task that deletes the chunks of a part that was not finished. No version can refer to them.
+    pub fn abandon(&mut self) -> Option<BoxFuture<'static, Result<(), UploadError>>> {
+        let (store, in_flight) = (self.store.clone(), std::mem::take(&mut self.in_flight));
+        let (upload, part, chunks) = (self.upload, self.part.id, self.next_index);
+        (!self.is_finished).then_some(Box::pin(async move {
+            in_flight.count().await;
+            let keys: Vec<_> = (0..chunks).map(|index| Entry::Chunk { part, index }.key(upload)).collect();
+            delete_all(&store, &keys).await
+        }))
     }
 
     async fn wait_until_at_most(&mut self, writes: usize) -> Result<(), UploadError> {
@@ -109,6 +125,5 @@ pub(super) async fn record_activity(store: impl ObjectStore, upload: UploadId) -
         write(Entry::Activity.key(upload), Some(encode(&store.now().wall)), None, Quorum::Majority),
     )
     .await?;
-    let open = read(&store, Attempts::Many, Entry::Open.key(upload), Quorum::Majority).await?;
-    if open.versions.is_empty() { Err(UploadError::NotFound) } else { Ok(()) }
+    check_open(&store, upload).await
 }

@@ -4,10 +4,14 @@ use super::store::ClusterStore;
 use crate::telemetry::metrics::LargeValueMetrics;
 use dunlin_core::large::{Collector, Pass};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The pause between two passes is a quarter of the grace period, within these bounds.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// The longest pause while uploads are in progress, after a node has failed, and while a node is full.
+const SHORT_PAUSE: Duration = Duration::from_secs(2);
 
 /// After a pass that deleted nothing, the pause is at least this long for each upload. It limits the cost of
 /// checking values that are still in use to 200 reads per second.
@@ -16,12 +20,19 @@ const IDLE_PAUSE_PER_UPLOAD: Duration = Duration::from_millis(10);
 /// Collects chunks for as long as the node runs. A node without internal keys sends no request.
 pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: LargeValueMetrics) {
     let (mut collector, mut idle_pause) = (Collector::new(store.clone(), grace), Duration::ZERO);
+    let (pause, mut triggers, mut has_active) = ((grace / 4).clamp(MIN_PAUSE, MAX_PAUSE), (0, 0), false);
     loop {
-        tokio::time::sleep((grace / 4).clamp(MIN_PAUSE, MAX_PAUSE).max(idle_pause)).await;
-        let pass = if store.holds_internal_keys() { collector.pass().await } else { Ok(Pass::default()) };
+        let due = Instant::now() + pause;
+        sleep(pause.min(SHORT_PAUSE).max(idle_pause)).await;
+        while Instant::now() < due && !has_active && !store.needs_space() && store.collection_triggers() == triggers {
+            sleep(SHORT_PAUSE).await;
+        }
+        triggers = store.collection_triggers();
+        let pass = if triggers.0 > 0 { collector.pass().await } else { Ok(Pass::default()) };
         idle_pause = Duration::ZERO;
         match pass {
-            Ok(Pass { uploads, deleted, waiting, failed }) => {
+            Ok(Pass { uploads, active, deleted, waiting, failed }) => {
+                has_active = active > 0;
                 metrics.collected_objects.inc_by(deleted);
                 metrics.collection_failures.inc_by(failed);
                 metrics.uploads_awaiting_collection.set(waiting as i64);

@@ -3,7 +3,7 @@
 use super::collection;
 use super::reader::ValueReader;
 use super::store::ClusterStore;
-use super::writer::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
+use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
 use crate::auth::Caller;
 use crate::service::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
 use crate::telemetry::metrics::LargeValueMetrics;
@@ -22,9 +22,6 @@ use tokio::sync::Semaphore;
 /// An upload expires after this many milliseconds without new data. Its outcome is remembered for as long.
 const UPLOAD_IDLE_MS: u64 = 24 * 3_600_000;
 
-/// The upload of a PUT whose node has failed expires this long after the timeout for its next chunk.
-const STREAM_IDLE_MARGIN: Duration = Duration::from_secs(30);
-
 /// Maximum number of chunks that a node writes at once. They must fit into the send queue of one peer.
 const MAX_CHUNK_WRITES: usize = 16;
 
@@ -36,19 +33,17 @@ const MAX_READ_AHEAD: usize = 16;
 pub struct LargeValues {
     store: ClusterStore,
     max_value_bytes: usize,
-    stream_idle: Duration,
     chunk_writes: Arc<Semaphore>,
     read_ahead: Arc<Semaphore>,
     metrics: LargeValueMetrics,
 }
 
 impl LargeValues {
-    /// Creates the service. `chunk_timeout` is the longest time for which a front end waits for the next chunk.
-    pub fn new(service: &KeyValueService, chunk_timeout: Duration) -> LargeValues {
+    /// Creates the service.
+    pub fn new(service: &KeyValueService) -> LargeValues {
         LargeValues {
             store: ClusterStore::new(service.core().clone(), service.clock().clone()),
             max_value_bytes: service.config().max_value_bytes,
-            stream_idle: chunk_timeout + STREAM_IDLE_MARGIN,
             chunk_writes: Arc::new(Semaphore::new(MAX_CHUNK_WRITES)),
             read_ahead: Arc::new(Semaphore::new(MAX_READ_AHEAD)),
             metrics: service.metrics().large_values().clone(),
@@ -89,10 +84,10 @@ impl LargeValues {
         attributes: ValueAttributes,
     ) -> Result<(StreamedUpload, ChunkWriter), ServiceError> {
         let settings = settings(put.key().clone(), put.empty_content(attributes));
-        let settings = UploadSettings { idle_ms: self.stream_idle.as_millis() as u64, retention_ms: 0, ..settings };
+        let settings = UploadSettings { idle_ms: STREAM_LEASE.as_millis() as u64, retention_ms: 0, ..settings };
         let upload = Upload::begin(self.store.clone(), settings).await?;
         let writer = self.writer(&upload, put.options().w);
-        Ok((StreamedUpload(upload), writer))
+        Ok((StreamedUpload::new(upload), writer))
     }
 
     /// Makes the part that the writer of `upload` has stored the value of the key.
@@ -102,8 +97,9 @@ impl LargeValues {
         upload: &StreamedUpload,
         part: Part,
     ) -> Reply<WriteResponse> {
-        let attributes = upload.0.settings().attributes.clone();
-        self.write_value(put, &upload.0, vec![part], attributes).await
+        let attributes = upload.upload().settings().attributes.clone();
+        let reply = self.write_value(put, upload.upload(), vec![part], attributes).await;
+        Reply { result: reply.result.map_err(StreamedUpload::error), ..reply }
     }
 
     /// Begins an upload in parts. Requires the `write` role for the key.

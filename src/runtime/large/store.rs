@@ -2,8 +2,8 @@
 
 use crate::cluster::clock::ClusterClock;
 use crate::service::CoreHandle;
-use dunlin_api::Consistency;
-use dunlin_core::large::ObjectStore;
+use dunlin_api::{Consistency, MemberState};
+use dunlin_core::large::{CollectionDuty, ObjectStore};
 use dunlin_core::replication::{Command, ListCommand, Outcome};
 use dunlin_model::base::{Key, Now};
 use std::time::Duration;
@@ -30,8 +30,15 @@ impl ClusterStore {
         self.core.key_commands()
     }
 
-    pub(super) fn holds_internal_keys(&self) -> bool {
-        self.core.status().local_partitions.iter().any(|partition| partition.internal_keys > 0)
+    /// Returns the number of internal keys on this node, and the number of members that are down.
+    pub(super) fn collection_triggers(&self) -> (usize, usize) {
+        let status = self.core.status();
+        let down = status.members.iter().filter(|member| matches!(member.state, MemberState::Down | MemberState::Left));
+        (status.local_partitions.iter().map(|partition| partition.internal_keys).sum(), down.count())
+    }
+
+    pub(super) fn needs_space(&self) -> bool {
+        !self.core.status().full_nodes.is_empty()
     }
 }
 
@@ -66,9 +73,12 @@ impl ObjectStore for ClusterStore {
         self.core.consistency().of(key.as_bytes()) == Consistency::Strong
     }
 
-    fn layout_if_first_primary(&self, key: &Key) -> Option<u64> {
+    fn collection_duty(&self, key: &Key) -> Option<CollectionDuty> {
         let status = self.core.status();
-        let first = status.rows.get(status.partition_of(key)?)?.primaries.first()?;
-        (status.live_layouts == 1 && *first == status.node.id).then_some(status.layout_version)
+        let primaries = status.preferred(&status.rows.get(status.partition_of(key)?)?.primaries);
+        let stable_layout =
+            (status.live_layouts == 1 && primaries.iter().all(|node| node.up)).then_some(status.layout_version);
+        let duty = CollectionDuty { stable_layout, needs_space: self.needs_space() };
+        (primaries.iter().find(|node| node.up)?.id == status.node.id).then_some(duty)
     }
 }

@@ -11,6 +11,7 @@ use dunlin_model::causal::Part;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 
 /// The size of a chunk in bytes.
 pub const CHUNK_BYTES: usize = MAX_INLINE_VALUE_BYTES;
@@ -20,6 +21,10 @@ const TRAFFIC_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The lowest rate of other requests, per second, for which a writer slows down.
 const MIN_TRAFFIC_RATE: f64 = 20.0;
+
+/// The upload of a PUT expires this long after its node has failed. Until then the node renews it at the interval.
+pub(super) const STREAM_LEASE: Duration = Duration::from_secs(12);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Longest pause after a chunk.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
@@ -54,9 +59,12 @@ pub struct ChunkWriter {
     metrics: LargeValueMetrics,
 }
 
-/// The upload behind a single PUT. Dropping it closes the upload, so that its chunks do not wait for it to expire.
+/// The upload behind a single PUT. Dropping it closes the upload, and deletes its chunks if the PUT has failed.
 #[derive(Debug)]
-pub struct StreamedUpload(pub(super) Upload<ClusterStore>);
+pub struct StreamedUpload {
+    upload: Upload<ClusterStore>,
+    heartbeat: JoinHandle<()>,
+}
 
 impl ChunkWriter {
     pub(super) fn new(
@@ -92,7 +100,7 @@ impl ChunkWriter {
     }
 
     /// Waits until all chunks are durable.
-    pub async fn finish(self) -> Result<Part, ServiceError> {
+    pub async fn finish(mut self) -> Result<Part, ServiceError> {
         Ok(self.writer.finish().await?)
     }
 
@@ -105,7 +113,29 @@ impl ChunkWriter {
     }
 }
 
+impl Drop for ChunkWriter {
+    fn drop(&mut self) {
+        self.writer.abandon().into_iter().for_each(clean_up);
+    }
+}
+
 impl StreamedUpload {
+    pub(super) fn new(upload: Upload<ClusterStore>) -> Self {
+        let renewed = upload.clone();
+        let heartbeat = tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+                // The next heartbeat retries. If the upload has been closed, the request finds that out itself.
+                let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, renewed.keep_open()).await;
+            }
+        });
+        Self { upload, heartbeat }
+    }
+
+    pub(super) fn upload(&self) -> &Upload<ClusterStore> {
+        &self.upload
+    }
+
     /// Converts an error of this upload. Its client knows of no upload, so a closed one is a transient failure.
     pub fn error(error: ServiceError) -> ServiceError {
         match error {
@@ -117,10 +147,15 @@ impl StreamedUpload {
 
 impl Drop for StreamedUpload {
     fn drop(&mut self) {
-        // After a failure, or at shutdown, the upload expires instead.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let upload = self.0.clone();
-            runtime.spawn(async move { upload.close().await });
-        }
+        self.heartbeat.abort();
+        let upload = self.upload.clone();
+        clean_up(async move { upload.discard().await });
+    }
+}
+
+/// Deletes chunks in the background. After a failure, or at shutdown, the collector deletes them instead.
+fn clean_up(task: impl Future<Output = Result<(), UploadError>> + Send + 'static) {
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        runtime.spawn(task);
     }
 }

@@ -94,6 +94,7 @@ impl StatusBuilder {
             partitions_bootstrapping: node.bootstrapping.iter().map(|partition| partition.0).collect(),
             missing_votes: node.missing_votes,
             memory: None,
+            full_nodes: view.full.iter().map(|node| name_of(&self.members, *node)).collect(),
             disk_stalled: node.is_disk_stalled,
             ready: reasons.is_empty(),
             reasons,

@@ -79,6 +79,13 @@ async fn upload(store: &SimStore, settings: ChunkedWorkload, key: Key) -> Result
     match store.below(10) {
         0 => upload.close().await,
         1 => Ok(()),
+        2 => {
+            let discard = async {
+                store.sleep(Duration::from_millis(store.below(100))).await;
+                upload.discard().await
+            };
+            futures_util::future::try_join(complete(store, &upload), discard).await.map(drop)
+        }
         _ => complete_twice(store, &upload).await,
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::checkers::{Property, Violation};
 use dunlin_core::control::View;
-use dunlin_core::large::ObjectStore;
+use dunlin_core::large::{CollectionDuty, ObjectStore};
 use dunlin_core::replication::{Command, Failure, ListCommand, Operation, Outcome};
 use dunlin_model::base::{Key, Now, Random};
 use std::future::poll_fn;
@@ -165,10 +165,12 @@ impl ObjectStore for SimStore {
         lock(&self.0).view.layouts.newest().is_strong(key.as_bytes())
     }
 
-    fn layout_if_first_primary(&self, key: &Key) -> Option<u64> {
+    fn collection_duty(&self, key: &Key) -> Option<CollectionDuty> {
         let view = Arc::clone(&lock(&self.0).view);
         let layout = view.layout();
-        let is_first = layout.primaries(layout.partitioning.of(key)).first() == Some(&view.me);
-        (is_first && view.layouts.versions.len() == 1).then_some(layout.version)
+        let up: Vec<_> =
+            layout.primaries(layout.partitioning.of(key)).iter().filter(|node| view.is_up(**node)).collect();
+        let stable_layout = (view.layouts.versions.len() == 1 && up.len() == layout.copies()).then_some(layout.version);
+        (up.first() == Some(&&view.me)).then_some(CollectionDuty { stable_layout, needs_space: !view.full.is_empty() })
     }
 }
