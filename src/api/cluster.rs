@@ -110,6 +110,8 @@ pub struct NodeReport {
     pub record_bytes: u64,
     /// The free space on the file system of the data directory, or below the limit of the in-memory mode, in bytes.
     pub free_bytes: u64,
+    /// The part of `free_bytes` that puts may use, which excludes the reserve.
+    pub writable_bytes: u64,
     /// The hints that the node stores, per target node.
     pub hints: Vec<HintCount>,
     /// The number of layout versions that receive writes, which is above 1 during a layout change.

@@ -59,7 +59,7 @@ impl<S: ObjectStore> NamedUpload<S> {
 
     /// Closes the upload and frees its name.
     pub async fn close(&self) -> Result<(), UploadError> {
-        self.upload.close().await?;
+        self.upload.discard().await?;
         apply(&self.store, Attempts::Few, write(self.record.clone(), None, None, Quorum::Majority)).await
     }
 }

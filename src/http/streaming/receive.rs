@@ -3,11 +3,17 @@
 use crate::protocol::body::{BodyLimits, Pieces, Received};
 use crate::protocol::problem::Problem;
 use crate::state::HttpState;
+use dunlin_api::Code;
+use dunlin_model::base::Key;
 use dunlin_model::causal::Part;
+use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::large::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
 use dunlin_runtime::service::{PreparedPut, Reply, ServiceError, ValueAttributes, WriteResponse};
 use hyper::HeaderMap;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
+
+/// The free space of the replicas is checked for a body of at least this many bytes. That costs a round trip.
+const MIN_CHECKED_BYTES: u64 = 8 << 20;
 
 /// Executes a put whose body may be larger than one chunk.
 pub(crate) async fn receive_value(
@@ -17,7 +23,7 @@ pub(crate) async fn receive_value(
     put: PreparedPut<'_>,
     attributes: ValueAttributes,
 ) -> Result<Reply<WriteResponse>, Problem> {
-    let mut pieces = pieces(state, headers, body)?;
+    let mut pieces = pieces(state, headers, body, put.key()).await?;
     let first = pieces.next(CHUNK_BYTES).await?;
     if pieces.has_ended() {
         return Ok(put.execute(attributes, first.value.clone()).await);
@@ -32,16 +38,44 @@ pub(crate) async fn receive_part(
     state: &HttpState,
     headers: &HeaderMap,
     body: &mut Incoming,
+    key: &Key,
     writer: ChunkWriter,
 ) -> Result<Part, Problem> {
-    let mut pieces = pieces(state, headers, body)?;
+    let mut pieces = pieces(state, headers, body, key).await?;
     let first = pieces.next(CHUNK_BYTES).await?;
     store(writer, first, pieces, |error| error).await
 }
 
-fn pieces<'a>(state: &'a HttpState, headers: &HeaderMap, body: &'a mut Incoming) -> Result<Pieces<'a>, Problem> {
+async fn pieces<'a>(
+    state: &'a HttpState,
+    headers: &HeaderMap,
+    body: &'a mut Incoming,
+    key: &Key,
+) -> Result<Pieces<'a>, Problem> {
     let limits = BodyLimits { max_bytes: state.limits.max_value_bytes, timeout: state.limits.body_timeout };
-    Pieces::new(headers, body, limits, &state.bodies)
+    let declared = body.size_hint().lower();
+    let pieces = Pieces::new(headers, body, limits, &state.bodies)?;
+    check_space(state, key, declared).await?;
+    Ok(pieces)
+}
+
+/// Refuses a body of `bytes` that does not fit on a majority of the replicas of `key`, before any of it is stored.
+async fn check_space(state: &HttpState, key: &Key, bytes: u64) -> Result<(), Problem> {
+    let Some(reports) = state.admin_service::<ReportExchange>().ok().filter(|_| bytes >= MIN_CHECKED_BYTES) else {
+        return Ok(());
+    };
+    let (reports, status) = (reports.collect().await, state.service.core().status());
+    let Some(row) = status.partition_of(key).and_then(|partition| status.rows.get(partition)) else { return Ok(()) };
+    let replicas = reports.nodes.iter().filter(|node| row.primaries.iter().any(|id| id.to_string() == node.id));
+    let short: Vec<String> = replicas
+        .filter(|node| node.writable_bytes < bytes)
+        .map(|node| format!("{} has space for {}", node.name, node.writable_bytes))
+        .collect();
+    if 2 * short.len() < row.primaries.len() {
+        return Ok(());
+    }
+    let detail = format!("the body has {bytes} bytes, but {}; nothing was stored", short.join(", "));
+    Err(Problem::transient(Code::DiskFull, detail))
 }
 
 async fn store<'a>(

@@ -66,7 +66,8 @@ pub(super) async fn put_part(request: ApiRequest) -> Result<Response, Problem> {
     let state = &request.state;
     let upload = open(&request).await?;
     let (writer, mut body) = (state.large.writer(&upload, Quorum::Majority), request.body.lock().await);
-    upload.add_part(number, streaming::receive_part(state, &request.head.headers, &mut body, writer).await?).await?;
+    let part = streaming::receive_part(state, &request.head.headers, &mut body, &upload.settings().key, writer).await?;
+    upload.add_part(number, part).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -112,7 +113,7 @@ pub(super) async fn complete_upload(request: ApiRequest) -> Result<Response, Pro
     responses((status = 204, description = "The upload has ended, and its parts will be deleted")),
 )]
 pub(super) async fn abort_upload(request: ApiRequest) -> Result<Response, Problem> {
-    open(&request).await?.close().await?;
+    open(&request).await?.discard().await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

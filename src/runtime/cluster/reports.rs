@@ -25,6 +25,7 @@ pub struct ReportExchange {
     status: watch::Receiver<Arc<ClusterStatus>>,
     metrics: Arc<Metrics>,
     started: Instant,
+    reserve_bytes: u64,
     round: watch::Sender<Round>,
     /// The end and the result of the last round. The lock is held during a round, so only one runs at a time.
     last: Mutex<Option<(Instant, Arc<NodeReports>)>>,
@@ -42,10 +43,11 @@ impl ReportExchange {
         transport: &Arc<Transport>,
         status: watch::Receiver<Arc<ClusterStatus>>,
         metrics: &Arc<Metrics>,
+        reserve_bytes: u64,
     ) -> ReportExchange {
         let (transport, metrics) = (Arc::clone(transport), Arc::clone(metrics));
         let (round, last) = (watch::Sender::new(Round::default()), Mutex::default());
-        ReportExchange { transport, status, metrics, started: Instant::now(), round, last }
+        ReportExchange { transport, status, metrics, started: Instant::now(), reserve_bytes, round, last }
     }
 
     /// Returns the reports of this node and of the members that respond within [`ROUND_TIMEOUT`].
@@ -95,7 +97,7 @@ impl ReportExchange {
 
     fn own_report(&self) -> NodeReport {
         let status = Arc::clone(&self.status.borrow());
-        node_report(&status, &self.metrics, self.started.elapsed())
+        node_report(&status, &self.metrics, self.started.elapsed(), self.reserve_bytes)
     }
 }
 

@@ -131,7 +131,7 @@ impl Drivers {
             space,
             memory: memory.map(MemoryMeter::new),
             statuses: StatusAggregator::new(shards),
-            reports: Arc::new(ReportExchange::new(&transport, status.clone(), &metrics)),
+            reports: Arc::new(ReportExchange::new(&transport, status.clone(), &metrics, reserve.bytes())),
             metrics,
             loopback,
             consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),

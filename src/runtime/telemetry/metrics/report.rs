@@ -8,9 +8,15 @@ pub(crate) fn node_reports(nodes: Vec<NodeReport>) -> NodeReports {
     NodeReports { latency_bounds: LATENCY_BUCKETS.to_vec(), nodes }
 }
 
-pub(crate) fn node_report(status: &ClusterStatus, metrics: &Metrics, uptime: Duration) -> NodeReport {
+pub(crate) fn node_report(
+    status: &ClusterStatus,
+    metrics: &Metrics,
+    uptime: Duration,
+    reserve_bytes: u64,
+) -> NodeReport {
     let hints = status.hints.iter().map(|hint| HintCount { target: hint.target.to_string(), count: hint.count });
     let free_memory = status.memory.map(|memory| memory.limit_bytes.saturating_sub(memory.data_bytes));
+    let free_bytes = free_memory.unwrap_or_else(|| metrics.disk_free_bytes.get().unsigned_abs());
     NodeReport {
         id: status.node.id.to_string(),
         name: status.node.name.clone(),
@@ -19,7 +25,8 @@ pub(crate) fn node_report(status: &ClusterStatus, metrics: &Metrics, uptime: Dur
         reasons: status.reasons.clone(),
         keys: status.local_partitions.iter().map(|partition| partition.keys as u64).sum(),
         record_bytes: status.local_partitions.iter().map(|partition| partition.bytes).sum(),
-        free_bytes: free_memory.unwrap_or_else(|| metrics.disk_free_bytes.get().unsigned_abs()),
+        free_bytes,
+        writable_bytes: free_bytes.saturating_sub(reserve_bytes),
         hints: hints.collect(),
         live_layouts: status.live_layouts,
         partitions_bootstrapping: status.partitions_bootstrapping.clone(),
