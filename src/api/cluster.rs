@@ -2,6 +2,7 @@
 
 use super::role::Grant;
 use super::status::{PartitionStatus, PreferredNode};
+use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -145,4 +146,11 @@ pub struct RequestCounts {
     pub errors: u64,
     /// The number of requests in each latency bucket. Not cumulative.
     pub latency: Vec<u64>,
+}
+
+impl NodeReports {
+    /// Returns the report of a node, if it has responded.
+    pub fn of(&self, node: NodeId) -> Option<&NodeReport> {
+        self.nodes.iter().find(|report| report.id == node.to_string())
+    }
 }

@@ -118,7 +118,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let services = &mut state.admin_services;
     services.insert(Arc::new(access));
     services.insert(Arc::new(StrongAdmin::new(control.clone(), cluster.clone(), &settings)));
-    services.insert(Arc::new(LayoutService::new(control, cluster, drivers.status.clone(), &settings)));
+    services.insert(Arc::new(LayoutService::new(control, cluster, &drivers, &settings)));
     services.insert(Arc::clone(&drivers.reports));
     issuer.map(|issuer| services.insert(issuer));
     log_serving(&settings, identity.node, http_address);

@@ -5,7 +5,7 @@ use crate::engine::{Event, Phase, Stream};
 use crate::machine::Arming;
 use crate::node::{Death, Nodes, SimNode};
 use crate::world::World;
-use dunlin_core::control::{LiveLayouts, MAX_LIVE_LAYOUTS, StoreCheck};
+use dunlin_core::control::{LiveLayouts, StoreCheck};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::{Layout, LayoutNode};
 use std::time::Duration;
@@ -84,7 +84,7 @@ pub(super) fn handle_dead_nodes(world: &mut World, at: usize, layouts: &LiveLayo
 /// Declares a member dead or, if no layout change is possible, restarts it with the same id and an empty disk.
 fn remove_or_replace(world: &mut World, at: usize, layouts: &LiveLayouts, dead: usize) {
     let (nodes, id) = (&world.nodes, world.nodes[dead].id());
-    if layouts.versions.len() < MAX_LIVE_LAYOUTS && has_living_majority(nodes, layouts.newest()) {
+    if has_living_majority(nodes, layouts.newest()) {
         if world.cx.stream(Stream::Layout).chance(DECLARATIONS) {
             declare_dead(world, at, layouts.newest(), id);
         }

@@ -15,6 +15,9 @@ const TRANSFER_MODE_CHANGES: f64 = 0.1;
 /// Share of the steps in which two operators propose changes concurrently.
 const CONCURRENT_CHANGES: f64 = 0.2;
 
+/// Share of the proposals during a change that revert it.
+const REVERTS: f64 = 0.2;
+
 /// Changes the layout during the safety phase, and handles nodes that fail permanently.
 pub(crate) struct LayoutOperator {
     mean_interval: Duration,
@@ -65,7 +68,15 @@ impl LayoutOperator {
     }
 
     fn propose_change(&self, world: &mut World, node: usize) {
-        let Some(newest) = world.nodes[node].view().map(|view| Arc::clone(view.layouts.newest())) else { return };
+        let Some(layouts) = world.nodes[node].view().map(|view| Arc::clone(&view.layouts)) else { return };
+        let newest = Arc::clone(layouts.newest());
+        if let Ok(layout) = layouts.reverted(|_| false)
+            && layout.nodes.len() >= layout.replicas
+            && world.cx.stream(Stream::Layout).chance(REVERTS)
+        {
+            world.cx.count("layout: revert requested");
+            return world.propose_layout(node, newest.version, layout);
+        }
         let Some(mut layout) = self.draw_change(world, &newest) else { return };
         let groups = replica_groups(&layout.nodes, layout.replicas).filter(|_| world.cx.config().replica_groups);
         if let Some(groups) = groups {

@@ -1,7 +1,9 @@
 //! `dunlin cluster apply`: commits a layout change and optionally waits for it.
 
+use super::confirm::confirm;
 use super::progress::Progress;
 use super::sharding::ShardingFile;
+use super::show_plan::plan_table;
 use super::stage_shards::Members;
 use crate::process::exit::usage;
 use crate::remote::admin::AdminArgs;
@@ -9,7 +11,7 @@ use anyhow::{Result, anyhow, bail};
 use dunlin_api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, MemberState, Staged};
 use dunlin_client::{Method, StatusCode};
 use dunlin_host::settings::{duration_text, parse_duration};
-use dunlin_model::ring::Change;
+use dunlin_model::ring::{Change, ChangePlan};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -27,6 +29,12 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// How long `--wait` retries a node that is unreachable or not ready.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
+const FORCE_WARNING: &str = "\
+A forced change continues without the nodes that it declares dead, even if they are a majority.
+  - Acknowledged writes and deletes that only those nodes have are lost, also of strong keys, users and tokens.
+  - A transaction can be left partially applied, and strong keys are unavailable until the change completes.
+  - If those nodes still run, stop them: all writes that they accept are lost. They are refused if they return.";
+
 /// Add the new nodes and apply the staged changes
 ///
 /// All nodes that have joined and are running receive data, unless the change names nodes to add or remove. Gateways
@@ -35,10 +43,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A cluster with fewer nodes than its replication factor, which is 3 by default, gains a replica with each new node.
 #[derive(clap::Args)]
 pub(crate) struct Apply {
-    /// Show the progress until all data has moved. Interrupting the command does not stop the change; run it again to
-    /// continue waiting
-    #[arg(long)]
-    wait: bool,
     /// Add exactly these nodes. With --wait, first wait for them to start
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     add: Vec<String>,
@@ -49,6 +53,33 @@ pub(crate) struct Apply {
     /// omits. With --wait, first wait for the new nodes to start
     #[arg(long, value_name = "FILE", conflicts_with_all = ["add", "remove"])]
     sharding: Option<PathBuf>,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+/// Undo the layout change in progress
+///
+/// The partitions return to the nodes that still serve their reads, so no data has to move. New nodes that are down are
+/// declared dead. A change is final once all its data has moved, and so is declaring a node dead.
+#[derive(clap::Args)]
+pub(crate) struct Revert {
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(clap::Args)]
+struct ChangeArgs {
+    /// Show the progress until all data has moved. Interrupting the command does not stop the change; run `apply --wait`
+    /// to continue waiting
+    #[arg(long)]
+    wait: bool,
+    /// Proceed without the votes of the nodes that are declared dead, and without enough free space. This can lose
+    /// acknowledged writes
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation of --force
+    #[arg(long)]
+    yes: bool,
     /// Stop waiting after this time, with exit status 1
     #[arg(long, value_name = "DURATION", requires = "wait", value_parser = duration)]
     timeout: Option<Duration>,
@@ -62,21 +93,26 @@ impl Apply {
         if let Some(path) = &self.sharding {
             self.stage_shards(path, started)?;
         }
-        if self.wait {
+        if self.change.wait {
             return self.apply_and_wait(started);
         }
         if self.names_nodes() {
-            self.stage_named(&self.admin.request(Method::GET, "/admin/layout", None)?)?;
-            let report = self.report()?;
+            self.stage_named(&self.change.admin.request(Method::GET, "/admin/layout", None)?)?;
+            let report = self.change.report()?;
             // Applying an empty change would add the waiting nodes instead of the named ones.
             if !has_staged(&report) {
-                return self.admin.show(&Applied { layout_version: report.layout.version }, "nothing to apply\n");
+                return self
+                    .change
+                    .admin
+                    .show(&Applied { layout_version: report.layout.version }, "nothing to apply\n");
             }
         }
-        let response: Applied = self.admin.request(Method::POST, "/admin/layout/apply", Some(String::new()))?;
+        self.change.confirm_plan()?;
+        let response: Applied =
+            self.change.admin.request(Method::POST, &self.change.path("apply"), Some(String::new()))?;
         let version = response.layout_version;
         let text = format!("applied layout {version}; follow its progress with `dunlin cluster apply --wait`\n");
-        self.admin.show(&response, &text)
+        self.change.admin.show(&response, &text)
     }
 
     fn names_nodes(&self) -> bool {
@@ -87,17 +123,18 @@ impl Apply {
         let file = ShardingFile::load(path).map_err(usage)?;
         let mut announced = String::new();
         let request = loop {
-            match Members::fetch(&self.admin)?.request(&file) {
+            match Members::fetch(&self.change.admin)?.request(&file) {
                 Ok(request) => break request,
-                Err(reason) if !self.wait => return Err(reason),
-                Err(reason) if reason.to_string() == announced => self.pause(started)?,
+                Err(reason) if !self.change.wait => return Err(reason),
+                Err(reason) if reason.to_string() == announced => self.change.pause(started)?,
                 Err(reason) => {
                     eprintln!("waiting: {reason}");
                     announced = reason.to_string();
                 }
             }
         };
-        let _: Staged = self.admin.request(Method::POST, "/admin/layout/changes", Some(json!(request).to_string()))?;
+        let _: Staged =
+            self.change.admin.request(Method::POST, "/admin/layout/changes", Some(json!(request).to_string()))?;
         eprintln!("{}", file.fault_tolerance());
         Ok(())
     }
@@ -105,13 +142,13 @@ impl Apply {
     fn apply_and_wait(&self, started: Instant) -> Result<()> {
         let mut report = self.wait_for_new_nodes(started)?;
         self.stage_named(&report)?;
-        report = self.report()?;
+        report = self.change.report()?;
         let adds_all = !self.names_nodes() && !has_staged(&report);
         let mut has_changed = report.live.len() > 1;
         let mut has_work = has_staged(&report) || (adds_all && !report.waiting.is_empty());
         loop {
             let version = if has_work { self.commit(started)? } else { report.layout.version };
-            report = self.wait_for_version(version, started)?;
+            report = self.change.wait_for_version(version, started)?;
             has_changed |= has_work;
             // Nodes that were started together may have appeared only after the commit.
             has_work = adds_all && !report.waiting.is_empty();
@@ -127,13 +164,13 @@ impl Apply {
         nodes.sort_unstable();
         let prefix = if has_changed { "" } else { "nothing to apply; " };
         let text = format!("{prefix}layout {version} is complete; nodes: {}; replicas: {replicas}\n", nodes.join(", "));
-        self.admin.show(&json!({"layout_version": version, "nodes": nodes, "replicas": replicas}), &text)
+        self.change.admin.show(&json!({"layout_version": version, "nodes": nodes, "replicas": replicas}), &text)
     }
 
     /// Waits until the nodes of `--add` are running, or briefly for any new node if there is nothing else to do.
     fn wait_for_new_nodes(&self, started: Instant) -> Result<LayoutReport> {
         // The first request is not retried, so that a wrong URL or token is reported at once.
-        let mut report: LayoutReport = self.admin.request(Method::GET, "/admin/layout", None)?;
+        let mut report: LayoutReport = self.change.admin.request(Method::GET, "/admin/layout", None)?;
         let is_idle = |report: &LayoutReport| {
             report.live.len() == 1
                 && !has_staged(report)
@@ -142,12 +179,12 @@ impl Apply {
         };
         while !self.names_nodes() && is_idle(&report) && started.elapsed() < NEW_NODE_TIMEOUT {
             sleep(POLL_INTERVAL);
-            report = self.report()?;
+            report = self.change.report()?;
         }
         let mut earlier = Vec::new();
         while self.add.is_empty() && report.waiting != earlier && started.elapsed() < NEW_NODE_TIMEOUT {
             sleep(SETTLE_TIME);
-            earlier = std::mem::replace(&mut report, self.report()?).waiting;
+            earlier = std::mem::replace(&mut report, self.change.report()?).waiting;
         }
         for name in &self.add {
             let mut is_announced = false;
@@ -155,14 +192,14 @@ impl Apply {
                 if !std::mem::replace(&mut is_announced, true) {
                     eprintln!("waiting for {name} to start");
                 }
-                self.pause(started)?;
+                self.change.pause(started)?;
             }
         }
         Ok(report)
     }
 
     fn is_alive(&self, name: &str) -> Result<bool> {
-        let status: ClusterStatus = self.admin.request(Method::GET, "/cluster", None)?;
+        let status: ClusterStatus = self.change.admin.request(Method::GET, "/cluster", None)?;
         Ok(status.members.iter().any(|member| member.name == name && member.state == MemberState::Alive))
     }
 
@@ -188,27 +225,73 @@ impl Apply {
         }
         for change in changes {
             let body = json!(change).to_string();
-            let _: Staged = self.admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
+            let _: Staged = self.change.admin.request(Method::POST, "/admin/layout/changes", Some(body))?;
         }
         Ok(())
     }
 
     /// Applies the change, after any earlier change that prevents it has finished. Returns the new layout version.
     fn commit(&self, started: Instant) -> Result<u64> {
-        let path = "/admin/layout/apply";
-        let mut first_attempt = Instant::now();
+        self.change.confirm_plan()?;
+        let (path, mut first_attempt, mut announced) = (&self.change.path("apply"), Instant::now(), String::new());
         loop {
-            let response = self.admin.send(Method::POST, path, Some(String::new()))?;
-            if response.status != StatusCode::SERVICE_UNAVAILABLE || first_attempt.elapsed() > RETRY_TIMEOUT {
-                return Ok(self.admin.parse::<Applied>(path, &response)?.layout_version);
+            let response = self.change.admin.send(Method::POST, path, Some(String::new()))?;
+            let may_retry =
+                response.status == StatusCode::SERVICE_UNAVAILABLE && first_attempt.elapsed() <= RETRY_TIMEOUT;
+            match self.change.admin.parse::<Applied>(path, &response) {
+                Err(reason) if may_retry && reason.to_string() == announced => {}
+                Err(reason) if may_retry => {
+                    eprintln!("waiting: {reason}");
+                    announced = reason.to_string();
+                }
+                result => return Ok(result?.layout_version),
             }
-            let report = self.report()?;
-            if report.live.len() > 1 {
-                self.wait_for_version(report.layout.version, started)?;
+            let report = self.change.report()?;
+            // The staged change may be the one that unblocks the change in progress.
+            if report.live.len() > 1 && report.nodes.iter().all(|node| node.up) {
+                self.change.wait_for_version(report.layout.version, started)?;
                 first_attempt = Instant::now();
             }
-            self.pause(started)?;
+            self.change.pause(started)?;
         }
+    }
+}
+
+impl Revert {
+    pub(super) fn run(self) -> Result<()> {
+        let Self { change } = self;
+        if change.force {
+            change.confirm_force()?;
+        }
+        let response: Applied = change.admin.request(Method::POST, &change.path("revert"), Some(String::new()))?;
+        let version = response.layout_version;
+        if change.wait {
+            change.wait_for_version(version, Instant::now())?;
+        }
+        let state =
+            if change.wait { "it is complete" } else { "follow its progress with `dunlin cluster apply --wait`" };
+        change.admin.show(&response, &format!("layout {version} reverts the change; {state}\n"))
+    }
+}
+
+impl ChangeArgs {
+    fn path(&self, action: &str) -> String {
+        format!("/admin/layout/{action}{}", if self.force { "?force=true" } else { "" })
+    }
+
+    fn confirm_force(&self) -> Result<()> {
+        eprintln!("{FORCE_WARNING}\n");
+        if self.yes { Ok(()) } else { confirm("force") }
+    }
+
+    /// Shows what a forced change may lose, and asks for confirmation.
+    fn confirm_plan(&self) -> Result<()> {
+        if !self.force {
+            return Ok(());
+        }
+        let plan: ChangePlan = self.admin.request(Method::GET, &self.path("plan"), None)?;
+        eprintln!("{}", plan_table(&plan));
+        if plan.nodes.iter().any(|node| node.dead) { self.confirm_force() } else { Ok(()) }
     }
 
     /// Shows the progress until no layout before `version` is live.

@@ -2,6 +2,7 @@
 
 mod apply;
 mod change;
+mod confirm;
 mod files;
 mod init;
 mod invite;
@@ -45,6 +46,7 @@ pub(super) enum ClusterCommand {
     Shards(stage_shards::Shards),
     Plan(change::ShowPlan),
     Apply(apply::Apply),
+    Revert(apply::Revert),
     Abort(change::Abort),
     Pause(change::Pause),
     Resume(change::Resume),
@@ -68,6 +70,7 @@ impl ClusterCommand {
             Self::Shards(shards) => shards.run(),
             Self::Plan(plan) => plan.run(),
             Self::Apply(apply) => apply.run(),
+            Self::Revert(revert) => revert.run(),
             Self::Abort(abort) => abort.run(),
             Self::Pause(pause) => pause.run(),
             Self::Resume(resume) => resume.run(),

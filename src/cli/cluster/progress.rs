@@ -71,7 +71,7 @@ impl Progress {
         let percent = if report.nodes.iter().all(|node| node.synced >= self.version) { 100 } else { percent };
         let seconds_left = statuses.values().filter_map(|status| status.bootstrap?.seconds_left);
         let left = seconds_left.max().map(|seconds| format!("about {} left; ", rounded_time(seconds)));
-        format!("{} {}{}", self.bar(percent.min(99)), left.unwrap_or_default(), self.phase(report))
+        format!("{} {}{}", self.bar(percent.min(99)), left.unwrap_or_default(), self.phase(report, statuses))
     }
 
     fn bar(&self, percent: u64) -> String {
@@ -79,7 +79,7 @@ impl Progress {
         format!("layout {} [{filled:<width$}] {percent:>3}%", self.version, width = BAR_WIDTH as usize)
     }
 
-    fn phase(&self, report: &LayoutReport) -> String {
+    fn phase(&self, report: &LayoutReport, statuses: &BTreeMap<String, ClusterStatus>) -> String {
         let names = |is_included: &dyn Fn(&NodeProgress) -> bool| {
             let mut names: Vec<&str> =
                 report.nodes.iter().filter(|node| is_included(node)).map(|node| node.name.as_str()).collect();
@@ -88,10 +88,17 @@ impl Progress {
         };
         let down = names(&|node| !node.up && node.sync_acknowledged < self.version);
         let copying = names(&|node| node.synced < self.version);
+        let is_full = |name: &String| statuses.values().any(|status| status.full_nodes.contains(name));
+        let full = names(&|node| node.synced < self.version && is_full(&node.name));
+        let stalled = names(&|node| statuses.get(&node.name).is_some_and(|status| status.disk_stalled));
         if !down.is_empty() {
             format!("blocked by unreachable nodes: {down} (see `dunlin cluster layout`)")
         } else if report.transfers == TransferMode::Paused {
             "paused (continue with `dunlin cluster resume`)".into()
+        } else if !stalled.is_empty() {
+            format!("blocked by stalled disks: {stalled} (see `dunlin cluster leave --dead`)")
+        } else if !full.is_empty() {
+            format!("out of space: {full} (delete data, add space, or run `dunlin cluster revert`)")
         } else if copying.is_empty() {
             "switching reads to the new layout".into()
         } else {

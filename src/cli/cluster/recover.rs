@@ -1,12 +1,11 @@
 //! `dunlin cluster recover`: forced recovery of strong keys.
 
-use crate::process::exit::usage;
+use super::confirm::confirm;
 use crate::remote::admin::AdminArgs;
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use dunlin_api::{Recovered, RecoveryRequest};
 use dunlin_client::Method;
 use serde_json::json;
-use std::io::{self, IsTerminal};
 
 const WARNING: &str = "\
 A forced recovery rebuilds the state of all strong keys from the disks that remain.
@@ -25,8 +24,8 @@ Strong keys are unavailable until it completes. Eventual keys are not affected."
 #[derive(clap::Args)]
 pub(crate) struct Recover {
     /// Do not ask for confirmation
-    #[arg(long)]
-    force: bool,
+    #[arg(long, visible_alias = "force", overrides_with = "yes")]
+    yes: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -34,22 +33,12 @@ pub(crate) struct Recover {
 impl Recover {
     pub(super) fn run(self) -> Result<()> {
         eprintln!("{WARNING}\n");
-        if !self.force && !is_confirmed()? {
-            return Err(usage("nothing was changed; pass --force to accept the possible loss"));
+        if !self.yes {
+            confirm("recover")?;
         }
         let body = json!(RecoveryRequest { accept_data_loss: true }).to_string();
         let recovered: Recovered = self.admin.request(Method::POST, "/admin/recover", Some(body))?;
         let revision = recovered.base_revision;
         self.admin.show(&recovered, &format!("recovered; new revisions are above {revision}\n"))
     }
-}
-
-fn is_confirmed() -> Result<bool> {
-    if !io::stdin().is_terminal() {
-        return Ok(false);
-    }
-    eprint!("Type 'recover' to continue: ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|error| anyhow!("cannot read the answer: {error}"))?;
-    Ok(answer.trim() == "recover")
 }

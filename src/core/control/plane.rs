@@ -289,6 +289,7 @@ impl Control {
             }
             ControlInput::SetTransfers { request, mode } => to_layouts = LayoutInput::SetTransfers { request, mode },
             ControlInput::Persisted => (to_layouts, to_runs) = (LayoutInput::Persisted, RunInput::LayoutsSaved),
+            ControlInput::Policies(PolicyInput::Message { from, .. }) if self.view.layouts.is_fenced(from) => {}
             ControlInput::Policies(input) => to_policies = input,
             ControlInput::Drained { shard, revision } => to_layouts = self.drained(shard, revision),
             ControlInput::Bootstrapped { shard, revision, version } => {
@@ -508,6 +509,7 @@ impl Control {
     /// A suspected peer counts as up because it may still respond.
     fn state_of(&self, node: NodeId, state: MemberState) -> PeerState {
         match (state, self.runs.admitted_boot_id(node)) {
+            _ if self.view.layouts.is_fenced(node) => PeerState::Down,
             (MemberState::Alive | MemberState::Suspect, Some(boot_id)) => PeerState::Up { boot_id },
             (MemberState::Left, Some(boot_id)) => PeerState::Leaving { boot_id },
             _ => PeerState::Down,

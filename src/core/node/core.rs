@@ -171,7 +171,9 @@ impl Node {
         self.activity.record(now.time, &input);
         let sharding = self.sharding;
         match input {
-            Input::Message { from, message } if from != self.view.me && !self.view.admits(from) => {
+            Input::Message { from, message }
+                if from != self.view.me && (!self.view.admits(from) || self.view.layouts.is_fenced(from)) =>
+            {
                 effects.extend(refusal(from, &message))
             }
             Input::View(view) => self.on_view(now, effects, &view),

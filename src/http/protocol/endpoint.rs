@@ -116,7 +116,7 @@ impl Endpoint {
 
     /// Calls `visit` with the name and the still percent-encoded value of each query parameter. Fails on an unknown or
     /// repeated name.
-    pub(crate) fn visit_query<'q>(
+    pub fn visit_query<'q>(
         &self,
         query: Option<&'q str>,
         mut visit: impl FnMut(&'q str, &'q str) -> Result<(), Problem>,

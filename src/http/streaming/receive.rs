@@ -66,7 +66,7 @@ async fn check_space(state: &HttpState, key: &Key, bytes: u64) -> Result<(), Pro
     };
     let (reports, status) = (reports.collect().await, state.service.core().status());
     let Some(row) = status.partition_of(key).and_then(|partition| status.rows.get(partition)) else { return Ok(()) };
-    let replicas = reports.nodes.iter().filter(|node| row.primaries.iter().any(|id| id.to_string() == node.id));
+    let replicas = row.primaries.iter().filter_map(|node| reports.of(*node));
     let short: Vec<String> = replicas
         .filter(|node| node.writable_bytes < bytes)
         .map(|node| format!("{} has space for {}", node.name, node.writable_bytes))

@@ -38,6 +38,9 @@ pub struct Layout {
     /// The last [`MAX_NODES`] nodes that were removed from the layout, oldest first. A member in this list is added
     /// again only if an operator names it.
     pub departed: Vec<NodeId>,
+    /// The last [`MAX_NODES`] nodes that forced changes have declared dead, oldest first. They may have continued as a
+    /// cluster of their own, so no data is exchanged with them (fencing rule).
+    pub fenced: Vec<NodeId>,
     /// The epoch of actors created under this version. Each actor GC layout increases it by one.
     pub epoch: u64,
     /// In an actor GC layout, the actor that each of `nodes` had when it was proposed. Otherwise empty.
@@ -213,10 +216,35 @@ impl Layout {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
         let before = self.placement.with_replacements(replacements);
         let next = Self::planned(version, self.cluster, self.partitioning, replicas, nodes, groups, Some(&before))?;
+        Ok(self.followed_by(next))
+    }
+
+    /// Gives `next` the state that each version inherits from its predecessor.
+    fn followed_by(&self, next: Layout) -> Layout {
         let earlier = self.departed.iter().copied().chain(self.nodes.iter().map(|node| node.id));
         let mut departed: Vec<NodeId> = earlier.filter(|id| next.node(*id).is_none()).collect();
         departed.drain(..departed.len().saturating_sub(MAX_NODES));
-        Ok(Self { epoch: self.epoch, departed, strong: self.strong.clone(), ..next })
+        Self { epoch: self.epoch, departed, fenced: self.fenced.clone(), strong: self.strong.clone(), ..next }
+    }
+
+    /// Returns the next version, with the nodes and the placement of `earlier`.
+    pub fn returning_to(&self, earlier: &Layout) -> Result<Self, LayoutError> {
+        let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
+        Ok(self.followed_by(Self { version, dead: Vec::new(), actors: Vec::new(), ..earlier.clone() }))
+    }
+
+    /// Returns this layout with its dead nodes fenced. It can then be chosen without their votes.
+    pub fn forced(mut self) -> Self {
+        self.fenced.extend(&self.dead);
+        self.fenced.drain(..self.fenced.len().saturating_sub(MAX_NODES));
+        self
+    }
+
+    /// Returns whether both layouts have the same nodes, capacities, zones, static shards and replication factor.
+    pub fn has_same_nodes(&self, other: &Layout) -> bool {
+        let role = |node: &LayoutNode| (node.id, node.capacity, node.zone.clone());
+        (self.replicas, &self.groups) == (other.replicas, &other.groups)
+            && self.nodes.iter().map(role).eq(other.nodes.iter().map(role))
     }
 
     /// Returns the next version for a round of actor GC, with the same placement and the next epoch. `actors` contains
@@ -286,7 +314,7 @@ impl Layout {
         let groups = group::sorted(groups);
         group::check(&groups, &nodes, replicas)?;
         let placement = Placement::plan(partitioning, replicas, &nodes, &groups, before)?;
-        let (dead, departed, actors, strong) = Default::default();
+        let (dead, departed, fenced, actors, strong) = Default::default();
         let layout = Self {
             version,
             cluster,
@@ -296,6 +324,7 @@ impl Layout {
             placement,
             dead,
             departed,
+            fenced,
             epoch: 0,
             actors,
             strong,
@@ -314,8 +343,8 @@ impl Layout {
         check_nodes(&self.nodes, self.replicas)?;
         group::check(&self.groups, &self.nodes, self.replicas)?;
         self.check_dead()?;
-        if self.departed.len() > MAX_NODES {
-            return Err(LayoutError::TooManyNodes(self.departed.len()));
+        if let Some(list) = [&self.departed, &self.fenced].into_iter().find(|list| list.len() > MAX_NODES) {
+            return Err(LayoutError::TooManyNodes(list.len()));
         }
         if self.strong.prefixes.len() > MAX_STRONG_PREFIXES {
             return Err(LayoutError::TooManyStrongPrefixes);
@@ -334,7 +363,7 @@ impl Layout {
 
     fn check_dead(&self) -> Result<(), LayoutError> {
         let twice = self.dead.iter().zip(self.dead.iter().skip(1)).find(|(id, next)| id >= next).map(|(id, _)| id);
-        let there = self.dead.iter().find(|id| self.node(**id).is_some());
+        let there = self.dead.iter().chain(&self.fenced).find(|id| self.node(**id).is_some());
         there.or(twice).map_or(Ok(()), |id| Err(LayoutError::Dead(*id)))
     }
 
@@ -376,7 +405,7 @@ impl Layout {
             hash.update(&(row.len() as u64).to_le_bytes());
             row.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
         }
-        self.dead.iter().chain(&self.departed).for_each(|id| hash.update(&id.0.to_le_bytes()));
+        self.dead.iter().chain(&self.departed).chain(&self.fenced).for_each(|id| hash.update(&id.0.to_le_bytes()));
         if self.epoch > 0 {
             [self.epoch].iter().chain(&self.actors).for_each(|number| hash.update(&number.to_le_bytes()));
         }

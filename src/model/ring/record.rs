@@ -26,9 +26,12 @@ pub(super) struct LayoutRecord {
     /// Omitted if no key is strong, unless `groups` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     strong: Option<StrongKeys>,
+    /// Omitted if empty, unless `fenced` follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    groups: Option<Vec<ReplicaGroup>>,
     /// Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    groups: Vec<ReplicaGroup>,
+    fenced: Vec<NodeId>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -36,8 +39,8 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
-        let strong =
-            Some(layout.strong.clone()).filter(|strong| *strong != StrongKeys::default() || !layout.groups.is_empty());
+        let groups = Some(layout.groups.clone()).filter(|groups| !groups.is_empty() || !layout.fenced.is_empty());
+        let strong = Some(layout.strong.clone()).filter(|strong| *strong != StrongKeys::default() || groups.is_some());
         let departed = Some(layout.departed.clone()).filter(|departed| !departed.is_empty() || strong.is_some());
         let actor_gc = (layout.epoch > 0 || departed.is_some()).then(|| (layout.epoch, layout.actors.clone()));
         Self {
@@ -51,7 +54,8 @@ impl From<Layout> for LayoutRecord {
             actor_gc,
             departed,
             strong,
-            groups: layout.groups,
+            groups,
+            fenced: layout.fenced,
         }
     }
 }
@@ -71,6 +75,7 @@ impl TryFrom<LayoutRecord> for Layout {
             departed,
             strong,
             groups,
+            fenced,
         } = record;
         let (departed, strong) = (departed.unwrap_or_default(), strong.unwrap_or_default());
         let (dead, (epoch, actors)) = (dead.unwrap_or_default(), actor_gc.unwrap_or_default());
@@ -87,7 +92,8 @@ impl TryFrom<LayoutRecord> for Layout {
             epoch,
             actors,
             strong,
-            groups,
+            groups: groups.unwrap_or_default(),
+            fenced,
         };
         layout.validate()?;
         Ok(layout)

@@ -1,5 +1,6 @@
 //! The admin service for layout changes: staging, planning and applying them.
 
+use super::checks::{Force, Obstacle, check_majority, check_space};
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
 use dunlin_api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest};
@@ -15,7 +16,9 @@ use dunlin_model::ring::{
     ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, ReplicaGroup, StagedChanges,
 };
 use dunlin_runtime::cluster::control_handle::ControlHandle;
+use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
+use dunlin_runtime::shard::builder::Drivers;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -36,6 +39,7 @@ pub(crate) struct LayoutService {
     members: watch::Receiver<Arc<ClusterSnapshot>>,
     /// Provides the partition sizes for transfer estimates.
     status: watch::Receiver<Arc<ClusterStatus>>,
+    reports: Arc<ReportExchange>,
     max_transfer_rate: Option<u64>,
     /// The default R and W.
     quorums: [Quorum; 2],
@@ -62,6 +66,9 @@ pub(crate) enum LayoutServiceError {
     /// The change is invalid.
     #[error(transparent)]
     Change(#[from] ChangeError),
+    /// The change could not finish.
+    #[error(transparent)]
+    Obstacle(#[from] Obstacle),
     /// The change could not be committed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
@@ -96,13 +103,14 @@ impl LayoutService {
     pub(crate) fn new(
         control: ControlHandle,
         members: watch::Receiver<Arc<ClusterSnapshot>>,
-        status: watch::Receiver<Arc<ClusterStatus>>,
+        drivers: &Drivers,
         settings: &Settings,
     ) -> LayoutService {
+        let (status, reports) = (drivers.status.clone(), Arc::clone(&drivers.reports));
         let (max_transfer_rate, defaults) = (settings.repair.timings().max_transfer_rate, &settings.defaults);
         let quorums = [defaults.r, defaults.w];
         let staged = Arc::new(StagedFile::load(&settings.node.data_dir));
-        LayoutService { control, members, status, max_transfer_rate, quorums, staged }
+        LayoutService { control, members, status, reports, max_transfer_rate, quorums, staged }
     }
 
     /// Returns the current layouts and the progress of each node.
@@ -151,14 +159,22 @@ impl LayoutService {
     }
 
     /// Returns the effects of the staged changes, including the estimated data transfer.
-    pub(crate) fn plan(&self) -> Result<ChangePlan, LayoutServiceError> {
+    pub(crate) async fn plan(&self, force: Force) -> Result<ChangePlan, LayoutServiceError> {
         let (layout, next) = self.planned()?;
+        let plan = self.preview(&layout, &next);
+        if force == Force::No {
+            check_space(&plan, &*self.reports.collect().await)?;
+        }
+        Ok(plan)
+    }
+
+    fn preview(&self, layout: &Layout, next: &Layout) -> ChangePlan {
         let members = self.members();
         let (view, trackers) = (&members.view, members.trackers.iter());
         let synced: Vec<NodeId> =
             trackers.filter(|(_, tracker)| tracker.synced >= layout.version).map(|(node, _)| *node).collect();
         let reading = view.layouts.read_layout();
-        let nodes = [reading, &layout, &next].into_iter().flat_map(|layout| &layout.nodes).map(|node| node.id);
+        let nodes = [reading, layout, next].into_iter().flat_map(|layout| &layout.nodes).map(|node| node.id);
         let down: Vec<NodeId> = nodes.filter(|node| !view.is_up(*node)).collect();
         let [reads, writes] = self.quorums.map(quorum_size);
         let partitions = layout.partitioning.count() as usize;
@@ -166,18 +182,17 @@ impl LayoutService {
         let estimate = TransferEstimate::of(&status.local_partitions, partitions, self.max_transfer_rate);
         let estimates = estimate.as_ref().map(TransferEstimate::for_plan).unwrap_or_default();
         let now = Estimates { down: &down, reading: Some(reading), synced: &synced, reads, writes, ..estimates };
-        Ok(ChangePlan::of(&layout, &next, &now))
+        ChangePlan::of(layout, next, &now)
     }
 
     /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
     /// staged. Waits for a round of actor GC that is in the way.
-    pub(crate) async fn apply(&self) -> Result<u64, LayoutServiceError> {
+    pub(crate) async fn apply(&self, force: Force) -> Result<u64, LayoutServiceError> {
+        self.plan(force).await?;
         let mut retries = 0;
         loop {
-            let (layout, next) = self.planned()?;
-            let version = next.version;
-            match unless_disk_full(self.members.clone(), self.control.apply(layout.version, next)).await {
-                Ok(()) => {
+            match self.propose(self.planned()?.1, force).await {
+                Ok(version) => {
                     if let Err(error) = self.abort().await {
                         tracing::warn!(%error, "the applied changes are still staged; run `dunlin cluster abort`");
                     }
@@ -192,6 +207,23 @@ impl LayoutService {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Commits a layout that undoes the change in progress, and returns its version.
+    pub(crate) async fn revert(&self, force: Force) -> Result<u64, LayoutServiceError> {
+        // The failure detector needs seconds to notice a node that has just failed.
+        let reports = self.reports.collect().await;
+        self.propose(self.members().view.layouts.reverted(|node| reports.of(node).is_none())?, force).await
+    }
+
+    async fn propose(&self, next: Layout, force: Force) -> Result<u64, LayoutServiceError> {
+        let (view, version) = (Arc::clone(&self.members().view), next.version);
+        let mut next = view.layouts.with_needed_recovery(next, revision_at(system_wall_clock()));
+        match force {
+            Force::No => check_majority(&view, &next, &*self.reports.collect().await)?,
+            Force::Yes => next = next.forced(),
+        }
+        unless_disk_full(self.members.clone(), self.control.apply(version - 1, next)).await.map(|()| version)
     }
 
     /// Returns whether a round of actor GC caused `error`, after giving that round time to advance.
@@ -225,14 +257,7 @@ impl LayoutService {
                 staged.stage(&layout, Change::Join { node })?;
             }
         }
-        let mut next = staged.plan(&layout)?;
-        // Two voters have no majority without one of them, so the change could never hand over their votes. The other
-        // voter has accepted every committed write, so a recovery loses nothing that declaring the node dead does not.
-        let has_two_voters = members.view.layouts.versions.iter().any(|live| live.copies() == 2);
-        if has_two_voters && !next.dead.is_empty() && next.strong_generation().is_some() {
-            let base_revision = revision_at(system_wall_clock());
-            next.strong.base_revision = base_revision.max(next.strong.base_revision.saturating_add(1));
-        }
+        let next = staged.plan(&layout)?;
         Ok((layout, next))
     }
 

@@ -22,7 +22,7 @@ pub(crate) enum StrongAdminError {
     NotDurable,
     /// These nodes, separated by commas, are unreachable. Nothing was changed.
     #[error(
-        "all nodes must be up, but this node cannot reach {0}; start or rebuild them, or, if a majority is up, remove them with `dunlin cluster leave NODE --dead`"
+        "all nodes must be up, but this node cannot reach {0}; start or rebuild them, or remove them with `dunlin cluster leave NODE --dead`"
     )]
     NodesDown(String),
     /// Another layout change did not finish in time. Nothing was changed.

@@ -96,9 +96,11 @@ pub enum ApplyError {
     /// The layout failed validation.
     #[error(transparent)]
     Invalid(#[from] LayoutError),
-    /// Too many versions are live. The last of the [`super::MAX_LIVE_LAYOUTS`] slots is reserved for a change that
-    /// declares a node dead.
-    #[error("the previous layout change is still in progress; wait for it to finish, or declare the failed node dead")]
+    /// A change is in progress, and the layout does not repair it.
+    #[error(
+        "the previous layout change is still in progress; wait for it to finish, undo it with `dunlin cluster revert`, \
+         or declare a failed node dead with `dunlin cluster leave NODE --dead`"
+    )]
     TooManyLive,
     /// This node is still dropping the partitions of an ended version.
     #[error("this node is still cleaning up after the previous layout change; try again in a moment")]
@@ -120,7 +122,9 @@ pub enum ApplyError {
     /// Paxos phase 1 timed out. The layout was never sent for acceptance, so it cannot take effect.
     #[error(
         "no majority before the timeout ({reachable} of {nodes} nodes could vote); nothing has changed. A node \
-         with a replaced disk can vote again after it has synchronized with its peers, usually within a minute"
+         with a replaced disk can vote again after it has synchronized with its peers, usually within a minute. If \
+         the missing nodes are lost for good, stage `dunlin cluster leave NODE --dead` for each, and run \
+         `dunlin cluster apply --force`"
     )]
     NoMajority {
         /// The number of nodes that voted in the last attempt, including this one.

@@ -178,6 +178,11 @@ impl Gossip {
 
     pub(super) fn on_update(&mut self, cx: &mut Context<'_>, live: &LiveLayouts, from: NodeId, update: &LayoutUpdate) {
         let (me, digest) = (cx.me, &update.digest);
+        // A fenced node may have chosen conflicting layouts since.
+        let cluster = cx.state().newest().cluster;
+        if update.versions.last().is_some_and(|layout| layout.cluster == cluster && layout.fenced.contains(&me)) {
+            return cx.event(LayoutEvent::Removed { version: digest.newest });
+        }
         if !update::is_well_formed(update) || report_conflict(cx, from, digest, &update.versions) {
             return;
         }

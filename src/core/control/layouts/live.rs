@@ -3,13 +3,13 @@
 use super::state::LayoutFreshness;
 use dunlin_model::base::{NodeId, Nodes};
 pub use dunlin_model::ring::TransferMode;
-use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_model::ring::{ChangeError, Layout, PartitionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Maximum number of live versions. A normal change needs two. The third is reserved for declaring a node dead, so that
-/// a change blocked by a failed node can be repaired.
-pub const MAX_LIVE_LAYOUTS: usize = 3;
+/// Maximum number of live versions. A normal change needs two. Each repair of an unfinished change adds one, and can
+/// declare any number of nodes dead.
+pub const MAX_LIVE_LAYOUTS: usize = 64;
 
 /// An immutable snapshot of the live layouts. Its contents are durable before it is published.
 ///
@@ -133,6 +133,59 @@ impl LiveLayouts {
     /// Returns whether `node` was declared dead. Its requests are rejected, and layout changes do not wait for it.
     pub fn declared_dead(&self, node: NodeId) -> bool {
         declared_dead(&self.versions, node)
+    }
+
+    /// Returns whether this node must exchange no data with `node` (fencing rule). During a forced recovery that applies
+    /// to all dead nodes, because they may have the revisions that the recovery gives up.
+    pub fn is_fenced(&self, node: NodeId) -> bool {
+        self.newest().fenced.contains(&node) || (self.changes_generation() && self.declared_dead(node))
+    }
+
+    fn changes_generation(&self) -> bool {
+        self.oldest().strong.base_revision != self.newest().strong.base_revision
+    }
+
+    /// Limits a quorum to those of `owners` that a forced change has left. They all take part in every request then.
+    pub fn surviving_quorum(&self, owners: &[NodeId], required: usize) -> usize {
+        required.min(owners.iter().filter(|owner| !self.newest().fenced.contains(owner)).count())
+    }
+
+    /// Returns whether a revert has given the partition back to the owners that serve its reads, and `node` is not one of
+    /// them. Its copy is then neither completed nor handed over. A new generation of registers needs all copies.
+    pub fn is_abandoned(&self, partition: PartitionId, node: NodeId) -> bool {
+        let (reading, newest) = (self.read_layout(), self.newest());
+        !newest.is_primary(partition, node)
+            && reading.version < newest.version
+            && reading.primaries(partition) == newest.primaries(partition)
+            && self.oldest().strong_generation() == newest.strong_generation()
+    }
+
+    /// Plans the version that undoes the changes in progress. It declares those of their new nodes dead that are down,
+    /// so that it need not wait for them. Nodes that were declared dead stay removed.
+    pub fn reverted(&self, is_down: impl Fn(NodeId) -> bool) -> Result<Layout, ChangeError> {
+        let (mut target, newest) = (Layout::clone(self.read_layout()), self.newest());
+        let living: Vec<_> = target.nodes.iter().filter(|node| !self.declared_dead(node.id)).cloned().collect();
+        if target.version == newest.version || (living.len() < target.nodes.len() && !target.groups.is_empty()) {
+            return Err(ChangeError::NothingToRevert);
+        }
+        if living.len() < target.nodes.len() {
+            target = target.change(living, target.replicas)?;
+        }
+        let dead = self.active_members().into_iter().filter(|node| target.node(*node).is_none() && is_down(*node));
+        let next = newest.returning_to(&target)?.declaring_dead(dead)?;
+        if next.dead.is_empty() && next.has_same_nodes(newest) { Err(ChangeError::NothingToRevert) } else { Ok(next) }
+    }
+
+    /// Adds a forced recovery to `next` if its dead nodes may include half of the voters of a register. The change could
+    /// never hand over their votes. New revisions then start above `base_revision`.
+    pub fn with_needed_recovery(&self, mut next: Layout, base_revision: u64) -> Layout {
+        let voters = self.versions.iter().map(|layout| layout.copies()).min().unwrap_or_default();
+        let is_dead = |node: &&NodeId| next.dead.contains(node) || self.declared_dead(**node);
+        let lacks_quorum = |partition| 2 * self.replicas(partition).iter().filter(is_dead).count() >= voters;
+        if !next.dead.is_empty() && next.strong_generation().is_some() && next.partitioning.all().any(lacks_quorum) {
+            next.strong.base_revision = base_revision.max(next.strong.base_revision.saturating_add(1));
+        }
+        next
     }
 
     /// Returns whether `peer` is in no live version and reads from a version older than this node's read version.

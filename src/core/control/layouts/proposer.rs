@@ -9,6 +9,10 @@
 //! Too few voters may be left for that. A proposer has *complete coverage* once every other voter has promised, has
 //! reported lost votes, or is declared dead by the proposed layout. No voter then holds state that the proposer has
 //! not seen, so the voters that reported lost votes may cast an *emergency vote*, for this proposal only.
+//!
+//! # Forced changes
+//!
+//! An operator's layout that fences voters needs no majority. All remaining voters and the proposer suffice.
 
 use super::context::Context;
 use super::durable::Deferred;
@@ -22,9 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of [`MAX_LIVE_LAYOUTS`] slots reserved for a change that declares a node dead. A failed node prevents old
+/// Number of [`MAX_LIVE_LAYOUTS`] slots reserved for changes that declare nodes dead. A failed node prevents old
 /// versions from ending, so without the reserve it could block its own removal.
-const RESERVED_FOR_DEAD_NODES: usize = 1;
+const RESERVED_FOR_DEAD_NODES: usize = 48;
 
 /// A node that has lost its votes starts at round `wall clock in ms * ROUNDS_PER_MS`. That exceeds all its earlier
 /// ballots unless the clock went backwards, and does not overflow before the year 2500.
@@ -66,6 +70,12 @@ impl Proposer {
         if let Err(error) = self.check_apply(cx, expected, &layout) {
             return cx.effects.push(LayoutEffect::Applied { request, result: Err(error) });
         }
+        // No peer is left to confirm the layouts of a restored disk.
+        if !layout.dead.is_empty()
+            && cx.state().members().iter().all(|node| *node == cx.me || layout.fenced.contains(node))
+        {
+            cx.state_mut().mark_fresh();
+        }
         let version = layout.version;
         self.proposal = Some(Proposal::new(cx, version, Some(ApplyRequest { request, layout, accept_sent: false })));
     }
@@ -80,9 +90,19 @@ impl Proposer {
         }
         layout.validate()?;
         // A change that is blocked by lost nodes or lost votes must be repairable.
-        let is_repair = !layout.dead.is_empty() || layout.strong.base_revision > state.newest().strong.base_revision;
-        let reserved = if is_repair { 0 } else { RESERVED_FOR_DEAD_NODES };
-        if state.versions.len() + reserved >= MAX_LIVE_LAYOUTS {
+        let is_revert = state
+            .version(state.read_version)
+            .is_some_and(|reading| layout.has_same_nodes(reading) && !layout.has_same_nodes(state.newest()));
+        // Declaring a node dead cannot be reverted, and the others may have too little space for its data.
+        let follows_death =
+            state.versions.iter().skip(1).any(|live| !live.dead.is_empty()) && !layout.has_same_nodes(state.newest());
+        let is_recovery = layout.strong.base_revision > state.newest().strong.base_revision;
+        let max_live = match layout.dead.is_empty() {
+            false => MAX_LIVE_LAYOUTS,
+            true if is_revert || follows_death || is_recovery => MAX_LIVE_LAYOUTS - RESERVED_FOR_DEAD_NODES,
+            true => 2,
+        };
+        if state.versions.len() >= max_live {
             return Err(ApplyError::TooManyLive);
         }
         if !state.ending.is_empty() {
@@ -153,16 +173,16 @@ impl Proposer {
         ballot: Ballot,
         accepted: Option<AcceptedLayout>,
     ) {
-        if !cx.is_voter(from) || accepted.as_ref().is_some_and(|(_, layout)| !cx.state().follows(layout)) {
+        if accepted.as_ref().is_some_and(|(_, layout)| !cx.state().follows(layout)) {
             return;
         }
-        let Some(proposal) = self.attempt(version, ballot) else { return };
+        let Some(proposal) = self.attempt(version, ballot).filter(|proposal| proposal.counts(cx, from)) else { return };
         let Phase::Preparing { promises, .. } = &mut proposal.phase else { return };
         promises.insert(from, accepted);
         proposal.responders.insert(from);
-        let has_majority = promises.len() >= majority(cx);
+        let has_quorum = is_quorum(cx, proposal.request.as_ref(), promises);
         self.recover_votes(cx);
-        if has_majority && self.own_vote_counts(cx) {
+        if has_quorum && self.own_vote_counts(cx) {
             self.send_accept(cx, ballot);
         }
     }
@@ -189,7 +209,7 @@ impl Proposer {
         proposal.phase = Phase::Accepting { ballot, layout: Arc::clone(&layout), read_versions: BTreeMap::new() };
         proposal.phase_ends = cx.now + cx.timings.attempt_timeout;
         let version = proposal.version;
-        if cx.is_voter(cx.me) && cx.state_mut().acceptor.accept(ballot, Arc::clone(&layout)) == Vote::Granted {
+        if proposal.counts(cx, cx.me) && cx.state_mut().acceptor.accept(ballot, Arc::clone(&layout)) == Vote::Granted {
             let read_version = cx.state().read_version;
             cx.durable.defer(Deferred::OwnAccept { version, ballot, read_version });
         }
@@ -204,11 +224,11 @@ impl Proposer {
         ballot: Ballot,
         read_version: u64,
     ) {
-        let Some(proposal) = self.attempt(version, ballot).filter(|_| cx.is_voter(from)) else { return };
+        let Some(proposal) = self.attempt(version, ballot).filter(|proposal| proposal.counts(cx, from)) else { return };
         let Phase::Accepting { layout, read_versions, .. } = &mut proposal.phase else { return };
         read_versions.insert(from, read_version);
         proposal.responders.insert(from);
-        if read_versions.len() >= majority(cx) {
+        if is_quorum(cx, proposal.request.as_ref(), read_versions) {
             let read_version = read_versions.values().copied().max().unwrap_or(0);
             proposal.phase = Phase::Chosen { layout: Arc::clone(layout), read_version };
         }
@@ -299,8 +319,12 @@ impl Proposer {
     }
 }
 
-fn majority(cx: &Context<'_>) -> usize {
-    cx.state().newest().nodes.len() / 2 + 1
+/// Returns whether `votes` has a majority of the voters, or all that a forced `request` leaves.
+fn is_quorum<T>(cx: &Context<'_>, request: Option<&ApplyRequest>, votes: &BTreeMap<NodeId, T>) -> bool {
+    let voters = &cx.state().newest().nodes;
+    let missing = || voters.iter().map(|node| node.id).filter(|node| !votes.contains_key(node));
+    2 * missing().count() < voters.len()
+        || request.is_some_and(|apply| missing().all(|node| apply.layout.fenced.contains(&node)))
 }
 
 /// A series of attempts to decide one version.
@@ -345,6 +369,12 @@ enum Phase {
     Chosen { layout: Arc<Layout>, read_version: u64 },
 }
 
+impl ApplyRequest {
+    fn is_forced(&self, cx: &Context<'_>) -> bool {
+        self.layout.fenced.iter().any(|node| cx.is_voter(*node))
+    }
+}
+
 impl Proposal {
     /// Creates a proposal whose first attempt is due immediately.
     fn new(cx: &Context<'_>, version: u64, request: Option<ApplyRequest>) -> Self {
@@ -367,6 +397,11 @@ impl Proposal {
             Phase::Chosen { .. } => Time::NEVER,
             _ => self.phase_ends.min(self.give_up_at),
         }
+    }
+
+    /// Returns whether the vote of `node` counts. A forced change may leave no voter but the proposer.
+    fn counts(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        cx.is_voter(node) || (node == cx.me && self.request.as_ref().is_some_and(|apply| apply.is_forced(cx)))
     }
 
     /// Returns whether an operator's request may replace this proposal.

@@ -125,6 +125,13 @@ impl Components {
 
     fn receive(&mut self, cx: &mut Context<'_>, from: NodeId, message: LayoutMessage) {
         let Self { proposer, gossip, transition } = self;
+        if cx.state().newest().fenced.contains(&from) {
+            // The update makes the sender exit. Two clusters that have fenced each other must not answer updates.
+            if !matches!(message, LayoutMessage::Update(_)) {
+                cx.send_update(from, 0);
+            }
+            return;
+        }
         match message {
             LayoutMessage::Prepare { version, ballot, coverage } => {
                 voter::on_prepare(cx, from, version, ballot, coverage);

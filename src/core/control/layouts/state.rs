@@ -196,17 +196,17 @@ impl LayoutState {
         follows(self.newest(), layout)
     }
 
-    /// Returns whether `node` is absent from all live versions before the newest. Nodes that have not received the
-    /// newest version do not wait for such a node.
-    fn is_newcomer(&self, node: NodeId) -> bool {
-        let older = self.versions.len().saturating_sub(1);
-        self.versions.iter().take(older).all(|layout| layout.node(node).is_none())
+    /// Returns whether `node` is absent from the live versions up to `version`, apart from the newest. Nodes that have not
+    /// received the later versions do not wait for such a node.
+    fn is_newcomer(&self, node: NodeId, version: u64) -> bool {
+        let last = version.min(self.newest().version - 1);
+        self.versions.iter().filter(|layout| layout.version <= last).all(|layout| layout.node(node).is_none())
     }
 
     /// Raises the read version to one reported by peers. This applies only to a newcomer and to a node that has lost
     /// its disk; other members advance by the trackers alone.
     pub(super) fn adopt_read_version(&mut self, me: NodeId, read_version: u64) {
-        let is_newcomer = self.is_newcomer(me) && self.acceptor.accepted().is_none();
+        let is_newcomer = self.is_newcomer(me, read_version) && self.acceptor.accepted().is_none();
         if (is_newcomer || self.lost.is_some()) && self.version(read_version).is_some() {
             self.read_version = self.read_version.max(read_version);
         }

@@ -45,7 +45,7 @@ impl ContextRead {
     ) -> Self {
         let primaries = cx.primaries(partition).len();
         let own = usize::from(cx.is_primary(partition) && store.replica(partition).is_readable());
-        let majority = (primaries / 2 + 1).saturating_sub(own);
+        let majority = cx.view.layouts.surviving_quorum(cx.primaries(partition), primaries / 2 + 1).saturating_sub(own);
         let extra = options.r.of(primaries).unwrap_or(primaries).saturating_sub(primaries / 2 + 1);
         let mut candidates = cx.primaries_to_read(partition);
         candidates.reverse();

@@ -16,6 +16,7 @@ pub(super) fn write_quorums(cx: &Context, partition: PartitionId, options: &Opti
     let quorum = |layout: &Layout| {
         let owners = layout.primaries(partition);
         let required = options.w.of(owners.len()).ok_or(Failure::QuorumTooLarge { replicas: owners.len() })?;
+        let required = cx.view.layouts.surviving_quorum(owners, required);
         let fallbacks = cx.view.layout().fallbacks(partition).iter().filter(is_usable);
         let reachable = owners.iter().chain(fallbacks).filter(|node| cx.view.is_up(**node)).count();
         if reachable < required {

@@ -47,6 +47,7 @@ impl Read {
         let partition = cx.partition_of(&key);
         let replicas = cx.primaries(partition).len();
         let required = options.r.of(replicas).ok_or(Failure::QuorumTooLarge { replicas })?;
+        let required = cx.view.layouts.surviving_quorum(cx.primaries(partition), required).max(1);
         let mut candidates = read_candidates(cx, store, partition, options.sloppiness);
         if !cx.view.trusts_own_copy(required, options.sloppiness) {
             candidates.retain(|node| *node != cx.me.node);

@@ -113,6 +113,7 @@ impl Rebalance {
         let since = layouts.owned_since(partition, cx.me.node);
         since.is_some_and(|since| since == layouts.oldest().version || since <= layouts.settled)
             && (self.is_drained(cx) || ownership(cx, partition) != Ownership::Gained)
+            && !layouts.is_abandoned(partition, cx.me.node)
     }
 
     /// Returns whether this node is leaving a partition and a majority of the new owners do not have its data yet. It
@@ -247,9 +248,11 @@ fn ownership(cx: &Context, partition: PartitionId) -> Ownership {
     }
 }
 
-/// Returns whether this node owns a partition only in older live layout versions.
+/// Returns whether this node owns a partition only in older live layout versions, and must hand it over.
 fn is_leaving(cx: &Context, partition: PartitionId) -> bool {
-    cx.is_replica(partition) && !cx.view.layouts.newest().is_primary(partition, cx.me.node)
+    cx.is_replica(partition)
+        && !cx.view.layouts.newest().is_primary(partition, cx.me.node)
+        && !cx.view.layouts.is_abandoned(partition, cx.me.node)
 }
 
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.

@@ -94,6 +94,11 @@ pub enum ChangeError {
     /// There are no changes to plan.
     #[error("nothing is staged, and no new node is waiting to be added")]
     NothingStaged,
+    /// No change is in progress that a revert could undo.
+    #[error(
+        "no change in progress can be reverted: a change is final once its data has moved, and so is declaring a node dead; stage the opposite change instead"
+    )]
+    NothingToRevert,
     /// The limit of [`MAX_STAGED`] changes has been reached.
     #[error("at most {MAX_STAGED} changes can be staged; apply or abort them first")]
     TooMany,
@@ -295,7 +300,7 @@ impl Draft<'_> {
         if self.layout.node(node.id).is_some() {
             return Err(ChangeError::Leaving(node.id));
         }
-        if self.layout.dead.contains(&node.id) {
+        if self.layout.dead.contains(&node.id) || self.layout.fenced.contains(&node.id) {
             return Err(ChangeError::DeclaredDead(node.id));
         }
         let others = || self.nodes.iter().filter(|other| Some(other.id) != index);

@@ -1,10 +1,12 @@
 //! `/admin/tickets` and `/admin/layout`: inviting nodes, and staging, planning and applying layout changes.
 
 use crate::join::{InviteError, JoinServer};
+use crate::layouts::checks::{Force, Obstacle};
 use crate::layouts::service::{LayoutService, LayoutServiceError};
-use dunlin_api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Plan, Staged, TicketRequest, Transfers};
+use dunlin_api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Plan, Role, Staged, TicketRequest, Transfers};
 use dunlin_core::control::{ApplyError, TransferMode};
 use dunlin_http::audit::with_change;
+use dunlin_http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
@@ -14,6 +16,17 @@ use hyper::header::CACHE_CONTROL;
 use serde_json::json;
 
 const MAX_BODY_BYTES: usize = 64 << 10;
+
+pub(super) const FORCEABLE: Endpoint = Endpoint { parameters: &[FORCE], ..Endpoint::new("admin", Role::Admin) };
+
+const FORCE: Parameter = Parameter {
+    name: "force",
+    location: Location::Query,
+    kind: Kind::Boolean,
+    example: Example::Value("false"),
+    description: "Skips the check of free space, and needs no votes of the nodes that the change declares dead. \
+                  Acknowledged writes that only those nodes have are lost.",
+};
 
 /// Create a ticket with which new nodes can join
 ///
@@ -75,7 +88,7 @@ pub(super) async fn discard_changes(request: ApiRequest) -> Result<Response, Pro
     (status = 200, description = "The data that each node would send and receive", body = Plan),
 ))]
 pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
-    Ok(response::json(StatusCode::OK, &Plan(layouts(&request)?.plan()?)))
+    Ok(response::json(StatusCode::OK, &Plan(layouts(&request)?.plan(force(&request)?).await?)))
 }
 
 /// Apply the staged changes
@@ -85,8 +98,35 @@ pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
     (status = 200, description = "The new layout is committed. Data is transferred in the background.", body = Applied),
 ))]
 pub(super) async fn apply_changes(request: ApiRequest) -> Result<Response, Problem> {
-    let applied = Applied { layout_version: layouts(&request)?.apply().await? };
+    let applied = Applied { layout_version: layouts(&request)?.apply(force(&request)?).await? };
     Ok(with_change(response::json(StatusCode::OK, &applied), json!(applied)))
+}
+
+/// Undo the layout change in progress
+///
+/// The partitions return to the nodes that still serve their reads. New nodes that do not respond are declared dead.
+#[utoipa::path(
+    post,
+    path = "/admin/layout/revert",
+    tag = "layout",
+    responses((status = 200, description = "A layout with the previous placement is committed", body = Applied)),
+)]
+pub(super) async fn revert_change(request: ApiRequest) -> Result<Response, Problem> {
+    let applied = Applied { layout_version: layouts(&request)?.revert(force(&request)?).await? };
+    Ok(with_change(response::json(StatusCode::OK, &applied), json!(applied)))
+}
+
+fn force(request: &ApiRequest) -> Result<Force, Problem> {
+    let mut force = Force::No;
+    FORCEABLE.visit_query(request.head.uri.query(), |name, value| {
+        force = match value {
+            "true" => Force::Yes,
+            "false" => Force::No,
+            _ => return Err(Problem::invalid_parameter(name, "is not a boolean", &["true", "false"])),
+        };
+        Ok(())
+    })?;
+    Ok(force)
 }
 
 /// Pause data transfers in the whole cluster
@@ -129,9 +169,10 @@ impl From<LayoutServiceError> for Problem {
     fn from(error: LayoutServiceError) -> Problem {
         use LayoutServiceError as Error;
         let code = match &error {
-            Error::Change(ChangeError::Outdated { .. }) => Code::PreconditionFailed,
+            Error::Change(ChangeError::Outdated { .. } | ChangeError::NothingToRevert)
+            | Error::Obstacle(Obstacle::NoMajority { .. }) => Code::PreconditionFailed,
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
-            Error::DiskFull(_) => Code::DiskFull,
+            Error::DiskFull(_) | Error::Obstacle(Obstacle::NoSpace(_)) => Code::DiskFull,
             Error::Stalled => Code::OutcomeUnknown,
             Error::ShuttingDown | Error::Staging(_) => Code::NotReady,
             Error::Apply(error) => match error {
