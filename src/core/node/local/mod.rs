@@ -500,9 +500,11 @@ impl LocalStore {
     /// the clock with the next record of their key.
     pub(crate) fn reset_clock(&mut self, cx: &mut Context, partition: PartitionId) {
         // A reset discards the voter id, but a stale clock is no sign of a lost vote: a restore has already discarded
-        // the id, and a node that was merely isolated may be the register's only voter (lost-vote rule).
+        // the id, and a node that was merely isolated may be the register's only voter (lost-vote rule). Nor is
+        // corruption that a running node finds, because the vote is still in memory.
         let (is_stale, replica) = (self.restore_fence.lift(partition), self.replicas.get_or_create(partition));
-        let keeps_vote = is_stale && !replica.is_corrupt() && replica.pending_vote().voter.is_some();
+        let keeps_vote = ((is_stale && !replica.is_corrupt()) || replica.has_lost_only_data())
+            && replica.pending_vote().voter.is_some();
         let vote = keeps_vote.then(|| replica.pending_vote().clone());
         self.append(cx, partition, Body::Reset { clock: DotSet::EMPTY }, Completion::None);
         if let Some(vote) = vote {
@@ -515,6 +517,10 @@ impl LocalStore {
         let replica = self.replicas.get_or_create(partition);
         // The clock of a corrupt replica is about to be cleared.
         if replica.is_corrupt() {
+            replica.distrust_vote();
+            if replica.pending_vote().voter.is_some() && !replica.needs_reset() {
+                self.append(cx, partition, Body::Reset { clock: DotSet::EMPTY }, Completion::None);
+            }
             return;
         }
         let (clock, is_complete) = (replica.pending_clock().clone(), replica.is_complete() || replica.is_completing());

@@ -32,6 +32,8 @@ pub(crate) struct Replica {
     aborted: DotSet,
     versions: VersionCache,
     corruption: Corruption,
+    /// Whether the next reset is only due to corrupt records, and so keeps the vote.
+    has_lost_only_data: bool,
     /// A `Drop` record is in flight, so later appends must ignore the keys in the table.
     dropping: bool,
     /// A `Complete` record is in flight, with no `Reset` record after it.
@@ -310,7 +312,9 @@ impl Replica {
 
     fn commit_metadata(&mut self, record: &Record, location: RecordLocation) {
         match record.body {
-            Body::Reset { .. } if self.corruption == Corruption::Resetting => self.corruption = Corruption::None,
+            Body::Reset { .. } if self.corruption == Corruption::Resetting => {
+                (self.corruption, self.has_lost_only_data) = (Corruption::None, false);
+            }
             Body::Drop => self.dropping = false,
             Body::Complete => self.completing = false,
             _ => {}
@@ -348,7 +352,17 @@ impl Replica {
         }
     }
 
+    pub(super) fn has_lost_only_data(&self) -> bool {
+        self.has_lost_only_data
+    }
+
+    /// Makes the pending reset discard the voter id.
+    pub(super) fn distrust_vote(&mut self) {
+        self.has_lost_only_data = false;
+    }
+
     pub(super) fn mark_corrupt(&mut self) {
+        self.has_lost_only_data |= self.corruption == Corruption::None;
         self.corruption = Corruption::Found;
         self.update_readable();
     }

@@ -58,6 +58,15 @@ pub(crate) fn quarantine_name(segment: u32) -> FileName {
     FileName(format!("corrupt-{segment:08x}.log"))
 }
 
+/// Returns the name of the file that identifies the records of an unsealed segment.
+pub(crate) fn identifiers_name(segment: u32) -> FileName {
+    FileName(format!("records-{segment:08x}.ids"))
+}
+
+pub(crate) fn segment_of_identifiers(name: &FileName) -> Option<u32> {
+    number_in(name, identifiers_name)
+}
+
 pub(crate) fn key_file_name(segment: u32) -> FileName {
     FileName(format!("keys-{segment:08x}.idx"))
 }
@@ -130,6 +139,7 @@ pub fn is_store_file(name: &FileName) -> bool {
         || markers.contains(name)
         || is_unfinished(name)
         || is_index_file(name)
+        || segment_of_identifiers(name).is_some()
         || is_evidence_of_log(name)
 }
 

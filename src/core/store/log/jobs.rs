@@ -14,7 +14,7 @@ use super::manifest::ManifestStore;
 use super::seal::{SealResult, SealTask};
 use super::writer::Writer;
 use crate::store::disk::files::remove_if_exists;
-use crate::store::format::names::checkpoint_name;
+use crate::store::format::names::{checkpoint_name, identifiers_name};
 use crate::store::{Disk, DiskError, DiskErrorKind};
 use std::sync::Arc;
 
@@ -140,6 +140,7 @@ fn install_seal<D: Disk>(
     let obsolete = task.checkpoint.filter(|old| *old != result.checkpoint);
     manifest.install_seal(disk, writer.durable(), result)?;
     writer.pop_finished();
+    remove_if_exists(disk, &identifiers_name(task.tail.segment))?;
     obsolete.map_or(Ok(()), |old| remove_if_exists(disk, &checkpoint_name(old.sequence)))
 }
 

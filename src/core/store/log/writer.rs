@@ -4,8 +4,10 @@ use super::allocator::{NextSegment, PAGE_BYTES, Preallocation, SegmentAllocator}
 use super::directory::{AppendError, LogDirectory};
 use super::manifest::ManifestStore;
 use crate::store::disk::reserve::SegmentUse;
+use crate::store::format::manifest::Durability;
 use crate::store::segment::frame::{EncodedRecord, FramePosition};
 use crate::store::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::store::segment::identifiers::IdentifierWriter;
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Disk, RecordLocation, Sequence};
 use std::collections::VecDeque;
@@ -42,6 +44,7 @@ struct Active<F> {
     /// The file's length.
     bytes: u32,
     batches: u32,
+    identifiers: IdentifierWriter<F>,
 }
 
 impl<D: Disk> Writer<D> {
@@ -173,6 +176,9 @@ impl<D: Disk> Writer<D> {
         for (encoded, location) in records.iter().zip(&locations) {
             active.tail.add_record(actor, encoded.sequence, encoded.record, *location);
         }
+        if manifest.current().durability == Durability::Fsync {
+            records.iter().for_each(|encoded| active.identifiers.add(encoded.sequence, encoded.record));
+        }
         active.batches += 1;
         self.last = self.last.max(last.sequence);
         self.written_bytes += total as u64;
@@ -181,7 +187,11 @@ impl<D: Disk> Writer<D> {
 
     /// Syncs the active segment. A failure poisons the log, because a retry could falsely succeed (fsync rule).
     pub(crate) fn sync(&mut self, directory: &mut LogDirectory<D>) -> Result<(), AppendError> {
-        let synced = self.active.as_ref().map_or(Ok(()), |active| directory.disk().sync(&active.file));
+        let disk = directory.disk();
+        let synced = self
+            .active
+            .as_mut()
+            .map_or(Ok(()), |active| disk.sync(&active.file).and_then(|()| active.identifiers.on_synced(disk)));
         synced.map_err(|error| directory.poison(error))?;
         // During recovery, records up to `last` may still be waiting to be rewritten.
         if self.phase == Phase::Serving {
@@ -249,8 +259,13 @@ impl<D: Disk> Writer<D> {
             return Err(directory.poison_unless_full(error));
         }
         directory.reader().register(segment, generation, Some(file.clone()));
-        let next =
-            Active { tail: TailSegment::new(segment, generation, segment_key), file: next.file, bytes, batches: 0 };
+        let next = Active {
+            tail: TailSegment::new(segment, generation, segment_key),
+            file: next.file,
+            bytes,
+            batches: 0,
+            identifiers: IdentifierWriter::new(segment, generation),
+        };
         self.finished.extend(self.active.replace(next).map(|active| Arc::new(active.tail)));
         Ok(())
     }

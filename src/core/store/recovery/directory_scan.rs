@@ -9,6 +9,7 @@ use crate::store::format::names::{
 };
 use crate::store::format::sealed::{SealedLog, SealedSegment};
 use crate::store::segment::header::{HeaderError, Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::store::segment::identifiers::{Identifier, read_identifiers};
 use crate::store::segment::scan::Scan;
 use crate::store::{Disk, DiskError, DiskErrorKind, OpenError, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ pub(crate) struct DirectoryScan {
 pub(crate) struct FoundSegment {
     pub(crate) header: SegmentHeader,
     pub(crate) scan: Scan,
+    identifiers: Vec<Identifier>,
 }
 
 /// A problem with a sealed segment that is visible without scanning it.
@@ -132,8 +134,10 @@ impl DirectoryScan {
                     let file = disk.open(&segment_name(*segment))?;
                     let length = u64::from(u32::MAX).min(*length);
                     let limit = ends.get(segment).map_or(length, |end| length.min(u64::from(*end)));
+                    // Read them first, because a running node writes them after their records.
+                    let identifiers = read_identifiers(disk, *segment, header.generation)?;
                     let scan = Scan::run(disk, &file, header, limit)?;
-                    self.segments.insert(*segment, FoundSegment { header: *header, scan });
+                    self.segments.insert(*segment, FoundSegment { header: *header, scan, identifiers });
                 }
             }
         }
@@ -172,6 +176,12 @@ impl DirectoryScan {
     pub(crate) fn unsealed_after(&self, newest: u32) -> Vec<u32> {
         let known = self.segments.keys().chain(&self.bad_headers);
         known.copied().filter(|segment| *segment > newest).collect()
+    }
+
+    /// Returns the identifiers of the records in the unsealed segments up to `newest`.
+    pub(super) fn identifiers(&self, newest: u32) -> impl Iterator<Item = &Identifier> {
+        let segments = self.segments.range(..=newest).zip(self.cuts(newest).into_values());
+        segments.flat_map(|((_, found), cut)| found.identifiers.iter().filter(move |record| record.sequence <= cut))
     }
 
     /// Returns the data keys needed to read the log.

@@ -5,6 +5,7 @@
 //!  (read the files)        (choose valid records)         (rebuild the tables, write the manifest)
 //! ```
 
+mod damage;
 pub(crate) mod directory_scan;
 mod error;
 mod index_builder;

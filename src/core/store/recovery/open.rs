@@ -127,7 +127,9 @@ fn next_manifest(options: &OpenOptions, dir_scan: &DirectoryScan, plan: &Recover
     let initial_state = match plan.outcome {
         OpenOutcome::New if dir_scan.genesis => InitialState::Complete,
         OpenOutcome::New => options.initial_state,
-        OpenOutcome::NewActor { reason } if reason.requires_bootstrap() => InitialState::Bootstrapping,
+        OpenOutcome::NewActor { reason } if reason.requires_bootstrap() && !plan.has_intact_partitions() => {
+            InitialState::Bootstrapping
+        }
         _ => known.map_or(InitialState::Bootstrapping, |manifest| manifest.initial_state),
     };
     let actor = match (plan.outcome, known) {

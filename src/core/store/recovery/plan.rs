@@ -1,5 +1,6 @@
 //! The second step of recovery: decides which records are valid and whether the actor can be kept. Performs no I/O.
 
+use super::damage::{Damage, Partitions};
 use super::directory_scan::{DirectoryScan, FoundSegment, SegmentDefect};
 use super::recovered::{OpenOutcome, RotationReason};
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
@@ -27,6 +28,8 @@ pub(crate) struct RecoveryPlan {
     /// The last segment and the end offset of its valid data.
     pub(crate) end: (u32, u32),
     pub(crate) findings: Vec<Finding>,
+    /// The partitions to reset if the outcome requires that.
+    pub(super) damage: Damage,
 }
 
 impl RecoveryPlan {
@@ -59,12 +62,38 @@ impl RecoveryPlan {
             durable,
             last: Sequence(last),
             lost,
+            damage: Damage::TOTAL,
             findings: missing.ranges().map(|(from, to)| Finding::lost_records(from, to)).collect(),
         };
-        let minimum = if level == VerifyLevel::ResetClocks { Condition::Corrupt } else { Condition::Intact };
+        let minimum = if level >= VerifyLevel::ResetDamaged { Condition::Corrupt } else { Condition::Intact };
         let condition = plan.check_sealed(dir_scan).max(plan.check_tail(dir_scan, manifest)).max(minimum);
         plan.outcome = outcome(dir_scan, manifest, boot, condition.max(Condition::of_missing(&missing)));
+        if let Some(manifest) = manifest.filter(|manifest| plan.knows_all_losses(dir_scan, manifest)) {
+            plan.damage = Damage::of_tail(dir_scan.identifiers(manifest.newest), &missing, &plan.lost);
+        }
+        if level == VerifyLevel::ResetClocks || !dir_scan.defects.is_empty() {
+            plan.damage.clocks = Partitions::All;
+        }
         plan
+    }
+
+    /// Returns whether the log is corrupt, but no record can have followed the last known sequence number.
+    fn knows_all_losses(&self, dir_scan: &DirectoryScan, manifest: &Manifest) -> bool {
+        let hides_end = |finding: &Finding| match finding.kind {
+            FindingKind::LostSegment => !dir_scan.defects.contains_key(&finding.segment),
+            FindingKind::UnreadableBytes => {
+                (finding.segment, finding.offset + finding.bytes) > (self.end.0, self.end.1.into())
+            }
+            _ => false,
+        };
+        self.outcome == OpenOutcome::NewActor { reason: RotationReason::Corruption }
+            && (manifest.kind, manifest.durability) == (DirectoryKind::Live, Durability::Fsync)
+            && !self.findings.iter().any(hides_end)
+    }
+
+    /// Returns whether the partitions that no lost record belongs to are intact.
+    pub(super) fn has_intact_partitions(&self) -> bool {
+        self.damage.clocks != Partitions::All
     }
 
     /// Returns whether clocks must be reduced to the dots of intact live versions (clock-reset rule).
@@ -175,7 +204,9 @@ pub(crate) enum VerifyLevel {
     KeyFiles,
     /// All sealed records are verified as well. Used after a failed read and when restoring a backup.
     AllRecords,
-    /// Records are lost. Everything is verified and all clocks are reset.
+    /// Records are lost. Everything is verified, and the clocks of their partitions are reset.
+    ResetDamaged,
+    /// Records of unknown partitions are lost. Everything is verified and all clocks are reset.
     ResetClocks,
 }
 
@@ -233,11 +264,12 @@ fn valid_frames(dir_scan: &DirectoryScan, manifest: Option<&Manifest>, sealed: S
     frames
 }
 
-/// Returns the highest sequence number that the manifest or any durable marker records as durable.
+/// Returns the highest sequence number that the manifest, a durable marker or an identifier records as durable.
 fn durable(dir_scan: &DirectoryScan, manifest: Option<&Manifest>) -> Sequence {
     let newest = manifest.map_or(u32::MAX, |manifest| manifest.newest);
     let markers = dir_scan.segments.range(..=newest).map(|(_, found)| found.scan.durable);
-    markers.chain(manifest.map(|manifest| manifest.durable)).max().unwrap_or_default()
+    let identified = dir_scan.identifiers(newest).map(|record| record.sequence).filter(|_| manifest.is_some());
+    markers.chain(identified).chain(manifest.map(|manifest| manifest.durable)).max().unwrap_or_default()
 }
 
 fn outcome(dir_scan: &DirectoryScan, manifest: Option<&Manifest>, boot: u64, condition: Condition) -> OpenOutcome {

@@ -59,7 +59,8 @@ impl OpenOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RotationReason {
-    /// Durable records or segments are missing or corrupt. All clocks are reset.
+    /// Durable records or segments are missing or corrupt. The clocks of their partitions are reset, or all clocks if
+    /// those partitions are unknown.
     Corruption,
     /// A write or sync failed in the last process, or an earlier repair was interrupted. All clocks are reset.
     Poisoned,

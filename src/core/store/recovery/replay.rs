@@ -1,5 +1,6 @@
 //! Executes a recovery plan: replays the unsealed segments, rebuilds the tables and writes the new manifest.
 
+use super::damage::Partitions;
 use super::directory_scan::{DirectoryScan, SegmentDefect};
 use super::error::RecoveryError;
 use super::index_builder::{IndexBuilder, LogView};
@@ -13,10 +14,10 @@ use crate::store::format::manifest::Manifest;
 use crate::store::format::meta_state::MetaState;
 use crate::store::format::names::{
     checkpoint_name, genesis_name, is_checkpoint, is_unfinished, poison_marker_name, quarantine_name, segment_name,
-    segment_of_key_file, verify_marker_name,
+    segment_of_identifiers, segment_of_key_file, verify_marker_name,
 };
 use crate::store::format::sealed::SealedSegment;
-use crate::store::key_file::write_key_file;
+use crate::store::key_file::{KeyFile, KeyFileError, write_key_file};
 use crate::store::log::allocator::SegmentAllocator;
 use crate::store::log::directory::LogDirectory;
 use crate::store::log::manifest::ManifestStore;
@@ -76,8 +77,16 @@ impl<D: Disk> Recovery<D> {
         // A backup's clocks may be kept only if all of its records are intact.
         let minimum =
             if dir_scan.needs_verification || plan.restores() { VerifyLevel::AllRecords } else { VerifyLevel::Minimal };
-        let level = if plan.resets() { VerifyLevel::ResetClocks } else { level.max(minimum) };
+        let level = if plan.has_intact_partitions() {
+            VerifyLevel::ResetDamaged
+        } else if plan.resets() {
+            VerifyLevel::ResetClocks
+        } else {
+            level.max(minimum)
+        };
         match plan.outcome {
+            // After a crash, the next recovery finds the same records missing.
+            _ if plan.has_intact_partitions() => {}
             _ if plan.resets() => put_marker(&*disk, &poison_marker_name())?,
             // Write nothing yet, so that an interrupted restore leaves a valid backup.
             _ if plan.restores() => {}
@@ -146,7 +155,7 @@ impl<D: Disk> Recovery<D> {
     }
 
     /// Verifies the sealed segments as thoroughly as the level requires. Rebuilds corrupt key files. Missing records
-    /// are accepted only at `ResetClocks`; at lower levels recovery restarts.
+    /// are accepted only if clocks are reset; at lower levels recovery restarts.
     fn verify_sealed(&mut self) -> Result<(), RecoveryError> {
         let level = self.level;
         if level == VerifyLevel::Minimal {
@@ -161,8 +170,12 @@ impl<D: Disk> Recovery<D> {
             let lost = self.manifest.current().lost_sequences();
             let decoded = DecodedSegment::read(self.directory.disk(), self.directory.reader(), &sealed, &lost, |_| {})?;
             let missing = decoded.missing(&sealed);
-            if missing.is_some() && level < VerifyLevel::ResetClocks {
-                return Err(RecoveryError::Retry(VerifyLevel::ResetClocks, OpenError::Disk(incomplete(&sealed))));
+            let needed = if intact { VerifyLevel::ResetDamaged } else { VerifyLevel::ResetClocks };
+            if missing.is_some() && level < needed {
+                return Err(RecoveryError::Retry(needed, OpenError::Disk(incomplete(&sealed))));
+            }
+            if missing.is_some() && intact {
+                self.identify_lost(&sealed, &decoded).map_err(RecoveryError::key_file)?;
             }
             if !intact {
                 self.findings.push(Finding::of_segment(FindingKind::CorruptKeyFile, sealed.segment));
@@ -175,6 +188,19 @@ impl<D: Disk> Recovery<D> {
                 self.replace_key_file(&decoded.found)?;
             }
             self.findings.extend(missing);
+        }
+        Ok(())
+    }
+
+    /// Adds the partitions of a segment's missing records to the damage. The checkpoint covers those without a key.
+    fn identify_lost(&mut self, sealed: &SealedSegment, decoded: &DecodedSegment) -> Result<(), KeyFileError> {
+        let key = self.directory.reader().codec().keys().segment_key(sealed.data_key);
+        let mut entries =
+            KeyFile::open(self.directory.shared_disk(), sealed.segment, sealed.generation, key)?.iter_from(&[]);
+        while let Some(entry) = entries.next()? {
+            if !decoded.sequences.contains(entry.sequence.0) {
+                self.plan.damage.clocks.insert(entry.partition);
+            }
         }
         Ok(())
     }
@@ -294,7 +320,7 @@ impl<D: Disk> Recovery<D> {
             _ if self.plan.restores() => clocks_of(&before),
             _ => return Ok(Rebuilt { meta_state: before, indexes }),
         };
-        self.write_resets(clocks)?;
+        self.write_resets(clocks, &before)?;
         Ok(Rebuilt { meta_state: self.meta_state_at_end(), indexes })
     }
 
@@ -314,7 +340,7 @@ impl<D: Disk> Recovery<D> {
         meta_state
     }
 
-    /// Returns each partition's clock reduced to the dots of its intact live versions (clock-reset rule).
+    /// Returns each damaged partition's clock reduced to the dots of its intact live versions (clock-reset rule).
     fn reset_clocks(
         &self,
         before: &MetaState,
@@ -322,14 +348,23 @@ impl<D: Disk> Recovery<D> {
     ) -> Result<BTreeMap<PartitionId, DotSet>, RecoveryError> {
         let mut clocks: BTreeMap<PartitionId, DotSet> =
             before.partitions.keys().map(|partition| (*partition, DotSet::EMPTY)).collect();
+        if let Partitions::Only(damaged) = &self.plan.damage.clocks {
+            clocks.extend(damaged.iter().map(|partition| (*partition, DotSet::EMPTY)));
+        }
         clocks.extend(indexes.live_dots(&self.view())?);
+        clocks.retain(|partition, _| self.plan.damage.clocks.contains(*partition));
         Ok(clocks)
     }
 
-    /// Writes a `Reset` record for each partition, which sets its clock and makes it bootstrap.
-    fn write_resets(&mut self, clocks: BTreeMap<PartitionId, DotSet>) -> Result<(), OpenError> {
-        let records: Vec<Record> =
-            clocks.into_iter().map(|(partition, clock)| Record { partition, body: Body::Reset { clock } }).collect();
+    /// Writes a `Reset` record for each partition, which sets its clock and makes it bootstrap. It also discards the
+    /// voter id, so an intact vote is written again.
+    fn write_resets(&mut self, clocks: BTreeMap<PartitionId, DotSet>, before: &MetaState) -> Result<(), OpenError> {
+        let mut records = Vec::new();
+        for (partition, clock) in clocks {
+            records.push(Record { partition, body: Body::Reset { clock } });
+            let vote = before.votes.get(&partition).filter(|_| !self.plan.damage.votes.contains(partition));
+            records.extend(vote.map(|vote| Record { partition, body: Body::Vote(vote.clone()) }));
+        }
         let entries = EncodedRecord::all_after(self.directory.reader().codec(), self.writer.last(), &records);
         self.writer.write(&mut self.directory, &mut self.manifest, &entries).map_err(append_failed)?;
         Ok(())
@@ -369,7 +404,7 @@ impl<D: Disk> Recovery<D> {
                     hints.insert(sequence, RecoveredHint { partition, targets, key, dots, outline, location });
                 }
                 Ok(_) => return Err(OpenError::UndecodableRecord { sequence, location }.into()),
-                Err(ReadError::Corrupt { .. }) if self.level == VerifyLevel::ResetClocks => {
+                Err(ReadError::Corrupt { .. }) if self.level >= VerifyLevel::ResetDamaged => {
                     self.manifest.stage_lost_hint(sequence)
                 }
                 Err(error) => return Err(RecoveryError::record(error)),
@@ -413,7 +448,9 @@ impl<D: Disk> Recovery<D> {
         for name in disk.list()? {
             let key_file = segment_of_key_file(&name).is_some_and(|segment| sealed.get(segment).is_none());
             let unfinished = is_unfinished(&name);
-            if key_file || unfinished || (is_checkpoint(&name) && checkpoint.as_ref() != Some(&name)) {
+            let identifiers = segment_of_identifiers(&name)
+                .is_some_and(|segment| self.writer.tails().all(|tail| tail.segment != segment));
+            if key_file || identifiers || unfinished || (is_checkpoint(&name) && checkpoint.as_ref() != Some(&name)) {
                 disk.remove(&name)?;
             }
         }

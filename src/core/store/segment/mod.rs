@@ -2,6 +2,7 @@
 
 pub(crate) mod frame;
 pub(crate) mod header;
+pub(crate) mod identifiers;
 pub(crate) mod reader;
 pub(crate) mod scan;
 pub(crate) mod tail;
