@@ -76,6 +76,16 @@ groups:
           summary: "the disk of {{ $labels.instance }} is full, or will be within a day"
           description: "{{ $value | humanize1024 }}B are free. Below storage.reserve_bytes, puts are refused but deletes still work."
 
+      - alert: DunlinKeysUnavailable
+        expr: dunlin_unavailable_partitions > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "keys in {{ $value }} partitions are unavailable at {{ $labels.instance }}"
+          description: >-
+            dunlin cluster status names the partitions and the remedy. Start the nodes that are down, or remove lost
+            ones (dunlin cluster leave --dead). If all nodes are up, strong keys need dunlin cluster recover.
+
       - alert: DunlinDiskStalled
         expr: dunlin_disk_stalled == 1
         for: 1m

@@ -2,6 +2,7 @@
 
 use super::role::Grant;
 use super::status::{PartitionStatus, PreferredNode};
+use crate::status::Unavailable;
 use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -84,7 +85,7 @@ pub struct Partitions {
 }
 
 /// The reports of all nodes that responded.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct NodeReports {
     /// The upper bounds of the latency buckets in seconds. A last bucket counts the slower requests.
     pub latency_bounds: Vec<f64>,
@@ -124,6 +125,10 @@ pub struct NodeReport {
     pub bootstrap_percent: Option<u64>,
     /// The number of the node's partitions in which it does not vote on strong keys.
     pub missing_votes: usize,
+    /// The keys that the node knows to be unavailable.
+    pub unavailable: Vec<Unavailable>,
+    /// Whether the node refuses puts for lack of space.
+    pub full: bool,
     /// The completed HTTP requests, per operation.
     pub requests: Vec<RequestCounts>,
 }

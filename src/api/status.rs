@@ -47,6 +47,9 @@ pub struct ClusterStatus {
     /// The names of the nodes that refuse puts for lack of disk space or memory.
     #[serde(default)]
     pub full_nodes: Vec<String>,
+    /// The keys that this node knows to be unavailable.
+    #[serde(default)]
+    pub unavailable: Vec<Unavailable>,
     /// Whether the node is ready to serve clients.
     pub ready: bool,
     /// The reasons why the node is not ready.
@@ -60,6 +63,17 @@ pub struct ClusterStatus {
     /// The name of the node that owns each actor, as far as known from gossip.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,
+}
+
+/// Partitions whose keys are unavailable for one reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Unavailable {
+    /// The partition numbers in ascending order. `/cluster/ring/{key}` shows the partition of a key.
+    pub partitions: Vec<u32>,
+    /// The affected requests, and the cause.
+    pub problem: String,
+    /// The action that makes the keys available.
+    pub remedy: String,
 }
 
 /// The memory use of a store in in-memory mode.

@@ -1,11 +1,17 @@
 //! `dunlin cluster status` and `dunlin cluster ring`: one node's view of the cluster.
 
+use super::show_plan::named;
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use anyhow::Result;
-use dunlin_api::{self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, Ready, TransferStatus};
-use dunlin_client::key_path;
+use dunlin_api::{
+    self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, NodeReport, NodeReports, Ready,
+    TransferStatus, Unavailable,
+};
+use dunlin_client::{Method, key_path};
+use dunlin_model::ring::PartitionId;
 use dunlin_runtime::telemetry::progress::time_left;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 /// Show one node's view of the members, hints and bootstrap transfers
@@ -32,7 +38,8 @@ impl Status {
         if self.ready {
             return self.admin.print("/readyz", |_: &Ready| "ready\n".into());
         }
-        self.admin.print("/cluster", status_table)
+        let reports: NodeReports = self.admin.request(Method::GET, "/cluster/nodes", None)?;
+        self.admin.print("/cluster", |status| status_table(status) + &problems(status, &reports))
     }
 }
 
@@ -79,14 +86,33 @@ fn status_table(status: &ClusterStatus) -> String {
     out.push_str(&bootstrap_progress(status));
     out.push_str(&transfers(status));
     if let missing @ 1.. = status.missing_votes {
-        let remedy = "if this lasts while all nodes are up, most voters are lost: see `dunlin cluster recover --help`";
-        let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing} ({remedy})");
+        let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing}");
     }
     if let Some(memory) = status.memory {
         let [data, limit] = [memory.data_bytes, memory.limit_bytes].map(bytesize::ByteSize);
         let _ = writeln!(out, "in-memory mode: this node has {data} of data, and refuses puts at {limit}");
     }
     status.hints.iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
+    out
+}
+
+/// Formats the problems that any node reports.
+fn problems(status: &ClusterStatus, reports: &NodeReports) -> String {
+    let (mut out, mut unavailable) = (String::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    for NodeReport { name, reasons, full, unavailable: entries, .. } in &reports.nodes {
+        if !reasons.is_empty() && *name != status.node.name {
+            let _ = writeln!(out, "{name} is not ready: {}", reasons.join("; "));
+        }
+        if *full {
+            let _ = writeln!(out, "{name} is full and refuses puts; delete data or add space");
+        }
+        for Unavailable { partitions, problem, remedy } in entries {
+            unavailable.entry((problem, remedy)).or_default().extend(partitions.iter().copied().map(PartitionId));
+        }
+    }
+    for ((problem, remedy), partitions) in unavailable {
+        let _ = writeln!(out, "UNAVAILABLE: in {}, {problem}\n  remedy: {remedy}", named(&Vec::from_iter(partitions)));
+    }
     out
 }
 

@@ -239,7 +239,7 @@ fn risk(plan: &ChangePlan) -> String {
     text
 }
 
-fn named(partitions: &[PartitionId]) -> String {
+pub(super) fn named(partitions: &[PartitionId]) -> String {
     format!("{} ({})", counted(partitions.len(), "partition"), first_of(partitions))
 }
 

@@ -36,7 +36,7 @@ impl AdminArgs {
     }
 
     /// Fetches `path` and prints the response, formatted by `table` unless `--json` was given.
-    pub(crate) fn print<T: DeserializeOwned>(&self, path: &str, table: fn(&T) -> String) -> Result<()> {
+    pub(crate) fn print<T: DeserializeOwned>(&self, path: &str, table: impl FnOnce(&T) -> String) -> Result<()> {
         let response = self.send(Method::GET, path, None)?;
         // The JSON output keeps the fields that this version does not know.
         self.format.print(&response.json(), &table(&self.parse(path, &response)?))

@@ -66,6 +66,8 @@ pub struct NodeStatus {
     pub bootstrap: BootstrapProgress,
     /// Number of owned partitions in which this node does not vote on strong keys yet. Zero if no key is strong.
     pub missing_votes: usize,
+    /// Partitions whose strong keys have lost a write or most votes, and need a forced recovery.
+    pub needs_recovery: Vec<PartitionId>,
     /// Whether the disk has stopped completing appends or reads.
     pub is_disk_stalled: bool,
     /// Bootstrap progress by source node.
@@ -336,6 +338,7 @@ impl Node {
             let bootstrapping = shard.bootstrapping();
             status.bootstrap.add(&shard.bootstrap_progress(&bootstrapping));
             status.bootstrapping.extend(bootstrapping);
+            status.needs_recovery.extend(shard.lost_strong_partitions());
             status.is_disk_stalled |= shard.is_disk_stalled();
             for (target, (count, bytes)) in shard.store().hints().by_target() {
                 let total = status.hints.entry(*target).or_default();

@@ -566,6 +566,10 @@ impl Shard {
         strong::missing_votes(&self.cx, &self.store)
     }
 
+    pub(super) fn lost_strong_partitions(&self) -> Vec<PartitionId> {
+        self.strong.lost_partitions(&self.cx)
+    }
+
     pub(super) fn is_disk_stalled(&self) -> bool {
         self.cx.disk.is_stalled()
     }

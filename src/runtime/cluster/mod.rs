@@ -3,6 +3,7 @@
 //! The control thread of `dunlin-server` owns membership, layouts and policies. Other threads read the snapshots that
 //! it publishes and send it requests through a handle.
 
+pub(crate) mod availability;
 pub mod clock;
 pub mod control_handle;
 pub mod reports;

@@ -27,7 +27,7 @@ use crate::transport::{Received, Transport};
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
-use dunlin_core::store::{DiskSpace, FindingKind, KeyFinder, Opened, Reader};
+use dunlin_core::store::{DiskSpace, KeyFinder, Opened, Reader};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::Settings;
 use std::sync::Arc;
@@ -84,8 +84,7 @@ impl Drivers {
     pub fn new(parts: DriverParts<'_>) -> Result<Drivers, ServeError> {
         let DriverParts { settings, boot_id, sharding, view, transport, disk, store, metrics, .. } = parts;
         let Opened { log, reader, recovered } = store;
-        let lost = recovered.findings.iter().filter(|finding| finding.kind == FindingKind::LostRecords);
-        metrics.count_corrupt(lost.map(|finding| finding.bytes).sum());
+        metrics.count_corrupt(recovered.lost_records());
         let shards = sharding.shards();
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
         let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));

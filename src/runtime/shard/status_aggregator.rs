@@ -72,10 +72,12 @@ impl StatusAggregator {
             node.transfer_idle = node.transfer_idle.max(part.transfer_idle);
             node.residual_contexts += part.residual_contexts;
             node.keys += part.keys;
+            node.needs_recovery.extend(&part.needs_recovery);
             node.is_disk_stalled |= part.is_disk_stalled;
             node.missing_votes += part.missing_votes;
         }
         node.bootstrapping.sort_unstable();
+        node.needs_recovery.sort_unstable();
         if std::mem::take(&mut state.partitions_changed) {
             let all = state.parts.iter().flatten().flat_map(|part| part.partitions.iter().cloned());
             let mut all: Vec<PartitionStatus> = all.collect();

@@ -1,6 +1,7 @@
 //! Builds the [`ClusterStatus`] and decides whether the node is ready for clients.
 
 use super::vote_readiness::VoteReadiness;
+use crate::cluster::availability::unavailable;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
 use dunlin_api::{
@@ -94,6 +95,7 @@ impl StatusBuilder {
             partitions_bootstrapping: node.bootstrapping.iter().map(|partition| partition.0).collect(),
             missing_votes: node.missing_votes,
             memory: None,
+            unavailable: unavailable(view, node),
             full_nodes: view.full.iter().map(|node| name_of(&self.members, *node)).collect(),
             disk_stalled: node.is_disk_stalled,
             ready: reasons.is_empty(),

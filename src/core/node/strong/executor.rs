@@ -4,11 +4,13 @@
 //! [`Call`], and their only effects are messages and responses, so they perform no I/O and behave the same under every
 //! driver. The mutexes are never contended; they only make the shard `Send`.
 
+use super::losses::{Loss, Losses};
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin, Timer};
 use crate::node::local::StrongCaller;
 use crate::replication::{Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use dunlin_model::base::{NodeId, NodeMap, Nodes, Now, Random, Time};
+use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -53,6 +55,7 @@ struct Environment {
     deadlines: BTreeSet<(Time, u64)>,
     /// For each peer, the time of the first request since its last response.
     waiting_since: BTreeMap<NodeId, Time>,
+    losses: Losses,
     outputs: Vec<Output>,
     spawned: Vec<Task>,
 }
@@ -100,6 +103,7 @@ impl Executor {
             calls: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             waiting_since: BTreeMap::new(),
+            losses: Losses::default(),
             outputs: Vec::new(),
             spawned: Vec::new(),
         };
@@ -183,6 +187,17 @@ impl Io {
 
     pub(super) fn emit(&self, event: NodeEvent) {
         self.lock().outputs.push(Output::Event(event));
+    }
+
+    /// Records a loss that was found under `view`, unless a recovery was in progress then.
+    pub(super) fn report_loss(&self, view: &View, partition: PartitionId, loss: Loss) {
+        let (now, generation) = (self.now().time, view.layouts.oldest().strong_generation());
+        self.lock().losses.record(now, generation, partition, loss);
+    }
+
+    pub(super) fn lost_partitions(&self, now: Time) -> Vec<PartitionId> {
+        let generation = self.view().layouts.newest().strong_generation();
+        self.lock().losses.partitions(now, generation)
     }
 
     /// Sends the outcome of a client's request.

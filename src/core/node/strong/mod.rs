@@ -10,6 +10,7 @@
 //! | `request` | Client requests for one key |
 //! | `commit` | Two-phase commit |
 //! | `interactive`, `open_transactions` | Interactive transactions |
+//! | `losses` | Remembers the partitions that need a forced recovery |
 //! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
 //!
 //! Only the acceptor and the sweep use the local store. All other parts are `async` functions that exchange messages,
@@ -20,6 +21,7 @@ mod commit;
 mod edit;
 mod executor;
 mod interactive;
+mod losses;
 mod open_transactions;
 mod proposer;
 mod read;
@@ -170,6 +172,11 @@ impl Strong {
                 acceptor::respond(cx, caller, StrongResponse::Outcome(open));
             }
         }
+    }
+
+    /// Returns the partitions whose strong keys this node has found to need a forced recovery.
+    pub(crate) fn lost_partitions(&self, cx: &Context) -> Vec<PartitionId> {
+        self.executor.io().lost_partitions(cx.now.time)
     }
 
     /// Wakes the tasks whose deadlines have passed.

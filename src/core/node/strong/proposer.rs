@@ -4,6 +4,7 @@
 
 use super::edit::Edit;
 use super::executor::Io;
+use super::losses::Loss;
 use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters};
 use super::{read, replicate};
 use crate::node::context::{Context, NodeEvent};
@@ -320,9 +321,10 @@ impl Proposer {
                 return Ok(register);
             }
         }
-        let required = highest.as_ref().map_or(owners.len() / 2 + 1, |register| register.head.quorum());
-        let is_voter = |(node, voter)| highest.as_ref().is_some_and(|found| found.head.voters.get(node) == Some(voter));
-        Err(Failure::TooFewReplicas { required, reachable: voters.iter().filter(|entry| is_voter(*entry)).count() })
+        if all_stored.is_some() && voters.len() == owners.len() {
+            self.io.report_loss(&view, self.partition, Loss::Votes);
+        }
+        Err(too_few_voters(highest.as_deref(), &voters, owners.len()))
     }
 
     /// Returns the contents of a promise. Fails if the response is a rejection.
@@ -493,4 +495,11 @@ impl Proposer {
             });
         }
     }
+}
+
+/// Returns the failure of a prepare phase in which `voters` have promised.
+fn too_few_voters(highest: Option<&Register>, voters: &Voters, owners: usize) -> Failure {
+    let required = highest.map_or(owners / 2 + 1, |register| register.head.quorum());
+    let is_voter = |(node, voter)| highest.is_some_and(|found| found.head.voters.get(node) == Some(voter));
+    Failure::TooFewReplicas { required, reachable: voters.iter().filter(|entry| is_voter(*entry)).count() }
 }

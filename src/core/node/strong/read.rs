@@ -1,6 +1,7 @@
 //! Reads registers and stored states from the owners, without a Paxos round.
 
 use super::executor::Io;
+use super::losses::Loss;
 use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, NodeMap, Time};
@@ -79,9 +80,10 @@ pub(super) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time
         return Ok(change.version());
     }
     let (view, irrelevant) = (io.view(), register.revisions_irrelevant_to(key));
-    let owners = view.layouts.replicas(view.layout().partitioning.of(key));
-    let mut states = Vec::new();
+    let partition = view.layout().partitioning.of(key);
+    let (owners, mut states) = (view.layouts.replicas(partition), Vec::new());
     for nodes in [&[view.me], owners.as_slice()] {
+        states.clear();
         let mut call = io.call(nodes, StrongRequest::Read(key.clone()), deadline);
         while let Some((_, response)) = call.next().await {
             let StrongResponse::Read(report) = response else { continue };
@@ -90,6 +92,9 @@ pub(super) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time
                 return Ok(version);
             }
         }
+    }
+    if states.len() == owners.len() {
+        io.report_loss(&view, partition, Loss::Revision);
     }
     Err(Failure::NotReady)
 }

@@ -1,5 +1,6 @@
 //! The results of recovery.
 
+use crate::store::format::finding::FindingKind;
 use crate::store::{Finding, PartitionTable, RecordLocation, Sequence};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, DotSet, Outline};
@@ -26,6 +27,15 @@ pub struct Recovered {
 }
 
 impl Recovered {
+    /// Returns the number of durable records that recovery found missing or corrupt.
+    pub fn lost_records(&self) -> u64 {
+        self.findings
+            .iter()
+            .filter(|finding| finding.kind == FindingKind::LostRecords)
+            .map(|finding| finding.bytes)
+            .sum()
+    }
+
     /// Returns the state of a new store whose partitions are complete.
     pub fn empty(actor: Actor) -> Recovered {
         let (tables, hints, findings) = (BTreeMap::new(), BTreeMap::new(), Vec::new());

@@ -1,5 +1,7 @@
 //! Metrics for the stored data and its causal metadata.
 
+use std::collections::BTreeSet;
+
 use super::gauge;
 use dunlin_api::{ClusterStatus, PartitionStatus};
 use prometheus_client::metrics::gauge::Gauge;
@@ -15,6 +17,7 @@ pub(super) struct PartitionMetrics {
     clock_gaps: Gauge,
     missing_votes: Gauge,
     disk_stalled: Gauge,
+    unavailable: Gauge,
     register_entries: Gauge,
 }
 
@@ -31,6 +34,8 @@ impl PartitionMetrics {
         let votes = "Partitions of this node in which it does not vote on strong keys";
         registry.register("missing_votes", votes, self.missing_votes.clone());
         registry.register("disk_stalled", "1 while a write, fsync or read hangs", self.disk_stalled.clone());
+        let unavailable = "Partitions whose keys this node knows to be unavailable";
+        registry.register("unavailable_partitions", unavailable, self.unavailable.clone());
         let entries = "Pending writes, locks and transaction records of strong keys on this node";
         registry.register("register_entries", entries, self.register_entries.clone());
     }
@@ -44,6 +49,8 @@ impl PartitionMetrics {
         self.clock_gaps.set(sum(|partition| partition.gaps as u64));
         self.register_entries.set(sum(|partition| partition.register_entries as u64));
         self.disk_stalled.set(status.disk_stalled.into());
+        let unavailable: BTreeSet<_> = status.unavailable.iter().flat_map(|entry| &entry.partitions).collect();
+        self.unavailable.set(gauge(unavailable.len() as u64));
         self.missing_votes.set(gauge(status.missing_votes as u64));
     }
 }

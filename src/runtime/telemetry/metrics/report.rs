@@ -32,6 +32,8 @@ pub(crate) fn node_report(
         partitions_bootstrapping: status.partitions_bootstrapping.clone(),
         bootstrap_percent: status.bootstrap.map(|bootstrap| bootstrap.percent),
         missing_votes: status.missing_votes,
+        unavailable: status.unavailable.clone(),
+        full: status.full_nodes.contains(&status.node.name),
         requests: request_counts(metrics),
     }
 }

@@ -6,6 +6,7 @@
 import { counted, listed, percent } from '../lib/format.js';
 
 const MAX_NAMES = 3;
+const MAX_PARTITIONS = 16;
 
 export const isUp = (node) => node.state === 'alive' || node.state === 'suspect';
 
@@ -18,15 +19,27 @@ export function assess({ nodes, ring }) {
   const owners = nodes.filter((node) => node.partitions > 0);
   const down = owners.filter((node) => !isUp(node));
   const { spare, consequence } = tolerance(owners, ring);
-  const notes = nodes.filter(isUp).flatMap(notesOn);
+  const unavailable = unavailableKeys(nodes);
+  const notes = [...unavailable, ...nodes.filter(isUp).flatMap(notesOn)];
   if (spare < 0)
     notes.unshift('Strong and strict requests for these keys fail. Sloppy requests use fallbacks, if there are any.');
+  const ending = unavailable.length && spare >= 0 ? ', but some keys are unavailable' : consequence;
   const allUp = owners.length === 1 ? 'The only node is up' : `All ${owners.length} nodes are up`;
   return {
-    tone: spare < 0 ? 'danger' : down.length || notes.length ? 'warning' : 'ok',
-    sentence: `${down.length ? `${are(down)} down` : allUp}${consequence}.`,
+    tone: spare < 0 || unavailable.length ? 'danger' : down.length || notes.length ? 'warning' : 'ok',
+    sentence: `${down.length ? `${are(down)} down` : allUp}${ending}.`,
     notes,
   };
+}
+
+/** Returns one note for each problem that any node reports. */
+function unavailableKeys(nodes) {
+  const entries = nodes.filter(isUp).flatMap(({ report }) => report?.unavailable ?? []);
+  return [...Map.groupBy(entries, ({ problem }) => problem)].map(([problem, group]) => {
+    const all = [...new Set(group.flatMap(({ partitions }) => partitions))].sort((a, b) => a - b);
+    const first = `${all.slice(0, MAX_PARTITIONS).join(', ')}${all.length > MAX_PARTITIONS ? ', …' : ''}`;
+    return `In ${counted(all.length, 'partition')} (${first}), ${problem}. Remedy: ${group[0].remedy}.`;
+  });
 }
 
 /** `spare` is the number of further nodes that may fail, whichever they are. */
@@ -67,6 +80,7 @@ function notesOn({ name, state, report }) {
   if (state === 'suspect') return [`${name} has missed probes of the failure detector.`];
   if (!report) return [`${name} did not send its status in time.`];
   if (!report.ready) return [`${name} is not ready: ${report.reasons.join('; ')}.`];
+  if (report.full) return [`${name} is full and refuses puts. Delete data or add space.`];
   if (report.bootstrap_percent !== null)
     return [`${name} is copying its partitions: ${report.bootstrap_percent}% done.`];
   if (report.missing_votes)
