@@ -18,8 +18,12 @@ pub(super) fn cut_power_soon(world: &mut World, node: usize) {
     world.nodes[node].storage.machine_mut().set_faults(DiskFaults { calls_until_power_loss, ..DiskFaults::default() });
 }
 
-/// Leaves no free space for up to 10 seconds.
+/// Leaves no free space for up to 10 seconds, or shrinks the disk for the rest of the safety phase.
 pub(super) fn fill(world: &mut World, node: usize) {
+    if world.cx.random().chance(0.2) {
+        let segment_bytes = world.cx.config().segment_bytes.into();
+        return world.nodes[node].storage.machine_mut().limit_space(Some(world.cx.random().below(segment_bytes)));
+    }
     set_temporary_faults(world, node, DiskFaults { full: true, ..DiskFaults::default() }, 10_000);
 }
 

@@ -127,6 +127,10 @@ impl Driver {
         (std::mem::replace(&mut self.space, space) != space).then_some(space)
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.space != DiskSpace::Available
+    }
+
     pub(crate) fn take_corrupt_partitions(&mut self) -> Vec<PartitionId> {
         std::mem::take(&mut self.corrupt_partitions).into_iter().collect()
     }

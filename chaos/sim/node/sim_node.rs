@@ -23,6 +23,9 @@ const MIN_TICK_DELAY: Duration = Duration::from_micros(10);
 /// The mean time between scrub steps in the liveness phase, where a round must end soon even if the log is long.
 const FAST_SCRUB_STEP: Duration = Duration::from_millis(2);
 
+/// The mean time between compaction steps on a full disk.
+const URGENT_COMPACTION_STEP: Duration = Duration::from_millis(10);
+
 /// Share of the reads that complete immediately, as if served from the page cache.
 const CACHED_READS: f64 = 0.7;
 
@@ -255,6 +258,9 @@ impl SimNode {
     /// Schedules the next step of `job` after `slowdown` times the usual interval, unless the run disables the job.
     pub(crate) fn schedule_job(&self, cx: &mut Context, job: Job, slowdown: u32) {
         let (stream, mean) = match (job, cx.phase()) {
+            (Job::Compaction, _) if self.driver().is_some_and(Driver::is_full) => {
+                (Stream::Compaction, cx.config().compaction.map(|_| URGENT_COMPACTION_STEP))
+            }
             (Job::Compaction, _) => (Stream::Compaction, cx.config().compaction),
             (Job::Scrub, Phase::Safety) => (Stream::Scrub, cx.config().scrub),
             (Job::Scrub, Phase::Liveness) => (Stream::Scrub, cx.config().scrub.map(|_| FAST_SCRUB_STEP)),

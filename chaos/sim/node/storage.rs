@@ -54,6 +54,7 @@ impl Storage {
     pub(crate) fn heal(&mut self) {
         self.clear_faults();
         self.machine.clear_pending_faults();
+        self.machine.limit_space(None);
         (self.slow_until, self.is_stalled) = (Time(0), false);
     }
 

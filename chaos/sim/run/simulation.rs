@@ -195,8 +195,7 @@ impl Simulation {
     pub(crate) fn run_liveness_phase(&mut self) {
         self.faults.heal(&mut self.world);
         let checks_progress = self.world.cx.config().checks_progress;
-        let heals_majority_first = checks_progress && !self.has_failed() && self.any_majority_can_serve();
-        if heals_majority_first {
+        if checks_progress && !self.has_failed() && self.any_majority_can_serve() {
             self.world.cx.count("progress: only a majority healed");
             lasting_faults::faulty_minority(self);
             self.faults.heal(&mut self.world);
@@ -221,8 +220,24 @@ impl Simulation {
         if !self.has_failed() {
             final_reads::check_chunks(self);
         }
-        if checks_progress && !heals_majority_first && !self.has_failed() {
-            lasting_faults::faulty_minority(self);
+        if checks_progress && !self.has_failed() {
+            self.check_lasting_fault();
+        }
+    }
+
+    /// Injects one kind of lasting fault into the converged cluster, without the operators and the other clients.
+    fn check_lasting_fault(&mut self) {
+        (self.layouts, self.strong) = (None, None);
+        self.world.clients.stop_chunked();
+        let config = self.world.cx.config().clone();
+        match self.world.cx.random().below(3) {
+            0 if config.compaction.is_some() && config.durability != Durability::Memory => {
+                lasting_faults::full_disks(self)
+            }
+            1 if config.detection == Detection::Real && self.world.nodes.newest_layout().nodes.len() > 1 => {
+                lasting_faults::lost_majority(self)
+            }
+            _ => lasting_faults::faulty_minority(self),
         }
     }
 

@@ -154,6 +154,10 @@ impl Clients {
         self.chunked.as_mut().map(|chunked| chunked.with_losses(if restores > 0 { usize::MAX } else { losses }))
     }
 
+    pub(crate) fn stop_chunked(&mut self) {
+        self.chunked = None;
+    }
+
     /// Makes clients forget their tokens and switch to new strong keys.
     pub(crate) fn on_cluster_restore(&mut self) {
         self.cluster_restores += 1;
@@ -236,8 +240,11 @@ impl Clients {
     /// Checks a response from `node` and schedules the client's next request.
     pub(crate) fn receive(&mut self, cx: &mut Context, nodes: &Nodes, node: usize, request: u64, mut outcome: Outcome) {
         cx.record(node, outcome_name(&outcome), request, 0);
-        if let Some(chunked) = self.chunked.as_mut().filter(|_| chunked::is_call(request)) {
-            return chunked.on_outcome(cx, node, request, outcome);
+        if chunked::is_call(request) {
+            if let Some(chunked) = &mut self.chunked {
+                chunked.on_outcome(cx, node, request, outcome);
+            }
+            return;
         }
         cx.count(&format!("response: {}", outcome_name(&outcome)));
         if let Some(violation) = self.in_flight.responded(request, node) {
