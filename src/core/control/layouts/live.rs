@@ -30,6 +30,9 @@ pub struct LiveLayouts {
     /// The newest version that this node has acknowledged. Not necessarily live. Local data of partitions that it owns
     /// only in later versions is stale and must be dropped first. A change to this field alone is not published.
     pub acknowledged: u64,
+    /// The newest version whose partitions this node has reported complete. A change to this field alone is not
+    /// published.
+    pub synced: u64,
     /// The newest version that all active members have closed for actor GC.
     pub closed: u64,
     /// Whether bootstrap transfers are running or paused.
@@ -50,6 +53,7 @@ impl LiveLayouts {
             read_version: version,
             settled: version,
             acknowledged: version,
+            synced: version,
             closed: version,
             transfers: TransferMode::Running,
             freshness: LayoutFreshness::Current,
@@ -123,8 +127,11 @@ impl LiveLayouts {
     }
 
     /// Returns whether `node` owned the partition, lost it, and now owns it again. It has missed the writes in between.
+    ///
+    /// A node learns of such a gap before it has synced the version that returns the partition. If the first version ends
+    /// later, as it does after a revert, some live version has always included the node.
     pub fn regained(&self, partition: PartitionId, node: NodeId) -> bool {
-        let Some(since) = self.owned_since(partition, node) else { return false };
+        let Some(since) = self.owned_since(partition, node).filter(|since| *since > self.synced) else { return false };
         let before = self.ending.iter().chain(&self.versions).filter(|layout| layout.version < since);
         let owned: Vec<bool> = before.map(|layout| layout.is_primary(partition, node)).collect();
         owned.contains(&true) && owned.last() == Some(&false)

@@ -60,7 +60,7 @@ impl Transition {
     /// Publishes a new revision if the durable state differs from the current one.
     pub(super) fn publish(&mut self, cx: &mut Context<'_>) {
         let live = live_layouts(cx.me, cx.durable.saved(), self.live.revision);
-        if live == (LiveLayouts { acknowledged: live.acknowledged, ..(*self.live).clone() }) {
+        if live == (LiveLayouts { acknowledged: live.acknowledged, synced: live.synced, ..(*self.live).clone() }) {
             return;
         }
         let live = Arc::new(LiveLayouts { revision: live.revision + 1, ..live });
@@ -99,6 +99,7 @@ fn live_layouts(me: NodeId, state: &LayoutState, revision: u64) -> LiveLayouts {
         read_version: state.read_version,
         settled: state.settled(),
         acknowledged: state.trackers.of(me).acknowledged,
+        synced: state.trackers.of(me).synced,
         closed: state.closed(),
         transfers: state.transfers(),
         freshness: state.freshness(),

@@ -283,6 +283,17 @@ fn regained_partition_bootstraps_again_when_the_first_version_ends() {
     assert_eq!(change.scene.drained(node).last(), Some(&3));
 }
 
+#[test]
+fn owner_stays_complete_when_its_removal_is_reverted() {
+    let mut change = Move::new();
+    let ([a, b], node) = (change.kept, change.from);
+    let reverted = Arc::new(change.scene.next_layout(&change.after, &[a, b, node]));
+    let ending = vec![Arc::clone(&change.before), Arc::clone(&change.after)];
+    change.scene.set_layouts(node, LiveLayouts { ending, ..LiveLayouts::single(reverted) });
+    change.scene.flush(node);
+    assert!(change.scene.is_complete(node));
+}
+
 /// The second source supplies only the missing dots.
 #[test]
 fn new_owner_needs_only_one_full_sync() {
