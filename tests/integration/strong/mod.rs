@@ -2,6 +2,7 @@
 
 mod backup;
 mod clients;
+mod dead_ends;
 mod faults;
 mod fixture;
 mod keys;

@@ -58,10 +58,15 @@ impl Cluster {
 
     /// Initializes a cluster from `NAME=HOST:PORT` entries.
     pub(crate) fn init_at(nodes: &[String], partitions: usize) -> Cluster {
+        Cluster::init_with_replicas(nodes, partitions, nodes.len().min(3))
+    }
+
+    /// Like [`Cluster::init_at`], with the given replication factor.
+    pub(crate) fn init_with_replicas(nodes: &[String], partitions: usize, replicas: usize) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         let mut init = dunlin();
         init.args(["cluster", "init", "--partitions", &partitions.to_string(), "--nodes", &nodes.join(",")]);
-        init.args(["--replicas", &nodes.len().min(3).to_string(), "--dir"]).arg(directory.path().join("cluster"));
+        init.args(["--replicas", &replicas.to_string(), "--dir"]).arg(directory.path().join("cluster"));
         let output = init.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Cluster { directory }

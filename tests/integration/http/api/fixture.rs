@@ -95,6 +95,7 @@ pub(crate) fn status() -> ClusterStatus {
         PartitionRow { primaries: order[..3].to_vec(), fallbacks: order[3..].to_vec(), group: None }
     });
     ClusterStatus {
+        unavailable: Vec::new(),
         full_nodes: Default::default(),
         node: NodeStatus { id: NodeId(1), name: "n1".into() },
         members: vec![
