@@ -279,6 +279,11 @@ impl Control {
         match input {
             ControlInput::Detector(input) => to_detector = input,
             ControlInput::Links(links) => to_runs = RunInput::Links(links),
+            ControlInput::Runs(input @ RunInput::Report { from, .. })
+                if self.view.layouts.newest().fenced.contains(&from) =>
+            {
+                (to_layouts, to_runs) = (LayoutInput::Fenced(from), input);
+            }
             ControlInput::Runs(input) => to_runs = input,
             // A node that may have been rolled back must not vote, or confirm the layouts of another node.
             ControlInput::Layout { from, .. } if !self.view.admits(from) => {}

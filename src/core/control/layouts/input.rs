@@ -11,6 +11,8 @@ use std::time::Duration;
 /// An input to [`super::LayoutReplicator`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LayoutInput {
+    /// A fenced node has connected. It must learn of its removal before it serves clients.
+    Fenced(NodeId),
     /// A message from a peer.
     Message {
         /// The sender, authenticated by the driver.

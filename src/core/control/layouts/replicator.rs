@@ -118,6 +118,7 @@ impl Components {
                     self.proposer.on_voter_up();
                 }
             }
+            LayoutInput::Fenced(node) => cx.send_update(node, 0),
             LayoutInput::RolledBack => self.gossip.on_rollback(cx),
             LayoutInput::Tick => {}
         }
