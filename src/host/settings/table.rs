@@ -122,7 +122,8 @@ settings! {
         /// caches take up to half as much again.
         max_memory_bytes: Size = "1GiB", Bounds::between(1 << 20, 1 << 44);
         "Set it to at most half of the memory that the node may use, and to the same value on nodes of equal capacity."
-        /// The size of a log segment. A larger record gets a segment big enough to hold it.
+        /// The size of a log segment, limited to a quarter of `reserve_bytes`. Segments shrink when space is low. A
+        /// larger record gets a segment big enough to hold it.
         segment_bytes: Size = "64MiB", Bounds::between(1 << 20, 1 << 30);
         "Lower it on small disks, because space is reclaimed one segment at a time."
         /// The compression algorithm for records: lz4 is fast, and zstd compresses better. A record is stored
@@ -138,11 +139,11 @@ settings! {
         "Set it to encrypt data; existing records are converted as they are compacted. See \
          docs/guide/security.md for key rotation. Losing the key loses the data."
         /// The maximum compaction rate in bytes per second. While clients are active, compaction runs only as fast as
-        /// necessary. 0 disables compaction, so space is never reclaimed.
+        /// necessary. The limit does not apply when space is low. 0 disables compaction, so space is never reclaimed.
         compaction: Size = "32MiB", Bounds::between(0, 1 << 40);
         "Raise it if space is reclaimed more slowly than it is used. Lower it on slow disks."
-        /// How long the chunks of a large value are kept after it was overwritten, deleted or abandoned. A download that
-        /// is still running then is cut off.
+        /// How long the chunks of a large value are kept after it was overwritten or deleted, unless a node is full. A
+        /// download that is still running then is cut off.
         chunk_grace: Duration = "10m", Bounds::between(0, 7 * 86_400_000);
         "Raise it if slow clients download values that change often. Lower it to reclaim space sooner."
         /// The maximum scrub rate in bytes per second. With 0, corruption is detected only when a record is read.
@@ -153,9 +154,9 @@ settings! {
         cache_bytes: Size = "24MiB", Bounds::between(0, 1 << 40);
         "Raise it if a few keys get most reads. Watch dunlin_cache_hits_total."
         /// Puts are refused (507) when free disk space falls below this size, and accepted again once it is an eighth
-        /// above. Deletes, repair and compaction continue.
+        /// above. Deletes and compaction continue.
         reserve_bytes: Size = "256MiB", Bounds::between(0, 1 << 40);
-        "Keep it at two segments or more. Raise it if other programs write to the same disk."
+        "Keep it at four segments or more. Raise it if other programs write to the same disk."
     }
 
     /// Membership and failure detection (SWIM).
