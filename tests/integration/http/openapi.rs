@@ -288,7 +288,12 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
             false => operation.example(token),
         };
         let response = explorer.send_checked(&operation, request_for(&token));
-        let succeeded = if operation.path == "/ui" { response.status == 302 } else { response.status.is_success() };
+        let succeeded = match operation.path {
+            "/ui" => response.status == 302,
+            // No change is in progress.
+            "/admin/layout/revert" => response.status == 412,
+            _ => response.status.is_success(),
+        };
         assert!(succeeded, "{} {}", operation.method, operation.path);
         if (operation.method, operation.path) == ("post", "/admin/tokens") {
             token = response.json().unwrap()["id"].as_str().unwrap().to_owned();

@@ -1,6 +1,6 @@
 //! Recovery from flipped bits, lost files and failed disk calls.
 
-use crate::crash::model::{ACTOR, Model, assert_same, dot, options, put, workload};
+use crate::crash::model::{ACTOR, Model, Partition, assert_same, dot, options, put, workload};
 use crate::sweep;
 use dunlin_core::store::{
     AppendError, Body, Durability, FindingKind, InspectDepth, OpenError, OpenOptions, OpenOutcome, Opened, Record,
@@ -8,6 +8,7 @@ use dunlin_core::store::{
 };
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Object};
+use dunlin_model::register::{RegisterVote, VoterId};
 use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::disk::CrashOutcome;
@@ -78,8 +79,14 @@ fn check_corrupt(disk: &Arc<SimDisk>, records: &[Record], what: &str) -> Opened<
         }
         OpenOutcome::NewActor { .. } => {
             assert_eq!(unreadable, [], "{what}: the index still points to unreadable records");
-            assert!(!store.recovered.complete_by_default, "{what}");
+            let keeps_others = store.recovered.complete_by_default;
+            assert!(!keeps_others || model.partitions.keys().eq(full.partitions.keys()), "{what}");
             for (id, partition) in &model.partitions {
+                if keeps_others && !partition.bootstrapping {
+                    let intact = Partition { allocated: 0, ..full.partitions[id].clone() };
+                    assert_eq!(*partition, intact, "{what}: a partition lost data but is complete");
+                    continue;
+                }
                 let live: BTreeSet<_> =
                     partition.objects.values().flat_map(|object| object.versions.iter().map(|v| v.dot)).collect();
                 assert_eq!(partition.clock, live, "{what}: the clock does not match the live versions");
@@ -168,6 +175,10 @@ fn every_lost_file_is_detected() {
         let lost = Arc::new(disk.snapshot());
         lost.lose_file(&name);
         let store = check_corrupt(&lost, &records, &name);
+        if name.ends_with(".ids") {
+            assert_eq!(store.recovered.outcome, OpenOutcome::SameActor, "{name}");
+            continue;
+        }
         let rewritten = if name.starts_with("keys-") {
             Some(FindingKind::CorruptKeyFile)
         } else {
@@ -441,6 +452,24 @@ fn record_is_readable_when_the_following_sector_is_not() {
     }
 }
 
+#[test]
+fn corrupt_record_resets_only_its_partition_and_keeps_the_vote() {
+    let vote = RegisterVote { voter: Some(VoterId(5)), ..RegisterVote::default() };
+    let voted = Record { partition: PartitionId(0), body: Body::Vote(vote.clone()) };
+    let records = [voted, put(1, "b", dot(ACTOR, 1), 50), put(0, "a", dot(ACTOR, 1), 50)];
+    for (corrupt, complete, voter) in
+        [(0, [false, true], None), (1, [true, false], vote.voter), (2, [false, true], vote.voter)]
+    {
+        let disk = Arc::new(SimDisk::default());
+        let locations = open(disk.clone(), options(ACTOR)).unwrap().log.append(&records).unwrap();
+        disk.end_process();
+        assert!(disk.flip_bit("segment-00000001.log", locations[corrupt].0.offset as usize + 30, 0));
+        let tables = open(disk, options(8)).unwrap().recovered.tables;
+        assert_eq!([0, 1].map(|partition| tables[&PartitionId(partition)].complete), complete, "record {corrupt}");
+        assert_eq!(tables[&PartitionId(0)].vote.voter, voter, "record {corrupt}");
+    }
+}
+
 /// Data returned by a recovery must survive the next power cut.
 #[test]
 fn original_that_replaces_its_corrupt_copy_is_made_durable() {
@@ -522,6 +551,8 @@ fn with_corrupt_copy(records: &[Record], corrupt: usize) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::default());
     let locations = open(disk.clone(), options(ACTOR)).unwrap().log.append(records).unwrap();
     disk.end_process();
+    // Recovery copies only the records that are not known to be synced.
+    disk.lose_file("records-00000001.ids");
     let nothing = Record { partition: PartitionId(0), body: Body::Join { dots: DotSet::EMPTY } };
     open(disk.clone(), options(8)).unwrap().log.append(&[nothing]).unwrap();
     disk.end_process();

@@ -1,6 +1,7 @@
-use super::scene::{CommandExt, Scene, failure, get, put, values, written};
+use super::scene::{CommandExt, Scene, delete, failure, get, put, values, written};
+use crate::node::{Input, NodeEvent};
 use crate::replication::{Command, Failure, Message, Quorum, Refusal, Sloppiness, StoreReply};
-use crate::store::Body;
+use crate::store::{Body, DiskSpace};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 
@@ -153,4 +154,47 @@ fn failed_append_aborts_running_sessions() {
     assert!(scene.report(c).clock.is_empty() || scene.report(c).keys == 1);
     scene.anti_entropy();
     assert_eq!(scene.report(c).clock, scene.report(a).clock);
+}
+
+#[test]
+fn stalled_node_forwards_writes_until_its_disk_recovers() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let run_without_syncs_on_a = |scene: &mut Scene, command| {
+        let request = scene.command(a, command);
+        for _ in 0..25 {
+            [(a, b), (a, c), (b, c), (c, b), (b, a), (c, a)].into_iter().for_each(|(from, to)| scene.deliver(from, to));
+            [b, c].into_iter().for_each(|node| scene.flush(node));
+            scene.wait(100);
+        }
+        written(scene.outcome(request).unwrap());
+    };
+    run_without_syncs_on_a(&mut scene, put("k", "1"));
+    assert_eq!(scene.event_count(a, NodeEvent::DiskStalled), 1);
+    let waiting = scene.appended(a).len();
+    run_without_syncs_on_a(&mut scene, put("k", "2"));
+    assert_eq!(scene.appended(a).len(), waiting);
+    scene.settle();
+    assert_eq!(scene.event_count(a, NodeEvent::DiskRecovered), 1);
+    assert_eq!(values(&scene.run(a, get("k"))), ["2"]);
+}
+
+#[test]
+fn full_replica_fetches_deletes_but_no_values() {
+    let mut scene = Scene::of(3);
+    let [a, _, full] = scene.primaries();
+    scene.run(a, put("old", "1"));
+    scene.feed(full, Input::Space(DiskSpace::ReserveOnly));
+    for command in [delete("old"), put("new", "2")] {
+        scene.command(a, command);
+        scene.settle_without(&[full]);
+    }
+    scene.restart(a);
+    scene.isolate(full);
+    assert_eq!(scene.report(full).keys, 1);
+    scene.anti_entropy();
+    assert_eq!((scene.report(full).data_hash, scene.report(a).keys), (0, 1));
+    scene.feed(full, Input::Space(DiskSpace::Available));
+    scene.anti_entropy();
+    assert_eq!((scene.report(full).data_hash, scene.report(a).keys), (scene.report(a).data_hash, 1));
 }

@@ -35,6 +35,10 @@ fn expiry_deletes_only_the_expired_version_on_all_replicas() {
     scene.run(other, expiring(put("k", "goes"), 1_000));
     scene.run(other, put_sibling("k", "stays".into()));
     scene.run(other, expiring(put("gone", "goes"), 1_000));
+    for _ in 0..12 {
+        scene.wait(250);
+        scene.settle();
+    }
     scene.anti_entropy();
     assert_eq!(values(&scene.run(other, get("k"))), ["stays"]);
     assert_eq!(keys(&mut scene), [1, 1, 1]);
@@ -83,7 +87,7 @@ fn node_without_a_confirmed_time_removes_nothing() {
     let mut scene = Scene::of(3);
     let [leader, ..] = scene.primaries();
     scene.run(leader, expiring(put("k", "goes"), 1_000));
-    set_time(&mut scene, leader, unconfirmed());
+    scene.primaries().into_iter().for_each(|node| set_time(&mut scene, node, unconfirmed()));
     scene.wait(5_000);
     scene.settle();
     assert_eq!(keys(&mut scene), [1, 1, 1]);
@@ -121,7 +125,9 @@ fn version_is_removed_promptly_after_an_idle_period() {
 fn skewed_node_sets_and_removes_ttls_by_the_cluster_time() {
     let mut scene = Scene::of(3);
     let [leader, ..] = scene.primaries();
-    set_time(&mut scene, leader, ClusterTime { offset_ms: Some(5_000), ..ClusterTime::default() });
+    for node in scene.primaries() {
+        set_time(&mut scene, node, ClusterTime { offset_ms: Some(5_000), ..ClusterTime::default() });
+    }
     let result = written(scene.run(leader, expiring(put("k", "goes"), 3_000)));
     assert_eq!((result.written_at.wall(), result.expires_at), (WallTime(5_000), Some(WallTime(8_000))));
     for (wait_ms, left) in [(2_500, 1), (1_000, 0)] {

@@ -431,7 +431,7 @@ fn clock_from_an_earlier_layout_does_not_complete_a_source() {
     change.scene.flush(b);
     change.scene.deliver(b, from);
     change.settle_both();
-    change.bootstrap_from(to, &[a]);
+    change.bootstrap_from(to, &[a, from]);
     // Wait until the rate limit allows another page. Nothing has reached the source in the meantime.
     change.scene.wait(1_000);
     change.scene.lose(to, b);

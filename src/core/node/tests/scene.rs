@@ -326,14 +326,18 @@ impl Scene {
 
     /// Passes one input to a node and executes its effects.
     pub(super) fn feed(&mut self, at: NodeId, input: Input) {
-        let mut effects = Vec::new();
-        let now = self.now;
-        self.test_node(at).node.handle(now, input, &mut effects);
-        effects.into_iter().for_each(|effect| self.execute(at, effect));
+        self.handle(at, input);
         if self.test_node(at).read_mode == ReadMode::Immediate {
             self.read(at);
             self.list(at);
         }
+    }
+
+    fn handle(&mut self, at: NodeId, input: Input) {
+        let mut effects = Vec::new();
+        let now = self.now;
+        self.test_node(at).node.handle(now, input, &mut effects);
+        effects.into_iter().for_each(|effect| self.execute(at, effect));
     }
 
     fn execute(&mut self, at: NodeId, effect: Effect) {
@@ -416,7 +420,7 @@ impl Scene {
                 Some(record) => StoreResponse::Read(Arc::new(record)),
                 None => StoreResponse::ReadFailed,
             };
-            self.feed(at, Input::Store { shard, id, response: outcome });
+            self.handle(at, Input::Store { shard, id, response: outcome });
         }
     }
 

@@ -188,10 +188,10 @@ impl<D: Disk> Writer<D> {
     /// Syncs the active segment. A failure poisons the log, because a retry could falsely succeed (fsync rule).
     pub(crate) fn sync(&mut self, directory: &mut LogDirectory<D>) -> Result<(), AppendError> {
         let disk = directory.disk();
-        let synced = self
-            .active
-            .as_mut()
-            .map_or(Ok(()), |active| disk.sync(&active.file).and_then(|()| active.identifiers.on_synced(disk)));
+        let synced = self.active.as_mut().map_or(Ok(()), |active| {
+            disk.sync(&active.file)?;
+            active.identifiers.on_synced(disk)
+        });
         synced.map_err(|error| directory.poison(error))?;
         // During recovery, records up to `last` may still be waiting to be rewritten.
         if self.phase == Phase::Serving {

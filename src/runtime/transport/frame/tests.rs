@@ -100,6 +100,6 @@ fn preamble_round_trips_and_invalid_ones_are_rejected() {
         Preamble::decode(other)
     };
     assert_eq!(with(0, b'X'), Err(FrameError::BadPreamble));
-    assert_eq!(with(4, 9), Err(FrameError::Version(9)));
+    assert_eq!(with(4, 1), Err(FrameError::Version(1)));
     assert_eq!(with(6, 9), Err(FrameError::BadPreamble));
 }

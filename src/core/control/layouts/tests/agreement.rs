@@ -235,14 +235,14 @@ fn invalid_successor_is_rejected_immediately() {
 }
 
 #[test]
-fn last_live_slot_is_reserved_for_declaring_a_node_dead() {
+fn only_a_repair_may_overlap_a_change() {
     let one = first(&[1, 2, 3]);
     let two = next(&one, &[1, 2, 3, 4]);
     let mut fixture = Fixture::of(1, &one);
     fixture.settle(apply(&two));
     fixture.receive(2, promise(ballot(1, 1), None));
     fixture.receive(2, accepted(ballot(1, 1)));
-    let three = next(&two, &[1, 2, 3]);
+    let three = next(&two, &[1, 2, 5]);
     assert_eq!(response(&fixture.settle(apply(&three))), Some(Err(ApplyError::TooManyLive)));
     let repair = Arc::new(Layout::clone(&three).declaring_dead([NodeId(4)]).unwrap());
     assert_eq!(response(&fixture.settle(apply(&repair))), None);

@@ -33,7 +33,7 @@ fn decoding_rejects_each_invalid_state() {
         decoded(&state).unwrap_err()
     };
     assert!(rejection(&|state| state.versions.clear()).contains("0 live layouts"));
-    assert!(rejection(&|state| state.versions = vec![Arc::clone(&one); 4]).contains("4 live layouts"));
+    assert!(rejection(&|state| state.versions = vec![Arc::clone(&one); 65]).contains("65 live layouts"));
     assert!(rejection(&|state| state.versions.push(Arc::clone(&three))).contains("layout 3 does not follow"));
     assert!(rejection(&|state| state.ending.push(Arc::clone(&two))).contains("layout 2 does not follow"));
     assert!(rejection(&|state| state.read_version = 2).contains("read version 2 is not"));
