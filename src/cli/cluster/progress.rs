@@ -91,6 +91,7 @@ impl Progress {
         let is_full = |name: &String| statuses.values().any(|status| status.full_nodes.contains(name));
         let full = names(&|node| node.synced < self.version && is_full(&node.name));
         let stalled = names(&|node| statuses.get(&node.name).is_some_and(|status| status.disk_stalled));
+        let mut unavailable = statuses.values().flat_map(|status| &status.unavailable);
         if !down.is_empty() {
             format!("blocked by unreachable nodes: {down} (see `dunlin cluster layout`)")
         } else if report.transfers == TransferMode::Paused {
@@ -98,7 +99,11 @@ impl Progress {
         } else if !stalled.is_empty() {
             format!("blocked by stalled disks: {stalled} (see `dunlin cluster leave --dead`)")
         } else if !full.is_empty() {
-            format!("out of space: {full} (delete data, add space, or run `dunlin cluster revert`)")
+            format!(
+                "out of space: {full} (delete data or add space; `dunlin cluster revert` undoes a change without dead nodes)"
+            )
+        } else if let Some(blocked) = unavailable.find(|keys| !keys.remedy.starts_with("wait")) {
+            format!("blocked: {} ({})", blocked.problem, blocked.remedy)
         } else if copying.is_empty() {
             "switching reads to the new layout".into()
         } else {

@@ -9,7 +9,24 @@ use dunlin_model::ring::PartitionId;
 /// Returns the partitions that this node knows to be unavailable. It does not know which replicas of its peers are
 /// bootstrapping.
 pub(crate) fn unavailable(view: &View, node: &NodeStatus) -> Vec<Unavailable> {
-    without_quorum(view, node).into_iter().chain(needing_recovery(node)).collect()
+    without_quorum(view, node)
+        .or_else(|| without_write_quorum(view))
+        .into_iter()
+        .chain(needing_recovery(node))
+        .collect()
+}
+
+/// Finds the partitions whose new owners are down during a layout change. Writes need them too.
+fn without_write_quorum(view: &View) -> Option<Unavailable> {
+    let layout = Some(view.layouts.newest()).filter(|newest| newest.version > view.layout().version)?;
+    let up = |partition| layout.primaries(partition).iter().filter(|owner| view.is_up(**owner)).count();
+    let partitions: Vec<u32> =
+        layout.partitioning.all().filter(|p| 2 * up(*p) <= layout.copies()).map(|p| p.0).collect();
+    let down: Vec<_> = layout.nodes.iter().filter(|node| !view.is_up(node.id)).map(|node| node.name.as_str()).collect();
+    let (names, force) = (down.join(", "), if 2 * down.len() >= layout.nodes.len() { " --force" } else { "" });
+    let problem = format!("writes lack a majority of the new owners without {names}");
+    let remedy = format!("start {names}, or run `dunlin cluster revert{force}`");
+    (!partitions.is_empty()).then_some(Unavailable { partitions, problem, remedy })
 }
 
 fn without_quorum(view: &View, node: &NodeStatus) -> Option<Unavailable> {

@@ -219,6 +219,9 @@ impl LayoutService {
     async fn propose(&self, next: Layout, force: Force) -> Result<u64, LayoutServiceError> {
         let (view, version) = (Arc::clone(&self.members().view), next.version);
         let mut next = view.layouts.with_needed_recovery(next, revision_at(system_wall_clock()));
+        if next.strong.base_revision > view.layouts.newest().strong.base_revision {
+            tracing::warn!("this change recovers the strong keys; writes that only the dead nodes have are lost");
+        }
         match force {
             Force::No => check_majority(&view, &next, &*self.reports.collect().await)?,
             Force::Yes => next = next.forced(),

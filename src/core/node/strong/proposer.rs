@@ -321,7 +321,9 @@ impl Proposer {
                 return Ok(register);
             }
         }
-        if all_stored.is_some() && voters.len() == owners.len() {
+        if all_stored.is_some()
+            && owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner))
+        {
             self.io.report_loss(&view, self.partition, Loss::Votes);
         }
         Err(too_few_voters(highest.as_deref(), &voters, owners.len()))
