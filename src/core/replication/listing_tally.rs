@@ -35,6 +35,8 @@ enum ReplicaStatus {
     Responded,
     /// The replica is bootstrapping, is down, or failed to read its store.
     Unavailable,
+    /// A forced change has given up the replica. The others suffice, however few they are.
+    Fenced,
 }
 
 /// A partition has too few available replicas to reach the quorum.
@@ -68,18 +70,19 @@ impl ListingTally {
                 count(row, ReplicaStatus::Requested) + count(row, ReplicaStatus::Responded),
                 count(row, ReplicaStatus::Late),
             );
-            if have >= self.required {
+            let required = self.required_in(row);
+            if have >= required {
                 continue;
             }
             let primaries = self.layout.primaries(partition).iter().zip(row);
             let idle = primaries.filter(|(_, status)| **status == ReplicaStatus::Idle);
             new.extend(idle.filter_map(|(node, _)| Some((rank(*node)?, *node))));
             let reachable = have + late + new.len();
-            if reachable < self.required {
-                return Err(Uncovered { required: self.required, reachable });
+            if reachable < required {
+                return Err(Uncovered { required, reachable });
             }
             new.sort_unstable();
-            for (_, node) in new.drain(..).take(self.required - have) {
+            for (_, node) in new.drain(..).take(required - have) {
                 requests.entry(node).or_default().push(partition);
             }
         }
@@ -101,6 +104,15 @@ impl ListingTally {
         self.set(node, partitions, ReplicaStatus::Unavailable);
     }
 
+    /// Records that `node` is fenced, which limits the quorum of its partitions to their other primaries.
+    pub fn mark_fenced(&mut self, node: NodeId) {
+        self.set(node, &self.layout.partitioning.all().collect::<Vec<_>>(), ReplicaStatus::Fenced);
+    }
+
+    fn required_in(&self, row: &[ReplicaStatus]) -> usize {
+        self.required.min(row.len() - count(row, ReplicaStatus::Fenced))
+    }
+
     /// Adds a node's page of keys for these partitions.
     pub fn add_response(&mut self, node: NodeId, partitions: &[PartitionId], page: KeyPage) {
         self.set(node, partitions, ReplicaStatus::Responded);
@@ -110,7 +122,7 @@ impl ListingTally {
 
     /// Returns whether every partition has a quorum of responses.
     pub fn is_complete(&self) -> bool {
-        self.rows().all(|(_, row)| count(row, ReplicaStatus::Responded) >= self.required)
+        self.rows().all(|(_, row)| count(row, ReplicaStatus::Responded) >= self.required_in(row))
     }
 
     /// Returns the layout that the listing uses.

@@ -59,7 +59,7 @@ pub enum StrongResponse {
     Promised {
         /// The acceptor's state.
         vote: RegisterVote,
-        /// The revisions in the partition clock, or `None` if the replica is not complete.
+        /// The revisions in the partition clock, or `None` if a recovery must wait for the replica to complete.
         stored: Option<DotSet>,
     },
     /// The register is durable on this voter.

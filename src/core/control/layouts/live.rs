@@ -152,9 +152,9 @@ impl LiveLayouts {
         self.oldest().strong.base_revision != self.newest().strong.base_revision
     }
 
-    /// Limits a quorum to those of `owners` that a forced change has left. They all take part in every request then.
+    /// Limits a quorum to those of `owners` that are not fenced. They all take part in every request then.
     pub fn surviving_quorum(&self, owners: &[NodeId], required: usize) -> usize {
-        required.min(owners.iter().filter(|owner| !self.newest().fenced.contains(owner)).count())
+        required.min(owners.iter().filter(|owner| !self.is_fenced(**owner)).count())
     }
 
     /// Returns whether a revert has given the partition back to the owners that serve its reads, and `node` is not one of

@@ -132,6 +132,11 @@ impl Listings {
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let timeout = Duration::from_millis(options.timeout_ms);
         let mut tally = ListingTally::new(Arc::clone(layout), required);
+        layout
+            .nodes
+            .iter()
+            .filter(|node| cx.view.layouts.is_fenced(node.id))
+            .for_each(|node| tally.mark_fenced(node.id));
         if !cx.view.trusts_own_copy(required, options.sloppiness) {
             tally.mark_unavailable(cx.view.me, &layout.partitioning.all().collect::<Vec<_>>());
         }

@@ -4,7 +4,7 @@ use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
 use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, VoteReport};
-use crate::store::{Body, Durability};
+use crate::store::{Body, DiskSpace, Durability};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId};
@@ -81,6 +81,9 @@ pub(crate) fn on_vote_durable(
     caller: StrongCaller,
     phase: VotePhase,
 ) {
+    // A new owner without space completes only after deletes, which may be waiting for a forced recovery.
+    let cannot_complete =
+        store.space() != DiskSpace::Available && !cx.is_primary(partition) && cx.view.layouts.is_settled();
     let replica = store.replica(partition);
     let vote = &replica.table().vote;
     let response = match phase {
@@ -88,7 +91,10 @@ pub(crate) fn on_vote_durable(
         VotePhase::Prepare => {
             let mut stored = DotSet::EMPTY;
             replica.table().clock.of(Actor::STRONG).inspect(|revisions| stored.insert_all(Actor::STRONG, revisions));
-            StrongResponse::Promised { vote: vote.clone(), stored: replica.is_healthy().then_some(stored) }
+            StrongResponse::Promised {
+                vote: vote.clone(),
+                stored: (replica.is_healthy() || cannot_complete).then_some(stored),
+            }
         }
     };
     respond(cx, caller, response);

@@ -105,8 +105,9 @@ pub(super) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
     let layout = view.layout();
     let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<Vec<Key>>>> =
         layout.partitioning.all().map(|partition| (partition, NodeMap::default())).collect();
-    let required = layout.copies() / 2 + 1;
-    let up = |partition: &PartitionId| layout.primaries(*partition).iter().filter(|node| view.is_up(**node)).count();
+    let required = layout.copies().min(view.layouts.newest().copies()) / 2 + 1;
+    let up =
+        |partition: &PartitionId| view.layouts.replicas(*partition).iter().filter(|node| view.is_up(**node)).count();
     if let Some(reachable) = open.keys().map(up).min().filter(|reachable| *reachable < required) {
         return Err(Failure::TooFewReplicas { required, reachable });
     }

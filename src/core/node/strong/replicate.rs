@@ -23,7 +23,11 @@ pub(super) async fn store(io: &Io, partition: PartitionId, key: Key, write: &Pen
     let (owners, layout) = (layouts.replicas(partition), layouts.newest().version);
     let row = |layout: &Arc<Layout>| {
         let replicas = Nodes::from_slice(layout.primaries(partition));
-        TallyRow { version: layout.version, required: replicas.len() / 2 + 1, replicas }
+        TallyRow {
+            version: layout.version,
+            required: layouts.surviving_quorum(&replicas, replicas.len() / 2 + 1),
+            replicas,
+        }
     };
     let mut tally = WriteTally::new(layouts.versions.iter().map(row).collect(), Sloppiness::Strict);
     for _ in 0..ATTEMPTS {

@@ -77,7 +77,8 @@ impl Request {
         if !newest.is_strong(prefix) {
             return Err(TransactionError::NotStrong(KeyPrefix::new(prefix)).into());
         }
-        let is_usable = oldest.is_strong(prefix) && oldest.strong_generation() == newest.strong_generation();
+        let is_usable = oldest.is_strong(prefix)
+            && (oldest.strong_generation() == newest.strong_generation() || view.layouts.is_settled());
         if is_usable { Ok(()) } else { Err(Failure::NotReady) }
     }
 
