@@ -74,6 +74,7 @@ async fn check_space(state: &HttpState, key: &Key, bytes: u64) -> Result<(), Pro
     if 2 * short.len() < row.primaries.len() {
         return Ok(());
     }
+    state.large.reclaim_space();
     let detail = format!("the body has {bytes} bytes, but {}; nothing was stored", short.join(", "));
     Err(Problem::transient(Code::DiskFull, detail))
 }

@@ -28,7 +28,7 @@ pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: LargeValu
             sleep(SHORT_PAUSE).await;
         }
         triggers = store.collection_triggers();
-        let pass = if triggers.0 > 0 { collector.pass().await } else { Ok(Pass::default()) };
+        let pass = if triggers.0 > 0 || store.is_reclaiming() { collector.pass().await } else { Ok(Pass::default()) };
         idle_pause = Duration::ZERO;
         match pass {
             Ok(Pass { uploads, active, deleted, waiting, failed }) => {

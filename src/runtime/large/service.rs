@@ -55,6 +55,11 @@ impl LargeValues {
         collection::run(self.store.clone(), grace, self.metrics.clone())
     }
 
+    /// Starts to delete all unused chunks without a grace period. Call it when a request does not fit.
+    pub fn reclaim_space(&self) {
+        self.store.start_reclaiming();
+    }
+
     /// Starts reading `range` of a value that the caller was allowed to get. Fails if the first chunk is unavailable.
     pub async fn read(&self, content: &Content, range: Range<u64>) -> Result<ValueReader, ServiceError> {
         ValueReader::open(self.store.clone(), (content, range), Arc::clone(&self.read_ahead), self.metrics.clone())

@@ -6,7 +6,11 @@ use dunlin_api::{Consistency, MemberState};
 use dunlin_core::large::{CollectionDuty, ObjectStore};
 use dunlin_core::replication::{Command, ListCommand, Outcome};
 use dunlin_model::base::{Key, Now};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// For this long after a request did not fit, unused chunks get no grace period.
+const RECLAIM_TIME: Duration = Duration::from_secs(30);
 
 /// Executes commands through this node's shards, without access checks.
 #[derive(Debug, Clone)]
@@ -15,11 +19,13 @@ pub struct ClusterStore {
     clock: ClusterClock,
     /// Replaces the timeout of each command.
     timeout_ms: Option<u64>,
+    /// When this node last refused a request that did not fit.
+    refused_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl ClusterStore {
     pub(super) fn new(core: CoreHandle, clock: ClusterClock) -> ClusterStore {
-        ClusterStore { core, clock, timeout_ms: None }
+        ClusterStore { core, clock, timeout_ms: None, refused_at: Arc::default() }
     }
 
     pub(super) fn with_timeout(&self, timeout_ms: Option<u64>) -> ClusterStore {
@@ -38,7 +44,16 @@ impl ClusterStore {
     }
 
     pub(super) fn needs_space(&self) -> bool {
-        !self.core.status().full_nodes.is_empty()
+        self.is_reclaiming() || !self.core.status().full_nodes.is_empty()
+    }
+
+    pub(super) fn start_reclaiming(&self) {
+        *self.refused_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Returns whether this node collects in all partitions, because no other node knows that space is needed.
+    pub(super) fn is_reclaiming(&self) -> bool {
+        self.refused_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < RECLAIM_TIME)
     }
 }
 
@@ -79,6 +94,6 @@ impl ObjectStore for ClusterStore {
         let stable_layout =
             (status.live_layouts == 1 && primaries.iter().all(|node| node.up)).then_some(status.layout_version);
         let duty = CollectionDuty { stable_layout, needs_space: self.needs_space() };
-        (primaries.iter().find(|node| node.up)?.id == status.node.id).then_some(duty)
+        (primaries.iter().find(|node| node.up)?.id == status.node.id || self.is_reclaiming()).then_some(duty)
     }
 }

@@ -88,7 +88,17 @@ pub(super) async fn discard_changes(request: ApiRequest) -> Result<Response, Pro
     (status = 200, description = "The data that each node would send and receive", body = Plan),
 ))]
 pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
-    Ok(response::json(StatusCode::OK, &Plan(layouts(&request)?.plan(force(&request)?).await?)))
+    Ok(response::json(
+        StatusCode::OK,
+        &Plan(layouts(&request)?.plan(force(&request)?).await.inspect_err(|error| reclaim_if_needed(&request, error))?),
+    ))
+}
+
+/// The chunks of deleted values may be all that keeps a change from fitting.
+fn reclaim_if_needed(request: &ApiRequest, error: &LayoutServiceError) {
+    if matches!(error, LayoutServiceError::Obstacle(Obstacle::NoSpace(_))) {
+        request.state.large.reclaim_space();
+    }
 }
 
 /// Apply the staged changes
@@ -98,7 +108,12 @@ pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
     (status = 200, description = "The new layout is committed. Data is transferred in the background.", body = Applied),
 ))]
 pub(super) async fn apply_changes(request: ApiRequest) -> Result<Response, Problem> {
-    let applied = Applied { layout_version: layouts(&request)?.apply(force(&request)?).await? };
+    let applied = Applied {
+        layout_version: layouts(&request)?
+            .apply(force(&request)?)
+            .await
+            .inspect_err(|error| reclaim_if_needed(&request, error))?,
+    };
     Ok(with_change(response::json(StatusCode::OK, &applied), json!(applied)))
 }
 
