@@ -1,5 +1,6 @@
 //! The file `layouts.json`, which holds the live layouts and the Paxos acceptor state for the next one.
 
+use super::checksum::{is_intact, with_checksum};
 use super::identity::{NodeIdentity, PriorMembership, write_durably};
 use crate::process::error::ServeError;
 use dunlin_core::control::{DiskLoss, LayoutState};
@@ -17,6 +18,9 @@ pub(crate) const LAYOUTS_FILE: &str = "layouts.json";
 /// The file's format version. Other formats are rejected, because they may hold Paxos promises that this version would
 /// ignore.
 const FORMAT: u32 = 1;
+
+const REMEDY: &str =
+    "If the file is corrupt and the cluster has other nodes, remove it, and this node resynchronizes from them";
 
 /// Interval between attempts to save while the disk is full.
 const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
@@ -40,12 +44,12 @@ struct FormatHeader {
 /// Loads the layout state, or returns `None` if the file does not exist.
 pub fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
     let path = directory.join(LAYOUTS_FILE);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
+    let text = match fs::read(&path) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
-    let layouts = parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}", path.display())))?;
+    let layouts = parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display())))?;
     Ok(Some(layouts))
 }
 
@@ -108,7 +112,7 @@ pub(super) async fn retry_while_full(
 /// Atomically replaces the saved layout state.
 fn save_layouts(directory: &Path, layouts: &LayoutState) -> Result<(), ServeError> {
     let text = serialize(layouts).map_err(|error| ServeError::Failed(error.to_string()))?;
-    write_durably(directory, LAYOUTS_FILE, text.as_bytes())
+    write_durably(directory, LAYOUTS_FILE, with_checksum(&text).as_bytes())
 }
 
 fn serialize(layouts: &LayoutState) -> serde_json::Result<String> {
@@ -124,12 +128,17 @@ enum ParseError {
          Dunlin that wrote this directory, and import it into a new cluster"
     )]
     Format(u32),
+    #[error("the checksum does not match")]
+    Checksum,
 }
 
 fn parse(text: &str) -> Result<LayoutState, ParseError> {
     let FormatHeader { format } = serde_json::from_str(text)?;
     if format != FORMAT {
         return Err(ParseError::Format(format));
+    }
+    if !is_intact(text) {
+        return Err(ParseError::Checksum);
     }
     serde_json::from_str(text).map_err(ParseError::Json)
 }

@@ -1,5 +1,6 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
+use super::checksum::{is_intact, with_checksum};
 use super::identity::replace_file;
 use crate::process::error::{ServeError, kind_of};
 use crate::process::log_throttle::LogThrottle;
@@ -160,14 +161,27 @@ impl PolicyWriter {
 /// Loads the policies. A missing file counts as empty and never synchronized.
 pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     let path = directory.join(POLICIES_FILE);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
+    let text = match fs::read(&path) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Ok(SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized });
         }
         Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
     parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}", path.display())))
+}
+
+/// Moves the file aside if it is corrupt. The node then waits for the policies of a peer, so it must have one.
+pub(super) fn remove_corrupt_policies(directory: &Path) -> Result<(), ServeError> {
+    let path = directory.join(POLICIES_FILE);
+    match fs::read(&path).map(|bytes| parse(&String::from_utf8_lossy(&bytes))) {
+        Ok(Err(error @ (ParseError::Json(_) | ParseError::Checksum))) => {
+            tracing::error!(%error, "{POLICIES_FILE} is corrupt; fetching users, tokens and namespaces from the peers");
+            fs::rename(&path, path.with_extension("corrupt")).map_err(|error| ServeError::from_io(&path, &error))
+        }
+        // Loading the file reports any other error.
+        _ => Ok(()),
+    }
 }
 
 /// Atomically replaces the saved policies with a complete copy of the cluster's.
@@ -177,7 +191,7 @@ pub fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeE
 }
 
 fn write(directory: &Path, policies: &Policies, history: PolicyHistory) -> io::Result<()> {
-    replace_file(directory, POLICIES_FILE, serialize(policies, history)?.as_bytes())
+    replace_file(directory, POLICIES_FILE, with_checksum(&serialize(policies, history)?).as_bytes())
 }
 
 fn serialize(policies: &Policies, history: PolicyHistory) -> serde_json::Result<String> {
@@ -191,12 +205,17 @@ enum ParseError {
     Json(#[from] serde_json::Error),
     #[error("unsupported format {0}; this version supports format {FORMAT}")]
     Format(u32),
+    #[error("the checksum does not match")]
+    Checksum,
 }
 
 fn parse(text: &str) -> Result<SavedPolicies, ParseError> {
     let Header { format, history } = serde_json::from_str(text)?;
     if format != FORMAT {
         return Err(ParseError::Format(format));
+    }
+    if !is_intact(text) {
+        return Err(ParseError::Checksum);
     }
     Ok(SavedPolicies { policies: serde_json::from_str(text)?, history })
 }
