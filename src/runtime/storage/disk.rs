@@ -20,6 +20,10 @@ const PLAIN_READ_BYTES: usize = 1 << 20;
 /// zeroed.
 const BACKGROUND_WRITE_PAUSE: Duration = Duration::from_millis(5);
 
+/// With fewer free inodes than this, each counts as only so many free bytes. The reserve then also protects inodes.
+const MIN_FREE_INODES: u64 = 256;
+const BYTES_PER_INODE: u64 = 4 << 20;
+
 /// A data directory. The lock taken by [`Disk::lock`] is held until this value is dropped.
 #[derive(Debug)]
 pub struct RealDisk {
@@ -200,7 +204,10 @@ impl Disk for RealDisk {
     fn free_space(&self) -> Result<(u64, u64), DiskError> {
         let space = self.in_directory("statvfs", rustix::fs::fstatvfs(&self.directory).map_err(io::Error::from))?;
         let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
-        Ok((bytes(space.f_bavail), bytes(space.f_blocks)))
+        // A file system without a limit on inodes reports none at all.
+        let lacks_inodes = space.f_files > 0 && space.f_favail < MIN_FREE_INODES;
+        let usable = if lacks_inodes { space.f_favail * BYTES_PER_INODE } else { u64::MAX };
+        Ok((bytes(space.f_bavail).min(usable), bytes(space.f_blocks)))
     }
 
     fn lock(&self) -> Result<(), DiskError> {
