@@ -262,6 +262,7 @@ impl Explorer {
 
 #[test]
 fn every_example_succeeds_and_every_response_matches_the_document() {
+    const APPLY: &str = "/admin/layout/apply";
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with_strong_namespace(3, |dev| {
         dev.arg("--data").arg(directory.path());
@@ -285,6 +286,8 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
         let request_for = |token: &str| match operation.path.starts_with("/transactions/") {
             true => operation.example(&explorer.begin("")),
             false if operation.path.starts_with("/uploads/") => operation.example(&explorer.begin_upload()),
+            // It uses up the staged change, so its one request includes its one parameter.
+            false if operation.path == APPLY => with(operation.example(token), "query", "force", "false"),
             false => operation.example(token),
         };
         let response = explorer.send_checked(&operation, request_for(&token));
@@ -298,7 +301,9 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
         if (operation.method, operation.path) == ("post", "/admin/tokens") {
             token = response.json().unwrap()["id"].as_str().unwrap().to_owned();
         }
-        for parameter in operation.parameters().filter(|parameter| parameter["required"] != true) {
+        for parameter in
+            operation.parameters().filter(|parameter| parameter["required"] != true && operation.path != APPLY)
+        {
             let name = parameter["name"].as_str().unwrap();
             let Some(example) = parameter.pointer("/schema/examples/0") else {
                 let link = format!("{}.{name}", operation.spec["operationId"].as_str().unwrap());
