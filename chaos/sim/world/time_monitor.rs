@@ -32,6 +32,9 @@ impl TimeMonitor {
                 Some(_) if config.changes_replicas() => 1,
                 Some(_) => config.replicas,
             };
+            // A forced change can leave fewer nodes.
+            let smallest_layout =
+                view.map_or(smallest_layout, |view| view.layouts.newest().nodes.len().min(smallest_layout));
             if 2 * nodes.iter().filter(|node| node.clock.was_wrong()).count() < smallest_layout {
                 cx.fail(Property::Expiry, format!("the confirmed time of node {node} is off by {error} ms"));
             }
