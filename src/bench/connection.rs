@@ -4,6 +4,7 @@ use super::protocol::socket::Socket;
 use super::protocol::{Request, RequestError, Response};
 use super::run::StageState;
 use super::scheduler::{Scheduler, Ticket, Waited};
+use super::workload::keys::{Distribution, Keys};
 use super::workload::operation::Operation;
 use super::workload::{StageRole, TransactionShape};
 use rand::rngs::SmallRng;
@@ -61,7 +62,7 @@ impl Connection {
     ) -> Result<Response, RequestError> {
         let key = &state.load.key(number);
         let value = state.values.draw(&mut self.random);
-        let (read, end);
+        let (read, end, counter);
         let request = match operation {
             Operation::Read => Request::Get { key },
             Operation::Update | Operation::Insert => Request::Put { key, value, version: None },
@@ -74,14 +75,20 @@ impl Connection {
                 end = state.load.key(number + u64::from(state.load.scan_length));
                 Request::Scan { start: key, end: &end, limit: state.load.scan_length }
             }
+            Operation::Increment => {
+                // The numbered keys hold random bytes, which cannot be incremented.
+                counter = format!("{}counter", state.load.strong_prefix.unwrap_or_default());
+                Request::Increment { key: &counter }
+            }
             Operation::Transaction => return self.transaction(state).await,
         };
         self.send(state, request).await
     }
 
     async fn transaction(&mut self, state: &StageState) -> Result<Response, RequestError> {
-        let shape @ TransactionShape { compares, reads, .. } = state.load.transaction;
-        let numbers = state.keys.borrow().draw_distinct(compares.into(), shape.keys(), &mut self.random);
+        let shape @ TransactionShape { compares, reads, among, .. } = state.stage.transaction;
+        let choice = among.map_or_else(|| state.keys.borrow().clone(), |count| Keys::new(Distribution::Uniform, count));
+        let numbers = choice.draw_distinct(compares.into(), shape.keys(), &mut self.random);
         let mut keys = numbers.into_iter().map(|number| state.load.key(number));
         let compares = &Vec::from_iter(keys.by_ref().take(compares.into()));
         let reads = &Vec::from_iter(keys.by_ref().take(reads.into()));

@@ -7,7 +7,9 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     /// A node URL is invalid.
-    #[error("invalid node URL {0:?}: expected SCHEME://HOST:PORT with the scheme http, https, etcd or redis")]
+    #[error(
+        "invalid node URL {0:?}: expected SCHEME://HOST:PORT with the scheme http, https, etcd, etcd-json or redis"
+    )]
     Url(String),
     /// The URLs of one cluster use different protocols.
     #[error("the URLs of one cluster must all use the same protocol")]
@@ -31,7 +33,7 @@ pub enum BenchError {
     #[error("cannot read the keys under {0}: status {1}")]
     Unreadable(&'static str, u16),
     /// The peer does not support this operation.
-    #[error("the operation {0} is not available over the Redis protocol")]
+    #[error("the operation {0} is not available over the peer's protocol")]
     Unsupported(&'static str),
     /// Every write that creates a key failed, for these reasons. Reads would measure only misses.
     #[error("cannot store any key: {}", .0.join("; "))]

@@ -48,17 +48,22 @@ impl Target {
         let connector = Connector::new(urls, security)?;
         check_reachable(&nodes).await?;
         let mut target = Target { nodes, connector, living_addresses: None, placement: None };
-        if target.uses(Protocol::Dunlin) {
-            target.discover(&Client::with_security(urls, security.clone())?, plan).await?;
-        } else if target.uses(Protocol::Redis) {
-            let is_used = |operation: &Operation| plan.stages.iter().any(|stage| stage.mix.has(*operation));
-            if let Some(operation) = [Operation::Scan, Operation::Transaction].into_iter().find(is_used) {
-                return Err(BenchError::Unsupported(operation.name()));
+        let protocol = target.nodes.first().map(|node| node.endpoint.protocol).filter(|first| target.uses(*first));
+        let unsupported: &[Operation] = match protocol.ok_or(BenchError::MixedProtocols)? {
+            Protocol::Dunlin => {
+                target.discover(&Client::with_security(urls, security.clone())?, plan).await?;
+                &[]
             }
-        } else if !target.uses(Protocol::Etcd) {
-            return Err(BenchError::MixedProtocols);
+            Protocol::Etcd => &[Operation::Increment],
+            Protocol::EtcdJson => {
+                &[Operation::ReadModifyWrite, Operation::Scan, Operation::Delete, Operation::Increment]
+            }
+            Protocol::Redis => &[Operation::Scan, Operation::Transaction, Operation::Increment],
+        };
+        match unsupported.iter().find(|operation| plan.stages.iter().any(|stage| stage.mix.has(**operation))) {
+            Some(operation) => Err(BenchError::Unsupported(operation.name())),
+            None => Ok(target),
         }
-        Ok(target)
     }
 
     fn uses(&self, protocol: Protocol) -> bool {
@@ -125,6 +130,7 @@ impl Node {
             "http" => (Protocol::Dunlin, "http", 80),
             "https" => (Protocol::Dunlin, "https", 443),
             "etcd" => (Protocol::Etcd, "http", 2379),
+            "etcd-json" => (Protocol::EtcdJson, "http", 2379),
             "redis" => (Protocol::Redis, "http", 6379),
             _ => return Err(invalid()),
         };

@@ -46,7 +46,7 @@ pub(super) struct Bench {
     #[arg(long, value_name = "NODES", num_args = 0..=1, default_missing_value = "3", conflicts_with = "url",
           value_parser = clap::value_parser!(u64).range(1..=32))]
     local: Option<u64>,
-    /// Compare with a second cluster in alternating turns; its scheme is http or https (Dunlin), etcd or redis
+    /// Compare with a second cluster in alternating turns; its scheme is http or https (Dunlin), etcd, etcd-json or redis
     #[arg(long, value_delimiter = ',', conflicts_with = "knee", value_name = "URL,...")]
     peer: Vec<String>,
     /// Run each stage this many times, and print the median
@@ -171,11 +171,11 @@ impl Bench {
 
     /// Builds the benchmark plan. Fails if the options conflict.
     fn plan(&self) -> Result<Plan> {
-        if self.loads().iter().any(|(_, mix, _)| mix.has(Operation::Transaction)) {
-            if !self.strong {
-                return Err(usage("transactions require --strong"));
+        for (_, mix, _, transaction) in self.loads() {
+            if !self.strong && (mix.has(Operation::Transaction) || mix.has(Operation::Increment)) {
+                return Err(usage("transactions and increments require --strong"));
             }
-            if !(1..=self.keys).contains(&self.transaction.keys()) {
+            if mix.has(Operation::Transaction) && !(1..=self.keys).contains(&transaction.keys()) {
                 return Err(usage("a transaction must have between 1 and --keys keys"));
             }
         }
@@ -185,35 +185,35 @@ impl Bench {
             keys: self.keys,
             sizes: self.value_size,
             scan_length: self.scan_length,
-            transaction: self.transaction,
             query: self.query(),
             timeout: Duration::from_secs_f64(self.timeout),
             seed: self.seed,
         };
         let mut stages: Vec<Stage> = if self.no_prepare { Vec::new() } else { vec![self.prepare()] };
-        for (name, mix, distribution) in self.loads() {
-            stages.extend(self.stages(&name, &mix, distribution));
+        for (name, mix, distribution, transaction) in self.loads() {
+            stages.extend(self.stages(&name, &mix, distribution, transaction));
         }
         Ok(Plan { load, stages, route: self.route, turns: self.turns })
     }
 
-    fn loads(&self) -> Vec<(String, Mix, Distribution)> {
+    fn loads(&self) -> Vec<(String, Mix, Distribution, TransactionShape)> {
         let own = |distribution| self.distribution.unwrap_or(distribution);
         if let Some(mix) = &self.mix {
-            return vec![("mix".into(), mix.clone(), own(Distribution::Uniform))];
+            return vec![("mix".into(), mix.clone(), own(Distribution::Uniform), self.transaction)];
         }
         let named = self.workload.iter().map(|workload| {
             let (mix, distribution) = workload.parts();
-            (workload.name().to_owned(), mix, own(distribution))
+            (workload.name().to_owned(), mix, own(distribution), workload.transaction().unwrap_or(self.transaction))
         });
         named.collect()
     }
 
-    fn stages(&self, name: &str, mix: &Mix, distribution: Distribution) -> Vec<Stage> {
+    fn stages(&self, name: &str, mix: &Mix, distribution: Distribution, transaction: TransactionShape) -> Vec<Stage> {
         let stage = |name: String, pace, seconds, role| Stage {
             name,
             mix: mix.clone(),
             distribution,
+            transaction,
             pace,
             length: Length::Lasting(Duration::from_secs_f64(seconds)),
             role,
@@ -243,6 +243,7 @@ impl Bench {
             name: "prepare".into(),
             mix: Mix::only(Operation::Update),
             distribution: Distribution::Uniform,
+            transaction: self.transaction,
             pace: StagePace::Fixed(Pace::Closed),
             length: Length::Requests(self.keys),
             role: StageRole::Prepare,

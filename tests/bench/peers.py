@@ -16,6 +16,7 @@ import sys
 import tempfile
 import time
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 # Dynomite identifies its peers by IP address.
@@ -23,7 +24,7 @@ HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 STARTUP_TIMEOUT_S = 60
 
 
-def etcd(start, directory):
+def etcd(start, directory, scheme="etcd"):
     """Start members with the default settings. Return their URLs and a readiness check."""
     clients, peers = free_addresses(2)
     members = ",".join(f"e{node}=http://{peer}" for node, peer in enumerate(peers))
@@ -40,7 +41,7 @@ def etcd(start, directory):
         except OSError:
             return False
 
-    return [f"etcd://{client}" for client in clients], lambda: all(map(is_healthy, clients))
+    return [f"{scheme}://{client}" for client in clients], lambda: all(map(is_healthy, clients))
 
 
 def dynomite(start, directory):
@@ -79,7 +80,7 @@ def free_addresses(count):
 
 
 def main():
-    systems = {"etcd": etcd, "dynomite": dynomite}
+    systems = {"etcd": etcd, "etcd-json": partial(etcd, scheme="etcd-json"), "dynomite": dynomite}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("system", choices=systems)
     parser.add_argument("command", nargs=argparse.REMAINDER)

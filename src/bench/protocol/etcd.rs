@@ -28,7 +28,7 @@ const WINDOW_BYTES: u32 = 4 << 20;
 const PREFIX_BYTES: usize = 5;
 
 pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Response, RequestError> {
-    let (method, message) = encode(request);
+    let (method, message) = encode(request).ok_or(RequestError::Unsupported)?;
     let response = call(socket, method, &message).await?;
     // Field 2 is `kvs` in a RangeResponse. In a TxnResponse it is `succeeded`, which is omitted if false.
     match (request, field(&response, 2)) {
@@ -42,10 +42,11 @@ pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Re
     }
 }
 
-/// Returns the method of the KV service and its argument.
-fn encode(request: Request<'_>) -> (&'static str, Vec<u8>) {
+/// Returns the method of the KV service and its argument, or `None` if etcd has no such operation.
+fn encode(request: Request<'_>) -> Option<(&'static str, Vec<u8>)> {
     let put = |key: &str, value: &[u8]| [bytes(1, key), bytes(2, value)].concat();
-    match request {
+    Some(match request {
+        Request::Increment { .. } => return None,
         Request::Get { key } => ("Range", bytes(1, key)),
         Request::Put { key, value, version: None } => ("Put", put(key, value)),
         Request::Put { key, value, version: Some(Version(revision)) } => {
@@ -63,7 +64,7 @@ fn encode(request: Request<'_>) -> (&'static str, Vec<u8>) {
             let writes = writes.iter().map(|(key, value)| bytes(2, bytes(2, put(key, value))));
             ("Txn", Vec::from_iter(compares.iter().map(exists).chain(reads).chain(writes)).concat())
         }
-    }
+    })
 }
 
 async fn call(socket: &mut Socket, method: &str, message: &[u8]) -> Result<Vec<u8>, RequestError> {

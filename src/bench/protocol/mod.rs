@@ -6,6 +6,8 @@
 mod dunlin;
 mod error;
 mod etcd;
+mod etcd_json;
+mod http;
 mod redis;
 pub(super) mod socket;
 
@@ -17,6 +19,7 @@ use socket::Socket;
 pub(super) enum Protocol {
     Dunlin,
     Etcd,
+    EtcdJson,
     Redis,
 }
 
@@ -33,6 +36,10 @@ pub(super) enum Request<'a> {
         version: Option<&'a Version>,
     },
     Delete {
+        key: &'a str,
+    },
+    /// Adds 1 to a counter.
+    Increment {
         key: &'a str,
     },
     /// Lists up to `limit` keys without values. `end` is the key that follows them if none was deleted.
@@ -75,7 +82,7 @@ pub(crate) enum Outcome {
 #[derive(Debug)]
 pub(super) struct Endpoint {
     pub(super) protocol: Protocol,
-    /// HTTP header lines for Dunlin, each with its line ending.
+    /// HTTP header lines, each with its line ending.
     pub(super) headers: Vec<u8>,
     /// Query string for Dunlin's single-key requests.
     pub(super) query: String,
@@ -87,6 +94,7 @@ impl Endpoint {
         match self.protocol {
             Protocol::Dunlin => dunlin::send(socket, self, request).await,
             Protocol::Etcd => etcd::send(socket, request).await,
+            Protocol::EtcdJson => etcd_json::send(socket, self, request).await,
             Protocol::Redis => redis::send(socket, request).await,
         }
     }

@@ -10,7 +10,9 @@ pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Re
         Request::Get { key } => &[b"GET", key.as_bytes()],
         Request::Put { key, value, .. } => &[b"SET", key.as_bytes(), value],
         Request::Delete { key } => &[b"DEL", key.as_bytes()],
-        Request::Scan { .. } | Request::Transaction { .. } => return Err(RequestError::Unsupported),
+        Request::Scan { .. } | Request::Increment { .. } | Request::Transaction { .. } => {
+            return Err(RequestError::Unsupported);
+        }
     };
     let out = socket.output();
     write!(out, "*{}\r\n", command.len())?;

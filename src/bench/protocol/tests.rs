@@ -78,3 +78,15 @@ async fn refused_connection_keeps_its_error_kind() {
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     assert_eq!(connect(socket.local_addr().unwrap()).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 }
+
+#[tokio::test]
+async fn etcd_json_response_may_be_chunked() {
+    let transaction = Request::Transaction { compares: &[], reads: &["k".into()], writes: &[] };
+    let chunked =
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nd\r\n{\"succeeded\":\r\n5\r\ntrue}\r\n0\r\n\r\n";
+    let empty = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
+    let (outcomes, sent) =
+        exchange(Protocol::EtcdJson, &[transaction, GET, transaction], &[chunked, empty, empty]).await;
+    assert_eq!(outcomes, ["Done", "Miss", "comparison"]);
+    assert!(sent.ends_with(br#"{"compare":[],"success":[{"request_range":{"key":"aw=="}}]}"#));
+}

@@ -35,8 +35,6 @@ pub struct Load {
     pub sizes: Sizes,
     /// Maximum number of keys per scan.
     pub scan_length: u32,
-    /// The keys of each transaction.
-    pub transaction: TransactionShape,
     /// Query string for every single-key request, such as `?r=1&w=2`. May be empty.
     pub query: String,
     /// Client-side timeout for each request.
@@ -57,6 +55,9 @@ pub struct TransactionShape {
     /// Number of other keys that a transaction writes
     #[arg(long = "txn-writes", default_value_t = 2, value_name = "KEYS")]
     writes: u8,
+    /// Limits the choice to this many keys, which are drawn uniformly.
+    #[arg(skip)]
+    pub(super) among: Option<u64>,
 }
 
 /// A period of load with one operation mix and one pace.
@@ -68,6 +69,8 @@ pub struct Stage {
     pub mix: Mix,
     /// The choice of keys.
     pub distribution: Distribution,
+    /// The keys of each transaction.
+    pub transaction: TransactionShape,
     /// When requests are sent.
     pub pace: StagePace,
     /// When the stage ends.
@@ -151,6 +154,16 @@ pub enum Workload {
     Txn,
     /// 100% updates of one key
     Hot,
+    /// Transactions that read the same 8 keys; needs --strong
+    TxnRead,
+    /// Transactions that compare one shared key and write another; needs --strong
+    TxnCompare,
+    /// Transactions that write 2 of the same 8 keys; needs --strong
+    TxnOverlap,
+    /// Transactions that write the same 2 keys; needs --strong
+    TxnHot,
+    /// 100% increments of one counter; needs --strong
+    Increment,
 }
 
 impl Load {
@@ -181,9 +194,24 @@ impl Workload {
             Workload::E => (mix("scan=95,insert=5"), Distribution::Zipf),
             Workload::F => (mix("read=50,read-modify-write=50"), Distribution::Zipf),
             Workload::Cas => (Mix::only(Operation::ReadModifyWrite), Distribution::Uniform),
-            Workload::Txn => (Mix::only(Operation::Transaction), Distribution::Uniform),
+            Workload::Increment => (Mix::only(Operation::Increment), Distribution::Single),
+            Workload::Txn | Workload::TxnRead | Workload::TxnCompare | Workload::TxnOverlap | Workload::TxnHot => {
+                (Mix::only(Operation::Transaction), Distribution::Uniform)
+            }
             Workload::Hot => (Mix::only(Operation::Update), Distribution::Single),
         }
+    }
+
+    /// Returns the keys of each transaction, if the workload determines them.
+    pub fn transaction(self) -> Option<TransactionShape> {
+        let (compares, reads, writes, among) = match self {
+            Workload::TxnRead => (0, 8, 0, Some(8)),
+            Workload::TxnCompare => (1, 0, 1, None),
+            Workload::TxnOverlap => (0, 0, 2, Some(8)),
+            Workload::TxnHot => (0, 0, 2, Some(2)),
+            _ => return None,
+        };
+        Some(TransactionShape { compares, reads, writes, among })
     }
 
     /// Returns the name on the command line.
@@ -200,6 +228,11 @@ impl Workload {
             Workload::Cas => "cas",
             Workload::Txn => "txn",
             Workload::Hot => "hot",
+            Workload::TxnRead => "txn-read",
+            Workload::TxnCompare => "txn-compare",
+            Workload::TxnOverlap => "txn-overlap",
+            Workload::TxnHot => "txn-hot",
+            Workload::Increment => "increment",
         }
     }
 }
@@ -230,6 +263,11 @@ mod tests {
             "cas read-modify-write=1 uniform",
             "txn transaction=1 uniform",
             "hot update=1 single",
+            "txn-read transaction=1 uniform",
+            "txn-compare transaction=1 uniform",
+            "txn-overlap transaction=1 uniform",
+            "txn-hot transaction=1 uniform",
+            "increment increment=1 single",
         ];
         assert_eq!(texts, expected);
     }

@@ -21,6 +21,8 @@ pub enum Operation {
     Delete,
     /// One-shot transaction that compares, reads and writes existing keys.
     Transaction,
+    /// Atomic increment of one counter that all connections share.
+    Increment,
 }
 
 /// Operations with their relative weights.
@@ -28,7 +30,7 @@ pub enum Operation {
 pub struct Mix(Vec<(Operation, u32)>);
 
 /// All operations, in report order.
-pub(crate) const OPERATIONS: [Operation; 7] = [
+pub(crate) const OPERATIONS: [Operation; 8] = [
     Operation::Read,
     Operation::Update,
     Operation::Insert,
@@ -36,6 +38,7 @@ pub(crate) const OPERATIONS: [Operation; 7] = [
     Operation::Scan,
     Operation::Delete,
     Operation::Transaction,
+    Operation::Increment,
 ];
 
 impl Operation {
@@ -49,6 +52,7 @@ impl Operation {
             Operation::Scan => "scan",
             Operation::Delete => "delete",
             Operation::Transaction => "transaction",
+            Operation::Increment => "increment",
         }
     }
 }

@@ -47,7 +47,14 @@ fn strong_workloads_are_measured() {
     let json = directory.path().join("result.json");
     let run = || {
         let mut bench = dunlin();
-        bench.args(["bench", "--url", &cluster.urls[0], "--strong", "--workload", "cas,txn,hot"]);
+        bench.args([
+            "bench",
+            "--url",
+            &cluster.urls[0],
+            "--strong",
+            "--workload",
+            "cas,txn,hot,txn-read,txn-compare,txn-overlap,txn-hot,increment",
+        ]);
         bench.args(["--keys", "50", "--connections", "1", "--warm-up", "0", "--duration", "0.1", "--rate", "100"]);
         bench.args(["--txn-compares", "1", "--txn-reads", "2"]);
         bench.arg("--json").arg(&json).output().unwrap()
@@ -59,7 +66,11 @@ fn strong_workloads_are_measured() {
     let output = run();
     assert!(output.status.success(), "{output:?}");
     let result = result(&json);
-    for (stage, operation) in ["read-modify-write", "transaction", "update"].into_iter().enumerate() {
+    let counter = dunlin().args(["get", "strong/counter", "--url", &cluster.urls[0]]).output().unwrap();
+    assert_eq!(counter.stdout.trim_ascii(), b"10");
+    for (stage, operation) in
+        ["read-modify-write", "transaction", "update"].into_iter().chain(["transaction"; 4]).enumerate()
+    {
         assert_eq!(result["stages"][stage]["operations"][operation]["count"], 10, "{result}");
     }
 }
