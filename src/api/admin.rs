@@ -251,3 +251,13 @@ fn namespace_schema() -> ObjectBuilder {
 pub(super) fn field(kind: Type, description: &str) -> ObjectBuilder {
     ObjectBuilder::new().schema_type(kind).description(Some(description))
 }
+
+/// The keys that may have changed since an earlier response.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ChangedKeys {
+    /// The keys in base64. Absent in the first response, and if changes may have been missed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys_b64: Option<Vec<String>>,
+    /// The `Last-Event-ID` of the next request.
+    pub id: String,
+}

@@ -94,6 +94,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
         Message::Strong(StrongMessage::Request(id, _) | StrongMessage::Response(id, _)) => [*id, 0, 0, 0],
+        Message::Watch(WatchMessage::EndRequest(id) | WatchMessage::EndResponse(id, _)) => [*id, 0, 0, 0],
         Message::Watch(WatchMessage::Poll { next, .. }) => [next.log, next.offset, 0, 0],
         Message::Watch(WatchMessage::Entries { first, keys, end }) => {
             [first.log, first.offset, keys.len() as u64, *end]

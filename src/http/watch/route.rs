@@ -1,4 +1,4 @@
-//! The route `GET /watch` and its parameters.
+//! The routes `GET /watch` and `GET /admin/changes`, and their parameters.
 
 use super::events::EventBody;
 use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
@@ -7,11 +7,13 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::{ApiRequest, Route};
 use axum::body::Body;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dunlin_api::{Code, Role};
-use dunlin_core::node::{WatchCursor, WatchStart};
+use dunlin_api::{ChangedKeys, Code, Role};
+use dunlin_core::node::{WatchCursor, WatchStart, changed_keys};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_runtime::service::ListDetail;
+use dunlin_runtime::service::{ListDetail, ServiceError};
 use dunlin_runtime::watch::{EventStream, StreamRequest};
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderName};
@@ -24,6 +26,9 @@ const WATCH: Endpoint = Endpoint {
     scope: Scope::PerKey,
     parameters: &[PREFIX, VALUES, INITIAL, LAST_EVENT_ID],
 };
+
+const CHANGES: Endpoint =
+    Endpoint { operation: "changes", role: Role::Admin, scope: Scope::AllKeys, parameters: &[PREFIX, LAST_EVENT_ID] };
 
 const PREFIX: Parameter =
     query("prefix", Kind::Text, "greet", "Watch only keys with this prefix: up to 1024 bytes, percent-encoded");
@@ -47,7 +52,9 @@ const fn query(name: &'static str, kind: Kind, example: &'static str, descriptio
 }
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::new(WATCH, routes!(watch_keys)).errors(&[&[Code::ParameterInvalid, Code::TooFewReplicas]])]
+    [Route::new(WATCH, routes!(watch_keys)), Route::new(CHANGES, routes!(list_changes))]
+        .map(|route| route.errors(&[&[Code::ParameterInvalid, Code::TooFewReplicas]]))
+        .into()
 }
 
 /// Watch keys
@@ -60,7 +67,7 @@ pub(crate) fn routes() -> Vec<Route> {
 ))]
 async fn watch_keys(request: ApiRequest) -> Result<Response, Problem> {
     let ApiRequest { state, caller, head, .. } = request;
-    let mut stream = EventStream::new(&state.service, state.watches.clone(), caller, parse(&head)?)?;
+    let mut stream = EventStream::new(&state.service, state.watches.clone(), caller, parse(&WATCH, &head)?)?;
     // A new watch is established before the response, so that it reports every later write. A resumed one responds at
     // once, because EventSource would give up after an error status.
     let first = if stream.cursor().is_none() { stream.next(&state.service).await? } else { Vec::new() };
@@ -72,9 +79,26 @@ async fn watch_keys(request: ApiRequest) -> Result<Response, Problem> {
     Ok(response)
 }
 
-fn parse(head: &Parts) -> Result<StreamRequest, Problem> {
+/// List changed keys
+///
+/// The keys cover every strong write that was committed before the request, and that the earlier responses did not
+/// cover. They may include unchanged keys. `dunlin backup` uses them to bring its copy up to date.
+#[utoipa::path(get, path = "/admin/changes", tag = "kv", responses(
+    (status = 200, description = "The keys, and the id for the next request", body = ChangedKeys),
+))]
+async fn list_changes(request: ApiRequest) -> Result<Response, Problem> {
+    let StreamRequest { prefix, start, .. } = parse(&CHANGES, &request.head)?;
+    let after = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
+    let (keys, cursor) = changed_keys(&request.state.watches, prefix.clone(), after)
+        .await
+        .map_err(|failure| ServiceError::Failed { failure, coordinator: None, context: None })?;
+    let keys_b64 = keys.map(|keys| keys.iter().map(|key| STANDARD.encode(key.as_bytes())).collect());
+    Ok(response::json(StatusCode::OK, &ChangedKeys { keys_b64, id: cursor.encode(&prefix) }))
+}
+
+fn parse(endpoint: &Endpoint, head: &Parts) -> Result<StreamRequest, Problem> {
     let mut request = StreamRequest { prefix: Bytes::new(), detail: ListDetail::Summary, start: WatchStart::Changes };
-    WATCH.visit_query(head.uri.query(), |name, raw| {
+    endpoint.visit_query(head.uri.query(), |name, raw| {
         let invalid = |reason, allowed: &[&str]| Problem::invalid_parameter(name, reason, allowed);
         let bytes =
             percent_decoded(raw).ok_or_else(|| invalid("has a malformed percent escape", &["%XX for any byte"]))?;

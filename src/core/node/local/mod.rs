@@ -442,6 +442,9 @@ impl LocalStore {
         let data_hash = replica.table().hash;
         replica.commit(cx, &record, location, actor);
         let changes_data = replica.table().hash != data_hash;
+        // A strong value is readable before it is stored, so watches need its delete even if both arrive as one record.
+        let skips_value = matches!(&record.body, Body::Object { key, object, dots, .. }
+            if object.versions.is_empty() && cx.is_strong(key) && dots.dots().nth(1).is_some());
         let change = match record.body {
             Body::Object { key, object, .. } if object.versions.is_empty() && changes_data => Change::Deleted { key },
             Body::Object { key, object, .. } => Change::Stored { key, object },
@@ -470,7 +473,7 @@ impl LocalStore {
             }
             Body::Join { .. } | Body::Abort { .. } | Body::Vote(_) => Change::Metadata,
         };
-        Some(Commit { partition, change, completion, changes_data })
+        Some(Commit { partition, change, completion, changes_data: changes_data || skips_value })
     }
 
     /// Fails an append and all later ones, and rolls the pending state back to the durable state (failed-append rule).

@@ -76,6 +76,16 @@ impl ChangeLog {
         (!state.waiting.is_empty()).then(|| (std::mem::take(&mut state.waiting), message()))
     }
 
+    /// Returns the position of the next entry, if this node records changes.
+    pub(super) fn end(&self) -> Option<LogPosition> {
+        self.lock().entries.as_ref().map(Entries::end)
+    }
+
+    /// Returns an id that no late response to an earlier process has.
+    pub(super) fn draw_id(&self) -> u64 {
+        self.lock().random.u64()
+    }
+
     /// Handles a poll, and returns the response if one is due now. The first poll starts the recording.
     pub(super) fn poll(&self, follower: NodeId, next: LogPosition, wait: Wait, now: Time) -> Option<WatchMessage> {
         let State { entries, waiting, last_poll, random } = &mut *self.lock();

@@ -46,10 +46,25 @@ pub(crate) struct Follower {
     sources: BTreeMap<NodeId, Source>,
     /// The requests without a response, with their deadlines, by the driver's id.
     waiting: BTreeMap<u64, (ChangesCommand, Time)>,
+    /// One entry for each waiting request with [`Wait::ForBarrier`].
+    barriers: BTreeMap<u64, Barrier>,
     timers: BTreeSet<(Time, Timer)>,
     last_request: Time,
     /// The oldest layout version since which no partition is known to have changed its owners.
     owners_since: u64,
+}
+
+/// The positions at which the logs ended after a request had arrived.
+#[derive(Debug)]
+struct Barrier {
+    id: u64,
+    ends: BTreeMap<NodeId, LogPosition>,
+}
+
+impl Barrier {
+    fn is_reached(&self, node: NodeId, copied: LogPosition) -> bool {
+        self.ends.get(&node).is_some_and(|end| end.log == copied.log && end.offset <= copied.offset)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +87,7 @@ impl Follower {
             log,
             sources: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            barriers: BTreeMap::new(),
             timers: BTreeSet::new(),
             last_request: Time::default(),
             owners_since: view.layout().version,
@@ -96,6 +112,12 @@ impl Follower {
             self.timers.insert((cx.now + PROBE_INTERVAL, Timer::Probe));
             self.probe(cx);
         }
+        if command.wait == Wait::ForBarrier {
+            let id = self.log.draw_id();
+            self.barriers.insert(request, Barrier { id, ends: BTreeMap::new() });
+            let up = self.sources.keys().filter(|node| cx.view.is_up(**node));
+            cx.effects.extend(up.map(|node| delivery(cx.view.me, *node, WatchMessage::EndRequest(id))));
+        }
         let deadline = cx.now + Duration::from_millis(command.timeout_ms);
         self.timers.insert((deadline, Timer::Deadline(request)));
         self.waiting.insert(request, (command, deadline));
@@ -109,6 +131,16 @@ impl Follower {
                 cx.effects.extend(response.map(|response| delivery(cx.view.me, from, response)));
             }
             WatchMessage::Entries { first, keys, end } => self.on_entries(cx, from, (first, keys), end),
+            WatchMessage::EndRequest(id) => {
+                cx.effects
+                    .extend(self.log.end().map(|end| delivery(cx.view.me, from, WatchMessage::EndResponse(id, end))));
+            }
+            WatchMessage::EndResponse(id, end) => {
+                if let Some((&request, barrier)) = self.barriers.iter_mut().find(|(_, barrier)| barrier.id == id) {
+                    barrier.ends.insert(from, end);
+                    self.respond_if_ready(cx, request);
+                }
+            }
         }
     }
 
@@ -177,9 +209,10 @@ impl Follower {
         let is_continuous = first.log == old_end.log && first.offset <= old_end.offset && is_same_status;
         keys.sort_unstable();
         let mut affected = Vec::new();
-        for (request, (ChangesCommand { keys: watched, after, .. }, _)) in &mut self.waiting {
+        for (request, (ChangesCommand { keys: watched, after, wait, .. }, _)) in &mut self.waiting {
             let lowest = keys.get(keys.partition_point(|key| key.as_bytes() < watched.as_bytes()));
-            let is_unaffected = is_continuous && !lowest.is_some_and(|key| watched.contains(key));
+            let is_unaffected =
+                is_continuous && *wait != Wait::ForBarrier && !lowest.is_some_and(|key| watched.contains(key));
             match after.as_mut().and_then(|after| after.nodes.get_mut(index)) {
                 Some(position) if is_unaffected && position.next == old_end => position.next = new_end,
                 _ => affected.push(*request),
@@ -190,8 +223,8 @@ impl Follower {
 
     fn respond_if_ready(&mut self, cx: &mut FollowerContext<'_>, request: u64) {
         let Some((mut command, deadline)) = self.waiting.remove(&request) else { return };
-        let outcome = match self.changes(cx, &command) {
-            Ok(changes) if cx.now >= deadline || command.wait == Wait::No => Outcome::Changes(changes),
+        let outcome = match self.changes(cx, &command, self.barriers.get(&request)) {
+            Ok(changes) if cx.now >= deadline || command.wait != Wait::ForChange => Outcome::Changes(changes),
             Ok(changes) if changes.extent != ChangesExtent::All || !changes.keys.is_empty() => {
                 Outcome::Changes(changes)
             }
@@ -202,12 +235,18 @@ impl Follower {
                 return;
             }
         };
+        self.barriers.remove(&request);
         self.timers.remove(&(deadline, Timer::Deadline(request)));
         cx.effects.push(Effect::Respond { request, outcome });
     }
 
     /// Returns the changes that the copies have for `command`, or the reason why they cannot be relied on now.
-    fn changes(&self, cx: &FollowerContext<'_>, command: &ChangesCommand) -> Result<Changes, Failure> {
+    fn changes(
+        &self,
+        cx: &FollowerContext<'_>,
+        command: &ChangesCommand,
+        barrier: Option<&Barrier>,
+    ) -> Result<Changes, Failure> {
         let (layout, watched) = (cx.view.layout(), &command.keys);
         let (mut sources, mut unreliable) = (Vec::new(), BTreeSet::new());
         for node in &layout.nodes {
@@ -235,7 +274,7 @@ impl Follower {
         };
         if let Some(Positions { mut nodes, .. }) = command.after.as_ref().filter(is_comparable).cloned() {
             let (mut keys, mut seen, mut extent) = (Vec::new(), BTreeSet::new(), ChangesExtent::All);
-            let limit = MAX_RESPONSE_KEYS.div_ceil(sources.len().max(1));
+            let limit = if barrier.is_some() { usize::MAX } else { MAX_RESPONSE_KEYS.div_ceil(sources.len().max(1)) };
             for ((node, source), position) in sources.iter().zip(&mut nodes) {
                 let found = source.read(watched, position, limit);
                 extent = if found.len() == limit { ChangesExtent::Oldest } else { extent };
@@ -244,6 +283,13 @@ impl Follower {
             }
             // Every majority that an earlier read used must have a member whose log is read without a gap (gap rule).
             if max_owners_among(layout, watched, &unreliable) < required {
+                if let Some(barrier) = barrier {
+                    let behind = sources.iter().filter(|(node, source)| !barrier.is_reached(*node, source.end()));
+                    unreliable.extend(behind.map(|(node, _)| *node));
+                    if max_owners_among(layout, watched, &unreliable) >= required {
+                        return Err(Failure::NotReady);
+                    }
+                }
                 return changes(keys, nodes, extent);
             }
         }

@@ -21,4 +21,4 @@ mod tests;
 pub(crate) use change_log::ChangeLog;
 pub use cursor::WatchCursor;
 pub(crate) use follower::{Follower, FollowerContext};
-pub use stream::{Watch, WatchEvent, WatchIo, WatchRequest, WatchStart};
+pub use stream::{Watch, WatchEvent, WatchIo, WatchRequest, WatchStart, changed_keys};

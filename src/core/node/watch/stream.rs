@@ -143,10 +143,7 @@ impl Watch {
             if self.is_synced { (Wait::ForChange, wait_ms) } else { (Wait::No, options().timeout_ms) };
         let after = self.cursor.as_ref().map(|cursor| cursor.positions.clone());
         let command = ChangesCommand { keys: WatchedKeys::Prefix(self.prefix.clone()), after, wait, timeout_ms };
-        match io.execute(WatchRequest::Changes(command)).await {
-            Outcome::Changes(changes) => Ok(changes),
-            other => Err(failure_of(other)),
-        }
+        request_changes(io, command).await
     }
 
     /// Continues from the present. The positions precede the listing, so a key that the listing misses is a change.
@@ -167,14 +164,8 @@ impl Watch {
         let Some(from) = self.cursor.as_ref().and_then(|cursor| cursor.listing.clone()) else { return Ok(batch) };
         // An acknowledged write of a strong key may not be stored yet. It must precede `Synced`.
         if has_strong_keys && from.is_empty() {
-            let operation = StrongOperation::ListUnstored { prefix: self.prefix.clone() };
-            let command = StrongCommand { operation, timeout_ms: options().timeout_ms };
-            match io.execute(WatchRequest::Strong(command)).await {
-                Outcome::Strong(StrongOutcome::Keys(keys)) => {
-                    batch.keys.extend(keys.into_iter().map(|key| (key, Reason::Listed)));
-                }
-                other => return Err(failure_of(other)),
-            }
+            let unstored = unstored_keys(io, self.prefix.clone()).await?;
+            batch.keys.extend(unstored.into_iter().map(|key| (key, Reason::Listed)));
         }
         let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS, filter: None };
         let page = match io.execute(WatchRequest::List(ListCommand { query, options: options() })).await {
@@ -217,5 +208,43 @@ impl Watch {
             *older = std::mem::take(newer);
         }
         previous != Some(live_hash)
+    }
+}
+
+/// Returns the keys with `prefix` that may have changed since the cursor `after`, and the cursor for the next call. The
+/// keys cover every strong write that was committed before this call (barrier rule). They are `None` without `after`,
+/// and if changes may have been missed.
+///
+/// Fails if a partition lacks a majority of its owners.
+pub async fn changed_keys(
+    io: &impl WatchIo,
+    prefix: Bytes,
+    after: Option<WatchCursor>,
+) -> Result<(Option<BTreeSet<Key>>, WatchCursor), Failure> {
+    let changes = |after, wait| {
+        let keys = WatchedKeys::Prefix(prefix.clone());
+        request_changes(io, ChangesCommand { keys, after, wait, timeout_ms: options().timeout_ms })
+    };
+    let has_strong_keys = changes(None, Wait::No).await?.has_strong_keys;
+    let unstored = if has_strong_keys { unstored_keys(io, prefix.clone()).await? } else { Vec::new() };
+    let Changes { keys, positions, extent, .. } =
+        changes(after.map(|cursor| cursor.positions), Wait::ForBarrier).await?;
+    let keys = (extent == ChangesExtent::All).then(|| keys.into_iter().chain(unstored).collect());
+    Ok((keys, WatchCursor { positions, listing: None }))
+}
+
+async fn request_changes(io: &impl WatchIo, command: ChangesCommand) -> Result<Changes, Failure> {
+    match io.execute(WatchRequest::Changes(command)).await {
+        Outcome::Changes(changes) => Ok(changes),
+        other => Err(failure_of(other)),
+    }
+}
+
+async fn unstored_keys(io: &impl WatchIo, prefix: Bytes) -> Result<Vec<Key>, Failure> {
+    let command =
+        StrongCommand { operation: StrongOperation::ListUnstored { prefix }, timeout_ms: options().timeout_ms };
+    match io.execute(WatchRequest::Strong(command)).await {
+        Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
+        other => Err(failure_of(other)),
     }
 }

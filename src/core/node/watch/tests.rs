@@ -62,8 +62,13 @@ impl Harness {
                 }
                 other => panic!("{other:?}"),
             };
-            let Message::Watch(WatchMessage::Poll { next, wait }) = message else { panic!("{message:?}") };
-            if let Some(response) = self.logs[to.0 as usize - 1].poll(self.view.me, next, wait, self.now) {
+            let log = &self.logs[to.0 as usize - 1];
+            let response = match message {
+                Message::Watch(WatchMessage::Poll { next, wait }) => log.poll(self.view.me, next, wait, self.now),
+                Message::Watch(WatchMessage::EndRequest(id)) => log.end().map(|end| WatchMessage::EndResponse(id, end)),
+                other => panic!("{other:?}"),
+            };
+            if let Some(response) = response {
                 self.run(|follower, cx| follower.on_message(cx, to, response));
             }
         }
@@ -192,4 +197,15 @@ fn cursor_is_rejected_if_truncated_or_for_another_prefix() {
     assert_eq!(WatchCursor::decode(text.as_bytes(), b"a"), Some(cursor));
     assert_eq!(WatchCursor::decode(text.as_bytes(), b"b"), None);
     assert!((0..text.len()).all(|length| WatchCursor::decode(&text.as_bytes()[..length], b"a").is_none()));
+}
+
+#[test]
+fn barrier_waits_for_one_replica_of_a_majority_write() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    let [(_, delayed), _lost] = [1, 2].map(|node| harness.logs[node].record(&key("a1"), harness.now).unwrap());
+    harness.start(Some(&start), Wait::ForBarrier);
+    assert_eq!(harness.responses, []);
+    harness.run(|follower, cx| follower.on_message(cx, NodeId(2), delayed));
+    assert_eq!(harness.response().keys, [key("a1")]);
 }

@@ -47,6 +47,8 @@ pub enum Wait {
     No,
     /// The response is delayed until a key changes.
     ForChange,
+    /// The response is delayed until it has every change that a majority stored before the request (barrier rule).
+    ForBarrier,
 }
 
 /// A request for the keys that have changed on any replica.
@@ -105,6 +107,10 @@ pub enum WatchMessage {
         /// The offset at which the log ends.
         end: u64,
     },
+    /// Requests the current end of the log for the barrier with this id.
+    EndRequest(u64),
+    /// The response to [`WatchMessage::EndRequest`].
+    EndResponse(u64, LogPosition),
 }
 
 impl WatchedKeys {
