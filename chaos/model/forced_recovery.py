@@ -149,7 +149,7 @@ class Cluster:
                 return replace(self.first_register(highest, stored, voters, generation), stamp=(ballot, 0))
 
     def first_register(self, highest, stored, voters, base_revision):
-        """Mirrors `first_register` in src/core/node/strong/voters.rs."""
+        """Mirrors `first_register` in src/core/node/strong/consensus/voters.rs."""
         last_stored, pending = max(stored.bit_length() - 1, 0), dict(highest.pending)
         if self.variant == "empty-register":
             pending = {}

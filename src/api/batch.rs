@@ -70,6 +70,34 @@ pub enum BatchOperation {
         #[serde(skip_serializing_if = "Option::is_none")]
         if_none_match: Option<String>,
     },
+    /// Adds to the decimal signed 64-bit value of a strong key, and returns the new `value`. An absent key counts as 0.
+    #[schema(title = "Increment")]
+    Increment {
+        /// The key, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+        /// Replaces `key` with base64, for bytes that are not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_b64: Option<String>,
+        /// The number to add. The default is 1.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<i64>,
+        /// The time to live if the key is created. An existing key keeps its expiry.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<TimeToLive>,
+    },
+    /// Changes only the expiry of a strong key, which keeps its revision.
+    #[schema(title = "Touch")]
+    Touch {
+        /// The key, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+        /// Replaces `key` with base64, for bytes that are not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_b64: Option<String>,
+        /// The new time to live, counted from now.
+        ttl: TimeToLive,
+    },
     /// Deletes a key.
     #[schema(title = "Delete")]
     Delete {
@@ -112,7 +140,7 @@ pub struct Seconds(pub u64);
 pub struct DurationText(pub String);
 
 /// One result per operation, in request order.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct BatchResults {
     /// The results.
     pub results: Vec<BatchResult>,

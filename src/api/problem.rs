@@ -67,6 +67,8 @@ pub enum Code {
     Locked,
     /// Transaction conflict.
     TransactionConflict,
+    /// Value cannot be incremented.
+    NotIncrementable,
     /// Transaction not found.
     TransactionNotFound,
     /// Transaction is too large.
@@ -199,6 +201,7 @@ impl Code {
             Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
             Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),
+            Code::NotIncrementable => ("not_incrementable", Status::CONFLICT, "Value cannot be incremented"),
             Code::TransactionConflict => ("transaction_conflict", Status::CONFLICT, "Transaction conflict"),
             Code::TransactionNotFound => ("transaction_not_found", Status::NOT_FOUND, "Transaction not found"),
             Code::TransactionTooLarge => {

@@ -66,6 +66,26 @@ pub struct BeginRequest {
     /// Replaces `exclusive` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exclusive_b64: Option<String>,
+    /// Makes other writers of the exclusive prefix wait instead of failing. One that has waited for half of its timeout
+    /// aborts the transaction.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pause_writers: bool,
+    /// Keys to read at one instant. A transaction that reads only these, and writes nothing, cannot conflict.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 128)]
+    pub prefetch: Vec<PrefetchKey>,
+}
+
+/// A key that a transaction is going to read.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PrefetchKey {
+    /// The key, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Replaces `key` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_b64: Option<String>,
 }
 
 /// A new interactive transaction.

@@ -2,6 +2,7 @@
 
 use super::cluster_map::ClusterMap;
 use super::connection::{Client, ClientError, ResponseBody};
+use super::operation::{increment, only_result, sum, touch};
 use super::query::{Found, Query, QueryPage};
 use super::read_result::ReadResult;
 use super::request::{Request, Response};
@@ -10,7 +11,8 @@ use super::retry::{InDoubt, RetryState, Step};
 use super::security::Security;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use hyper::StatusCode;
+use dunlin_api::{BatchOperation, BatchResult, Txn, TxnResults};
+use hyper::{Method, StatusCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -23,8 +25,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A client for a whole cluster.
 ///
-/// It discovers the nodes, sends each request to a replica of the key, and fails over to other nodes. Cloning is cheap,
-/// and clones share connections. Requires a Tokio runtime.
+/// It discovers the nodes, sends each request to a replica of the key, and fails over to other nodes. A failed node is
+/// tried last until it passes a background probe. Cloning is cheap, and clones share connections. Requires a Tokio runtime.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -42,6 +44,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 pub struct Cluster {
     shared: Arc<Shared>,
     retry: RetryPolicy,
+    /// The URL of a node that is tried first, even if it has failed.
+    preferred: Option<Arc<str>>,
 }
 
 /// Timeouts and retry behavior of a [`Cluster`].
@@ -86,12 +90,22 @@ impl Cluster {
         let seeds: Vec<String> = urls.into_iter().map(Into::into).collect();
         let map = ArcSwap::from_pointee(ClusterMap::discover(&seeds, &security, None).await?);
         let shared = Arc::new(Shared { seeds, security, map, is_refreshing: AtomicBool::new(false) });
-        Ok(Cluster { shared, retry: RetryPolicy::default() })
+        Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None })
     }
 
     /// Returns a client that shares this client's connections but uses a different retry policy.
     pub fn with_retry_policy(&self, retry: RetryPolicy) -> Cluster {
-        Cluster { shared: Arc::clone(&self.shared), retry }
+        Cluster { retry, ..self.clone() }
+    }
+
+    /// Returns a client that makes one attempt for each request.
+    pub(super) fn without_retries(&self) -> Cluster {
+        self.with_retry_policy(RetryPolicy { retry_for: Duration::ZERO, ..self.retry })
+    }
+
+    /// Returns a client that first tries the node with this index, modulo the number of nodes.
+    pub(super) fn preferring(&self, node: usize) -> Cluster {
+        Cluster { preferred: Some(self.shared.map().client().url(node).into()), ..self.clone() }
     }
 
     /// Returns the retry policy.
@@ -113,6 +127,28 @@ impl Cluster {
     /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
+    }
+
+    /// Atomically adds `by` to the decimal value of a strong key, and returns the sum. An absent key counts as 0, and is
+    /// created with `ttl`. An existing key keeps its expiry.
+    ///
+    /// Fails with the code `not_incrementable` if the value or the sum is not a signed 64-bit integer.
+    pub async fn increment(&self, key: &[u8], by: i64, ttl: Option<Duration>) -> Result<i64, RequestError> {
+        sum(self.apply(increment(key, by, ttl)).await?)
+    }
+
+    /// Makes a strong key expire `ttl` from now, and keeps its value and revision. Fails with the code `not_found` if the
+    /// key has no value.
+    pub async fn touch(&self, key: &[u8], ttl: Duration) -> Result<(), RequestError> {
+        self.apply(touch(key, ttl)).await.map(drop)
+    }
+
+    pub(super) async fn apply(&self, operation: BatchOperation) -> Result<BatchResult, RequestError> {
+        only_result(self.execute(&Txn { then: vec![operation], ..Txn::default() }).await?.results)
+    }
+
+    pub(super) async fn execute(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
+        Ok(self.send(Request::raw(Method::POST, "/txn").json(txn)).await?.parse()?)
     }
 
     /// Returns all keys that match a query, in byte order. The result is not a snapshot.
@@ -165,6 +201,16 @@ impl Cluster {
         self.fail_over(request, attempt).await
     }
 
+    /// Like [`Cluster::send`], and also returns a client that first tries the node that has responded.
+    pub(super) async fn send_and_prefer(&self, request: Request) -> Result<(Response, Cluster), RequestError> {
+        let attempt = |client: Arc<Client>, request: Request, timeout| async move {
+            let url = request.node.map(|node| client.url(node).into());
+            client.send_within(request, timeout).await.map(|response| (response, url))
+        };
+        let (response, preferred) = self.fail_over(request, attempt).await?;
+        Ok((response, Cluster { preferred, ..self.clone() }))
+    }
+
     /// Calls `attempt` for one node after another. It returns a response, and a body of type `B` that is still unread.
     async fn fail_over<B, F: Future<Output = Result<(Response, B), ClientError>>>(
         &self,
@@ -177,13 +223,20 @@ impl Cluster {
         loop {
             let map = self.shared.map();
             let mut last = None;
-            for node in map.attempt_order(&request) {
-                let sent = attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout);
-                let step = match sent.await {
-                    Ok((response, body)) if state.is_result(&response) => return Ok((response, body)),
-                    failed => state.on_failure(failed.map(|(response, _)| response)),
+            let preferred = self.preferred.as_deref().and_then(|url| map.index_of(url));
+            let others = map.attempt_order(&request).into_iter().filter(|node| Some(*node) != preferred);
+            for node in preferred.into_iter().chain(others) {
+                let failed = match attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout).await {
+                    Ok((response, body)) if state.is_result(&response) => {
+                        map.record_success(node);
+                        return Ok((response, body));
+                    }
+                    failed => failed.map(|(response, _)| response),
                 };
-                if !matches!(step, Step::Fail(RequestError::Refused(_))) {
+                // A healthy node responds with an error if the node of the transaction has failed.
+                let is_forwarded = failed.is_ok() && request.is_in_transaction() && Some(node) != preferred;
+                let step = state.on_failure(failed);
+                if !is_forwarded && !matches!(step, Step::Fail(RequestError::Refused(_))) {
                     map.record_failure(node);
                 }
                 match step {
@@ -206,9 +259,10 @@ impl Cluster {
 }
 
 impl Shared {
-    /// Returns the current map. If it is stale, also starts a refresh in the background.
+    /// Returns the current map. Also starts the probes and the refresh that are due, in the background.
     fn map(self: &Arc<Self>) -> Arc<ClusterMap> {
         let map = self.map.load_full();
+        map.probe_failed_nodes();
         if map.is_stale() && !self.is_refreshing.swap(true, Ordering::AcqRel) {
             let (shared, before) = (Arc::clone(self), Arc::clone(&map));
             tokio::spawn(async move {

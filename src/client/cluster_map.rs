@@ -7,6 +7,7 @@ use super::security::Security;
 use dunlin_api::{ClusterStatus, MemberState, MemberStatus};
 use dunlin_model::base::NodeId;
 use futures_util::future::join_all;
+use hyper::Method;
 use rand::seq::SliceRandom;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -16,10 +17,13 @@ use tokio::time::timeout;
 /// Age at which the map is refreshed, to pick up nodes that have joined or moved.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long a failed node is tried last. This is roughly the time that a restart or failure detection takes.
-const FAILURE_PENALTY: Duration = Duration::from_secs(2);
+/// The time between the probes of a failed node. This is roughly the time that a restart or failure detection takes.
+const PROBE_INTERVAL_MS: u64 = 2000;
 
-/// Timeout for each discovery request. A node that misses it is not used for routing by key.
+/// The probe time of a node that has not failed.
+const NEVER: u64 = u64::MAX;
+
+/// Timeout for each discovery request and probe. A node that misses it is not used for routing by key.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A snapshot of the cluster's nodes, with their recent failures.
@@ -30,8 +34,8 @@ pub(super) struct ClusterMap {
     /// `None` if the ring could not be fetched. Requests are then distributed round-robin.
     placement: Option<Placement>,
     discovered_at: Instant,
-    /// For each node, the time until which it is tried last, in milliseconds since `discovered_at`.
-    penalized_until: Vec<AtomicU64>,
+    /// For each node, the time of its next probe, in milliseconds since `discovered_at`.
+    probe_at: Vec<AtomicU64>,
     next: AtomicUsize,
 }
 
@@ -97,9 +101,13 @@ impl ClusterMap {
             }
             None => None,
         };
-        let resting = nodes.iter().map(|_| AtomicU64::new(0)).collect();
+        let failed_before = |node| Some(before?.has_failed(before?.index_of(client.url(node))?));
+        let probe_at = (nodes.iter().enumerate())
+            .map(|(index, node)| if failed_before(index).unwrap_or(node.id.is_none()) { 0 } else { NEVER })
+            .map(AtomicU64::new)
+            .collect();
         let next = AtomicUsize::new(rand::random::<u16>().into());
-        Ok(ClusterMap { client, nodes, placement, discovered_at: Instant::now(), penalized_until: resting, next })
+        Ok(ClusterMap { client, nodes, placement, discovered_at: Instant::now(), probe_at, next })
     }
 
     pub(super) fn client(&self) -> Arc<Client> {
@@ -110,7 +118,7 @@ impl ClusterMap {
         self.discovered_at.elapsed() >= REFRESH_INTERVAL
     }
 
-    /// Returns all node indexes in the order to try: the key's primaries first, recently failed nodes last.
+    /// Returns all node indexes in the order to try: the key's primaries first, failed nodes last.
     pub(super) fn attempt_order(&self, request: &Request) -> Vec<usize> {
         let routed = self.placement.as_ref().zip(request.key.as_deref());
         let mut order: Vec<usize> = routed.into_iter().flat_map(|(placement, key)| placement.primaries(key)).collect();
@@ -125,19 +133,47 @@ impl ClusterMap {
                 order.push(node);
             }
         }
-        let now = self.age_ms();
-        order.sort_by_key(|node| {
-            self.penalized_until.get(*node).is_some_and(|until| until.load(Ordering::Relaxed) > now)
-        });
+        order.sort_by_key(|node| self.has_failed(*node));
         order
     }
 
-    /// Moves `node` to the end of the attempt order for [`FAILURE_PENALTY`].
+    pub(super) fn index_of(&self, url: &str) -> Option<usize> {
+        (0..self.nodes.len()).find(|node| self.client.url(*node) == url)
+    }
+
+    /// Moves `node` to the end of the attempt order until a probe or a request succeeds there.
     pub(super) fn record_failure(&self, node: usize) {
-        let penalty_ms = u64::try_from(FAILURE_PENALTY.as_millis()).unwrap_or(u64::MAX);
-        if let Some(until) = self.penalized_until.get(node) {
-            until.store(self.age_ms().saturating_add(penalty_ms), Ordering::Relaxed);
+        if let Some(probe_at) = self.probe_at.get(node) {
+            probe_at.store(self.age_ms() + PROBE_INTERVAL_MS, Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn record_success(&self, node: usize) {
+        if let Some(probe_at) = self.probe_at.get(node).filter(|_| self.has_failed(node)) {
+            probe_at.store(NEVER, Ordering::Relaxed);
+        }
+    }
+
+    /// Starts the probes that are due. A node that is cut off from its peers responds, but is not ready.
+    pub(super) fn probe_failed_nodes(self: &Arc<Self>) {
+        let now = self.age_ms();
+        for (node, probe_at) in self.probe_at.iter().enumerate() {
+            if probe_at.load(Ordering::Relaxed) <= now
+                && probe_at.swap(now + PROBE_INTERVAL_MS, Ordering::Relaxed) <= now
+            {
+                let (map, probe) = (Arc::clone(self), Request::raw(Method::GET, "/readyz").at(node));
+                tokio::spawn(async move {
+                    let response = map.client.send_within(probe, DISCOVERY_TIMEOUT).await;
+                    if response.is_ok_and(|response| !response.status.is_server_error()) {
+                        map.record_success(node);
+                    }
+                });
+            }
+        }
+    }
+
+    fn has_failed(&self, node: usize) -> bool {
+        self.probe_at.get(node).is_some_and(|probe_at| probe_at.load(Ordering::Relaxed) != NEVER)
     }
 
     fn age_ms(&self) -> u64 {

@@ -156,6 +156,11 @@ impl Client {
         self.bases.len()
     }
 
+    /// Returns the URL of the node with this index, modulo the number of nodes.
+    pub(super) fn url(&self, node: usize) -> &str {
+        self.bases.get(node % self.bases.len()).map_or("", String::as_str)
+    }
+
     /// Sends a request once and reads the whole response. The only retry replaces a pooled connection that was closed
     /// before any of the request was written.
     pub async fn send(&self, request: Request) -> Result<Response, ClientError> {
@@ -181,7 +186,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<(Response, ResponseBody), ClientError> {
         let turn = request.node.unwrap_or_else(|| self.next.fetch_add(1, Ordering::Relaxed));
-        let base = self.bases.get(turn % self.bases.len()).cloned().unwrap_or_default();
+        let base = self.url(turn).to_owned();
         let sending = with_transfer_time(timeout, request.body.len() as u64);
         let (head, incoming) = within(&base, sending, self.round_trip(&base, request)).await?.into_parts();
         let mut response = Response { status: head.status, headers: head.headers, body: bytes::Bytes::new() };

@@ -141,6 +141,11 @@ impl Request {
         self.header(header::CONTEXT, token)
     }
 
+    /// Returns whether the request is served by the node that began its transaction.
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.headers.contains_key(header::TRANSACTION) || self.path.starts_with("/transactions/")
+    }
+
     /// Pins the request to the node with this index (modulo the number of nodes) instead of using round-robin.
     pub fn at(mut self, node: usize) -> Request {
         self.node = Some(node);

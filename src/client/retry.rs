@@ -58,7 +58,7 @@ impl RetryState {
         let error = match outcome {
             Ok(response) => {
                 self.retry_after = self.retry_after.max(retry_after(&response));
-                status_error(&response)
+                classify(Problem::parse(&response))
             }
             Err(error) => transport_error(&error),
         };
@@ -85,9 +85,9 @@ impl RetryState {
     }
 }
 
-fn status_error(response: &Response) -> RequestError {
-    let problem = Problem::parse(response);
-    match response.status {
+/// Converts an error response, or the error of one operation in a batch.
+pub(super) fn classify(problem: Problem) -> RequestError {
+    match problem.status {
         // A 5xx without a Dunlin error code comes from a proxy, which cannot tell whether the write was applied.
         status if status.is_server_error() && problem.code.is_empty() => {
             RequestError::OutcomeUnknown(problem.to_string())

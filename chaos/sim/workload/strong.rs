@@ -6,8 +6,8 @@ use crate::checkers::{ObservedTransaction, ValueId, Violation};
 use crate::config::{RunConfig, StrongWorkload};
 use dunlin_core::replication::{
     Command, Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, ListCommand,
-    Operation, Options, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError,
-    TransactionId,
+    Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction,
+    TransactionError, TransactionId,
 };
 use dunlin_core::store::{KeyQuery, PageEnd};
 use dunlin_model::base::{Key, KeyPrefix, Random, Time};
@@ -55,6 +55,8 @@ struct OneShot {
 struct Interactive {
     id: Option<TransactionId>,
     is_exclusive: bool,
+    /// When the first request was sent, and when its response arrived.
+    requested_at: Time,
     begun_at: Time,
     steps_left: u64,
     reads: BTreeMap<usize, ValueId>,
@@ -162,8 +164,11 @@ impl StrongClients {
         let (is_exclusive, steps_left) = (self.random.chance(0.25), self.random.between(2, 7));
         let levels = vec![BTreeMap::new()];
         let transaction = Interactive { is_exclusive, steps_left, levels, ..Interactive::default() };
-        let exclusive = is_exclusive.then(|| KeyPrefix::new(STRONG_PREFIX));
-        let begin = StrongOperation::Begin { user: String::new(), ttl_ms: TRANSACTION_TTL_MS, exclusive };
+        let writers = if self.random.chance(0.5) { OtherWriters::Wait } else { OtherWriters::Fail };
+        let exclusive = is_exclusive.then(|| (KeyPrefix::new(STRONG_PREFIX), writers));
+        let prefetched = if self.random.chance(0.4) { 0.8 } else { 0.0 };
+        let prefetch = self.keys.in_use().filter(|_| self.random.chance(prefetched)).map(StrongKeys::key).collect();
+        let begin = StrongOperation::Begin { user: String::new(), ttl_ms: TRANSACTION_TTL_MS, exclusive, prefetch };
         (Job::Interactive(Box::new(transaction)), strong(begin))
     }
 
@@ -182,6 +187,7 @@ impl StrongClients {
         let reads: Vec<_> = keys.iter().map(|key| (StrongKeys::key(*key), KeyOperation::Get)).collect();
         let mut transaction = Transaction { comparisons: Vec::new(), then: reads.clone(), otherwise: reads };
         let mut job = OneShot { keys: keys.clone(), comparisons: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
+        let may_write = self.random.chance(0.8);
         for key in keys {
             if self.random.chance(0.3) {
                 let latest = self.keys.latest(key);
@@ -195,13 +201,16 @@ impl StrongClients {
             let branches =
                 [(0.5, &mut job.then, &mut transaction.then), (0.2, &mut job.otherwise, &mut transaction.otherwise)];
             for (share, writes, operations) in branches {
-                if self.random.chance(share) {
+                if may_write && self.random.chance(share) {
                     let (value, content) = self.keys.new_value(&mut self.random);
                     writes.push((key, value));
                     operations.push((StrongKeys::key(key), content.map_or(KeyOperation::Delete, KeyOperation::Put)));
                 }
             }
         }
+        // Removing the expiry must change neither the value nor the revision.
+        let touched = job.keys.iter().filter(|_| may_write && self.random.chance(0.1));
+        transaction.then.extend(touched.map(|key| (StrongKeys::key(*key), KeyOperation::Touch(None))));
         (Job::OneShot(job), strong(StrongOperation::Execute(transaction)))
     }
 
@@ -343,6 +352,7 @@ impl StrongClients {
         match (transaction.last, outcome) {
             (Sent::Start, Outcome::Strong(StrongOutcome::Begun(id))) => {
                 (transaction.id, transaction.begun_at) = (Some(*id), observed.end?);
+                transaction.requested_at = observed.start;
             }
             (Sent::Get(key), _) => {
                 let value = self.keys.value_read(key, outcome);
@@ -360,6 +370,8 @@ impl StrongClients {
                 if transaction.is_exclusive {
                     self.keys.record_exclusive(transaction.begun_at, start);
                 }
+                // A transaction that only reads may take effect at its prefetch.
+                let start = if writes.is_empty() { transaction.requested_at } else { start };
                 let reads = transaction.reads.into_iter().collect();
                 let writes = writes.into_iter().map(|(key, value)| (key, value, None)).collect();
                 self.keys.record(ObservedTransaction { start, reads, writes, ..*observed });

@@ -90,7 +90,7 @@ impl Sharding {
                 | StrongRequest::Propose { partition, .. } => self.of(*partition),
                 StrongRequest::Read(key) => self.of_key(key),
                 StrongRequest::ListUnstored(_) => return Route::All,
-                StrongRequest::Continue { .. } | StrongRequest::ListOpen => 0,
+                StrongRequest::Continue { .. } | StrongRequest::Execute { .. } | StrongRequest::ListOpen => 0,
             },
             Message::Watch(_) => 0,
             Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,

@@ -43,7 +43,7 @@ pub use strong_message::{
 };
 pub use time_message::TimeMessage;
 pub use transaction::{
-    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, StrongCommand,
+    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters, StrongCommand,
     StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 pub use watch::{

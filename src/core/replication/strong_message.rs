@@ -1,15 +1,18 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
+use super::transaction::Transaction;
 use super::{Condition, Failure, InteractiveRequest, NewContent, Outcome, StoreReply};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::{DotSet, Filled, Version};
 use dunlin_model::register::{
-    Attempt, Branch, KeyChange, KeyLock, KeyUpdate, Register, RegisterBallot, RegisterHead, RegisterVote,
-    TransactionRecord, VoterId,
+    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, RegisterBallot, RegisterHead, RegisterVote,
+    TransactionRecord, VoterId, decision_bytes,
 };
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A request or its response. `id` is unique on the requesting node and identifies its shard.
@@ -48,6 +51,13 @@ pub enum StrongRequest {
         /// The time in milliseconds for which the sender waits.
         timeout_ms: u64,
     },
+    /// Queues a contended transaction at the receiver. Transports must deliver it at most once.
+    Execute {
+        /// The transaction.
+        transaction: Transaction,
+        /// The time in milliseconds for which the sender waits.
+        timeout_ms: u64,
+    },
     /// Requests the receiver's open interactive transactions.
     ListOpen,
 }
@@ -74,7 +84,7 @@ pub enum StrongResponse {
     Unstored(Vec<(PartitionId, VoteReport<Vec<Key>>)>),
     /// The response to [`StrongRequest::Propose`].
     Proposed(Result<StepResult, Failure>),
-    /// The response to [`StrongRequest::Continue`] or [`StrongRequest::ListOpen`].
+    /// The response to [`StrongRequest::Continue`], [`StrongRequest::Execute`] or [`StrongRequest::ListOpen`].
     Outcome(Outcome),
     /// The response to a [`super::Message::Replicate`] of a pending write.
     Stored(StoreReply),
@@ -120,23 +130,25 @@ pub enum Step {
         /// The precondition.
         condition: Condition,
     },
-    /// Locks a key. Returns [`StepResult::Key`] with the new lock's revision.
+    /// Executes a transaction whose keys are all in this partition. Returns [`StepResult::Written`].
+    Execute(Box<Transaction>),
+    /// Locks a key, unless this attempt has done so. Returns [`StepResult::Key`] with the lock.
     Lock {
         /// The key.
         key: Key,
         /// The holder.
         attempt: Attempt,
-        /// The effect of [`Branch::Then`].
-        then: KeyUpdate<NewContent>,
-        /// The effect of [`Branch::Else`].
-        otherwise: KeyUpdate<NewContent>,
+        /// The number of revisions to reserve.
+        writes: u16,
+        /// Whether the step also creates the record of the attempt, which belongs to this partition.
+        opens_record: bool,
     },
-    /// Removes this attempt's lock on the key, and applies the branch if the attempt has committed.
-    Release(Key, Attempt, Option<Branch>),
+    /// Removes this attempt's lock on the key, and applies its committed change if it has one.
+    Release(Key, Attempt, Option<KeyChange>),
     /// Makes a prefix read-only for other clients.
-    LockPrefix(Attempt, KeyPrefix),
-    /// Removes the attempt's prefix lock.
-    ReleasePrefix(Attempt),
+    LockPrefix(Attempt, PrefixLock),
+    /// Removes the prefix locks of these attempts.
+    ReleasePrefixes(BTreeSet<Attempt>),
     /// Changes or reads the record of an attempt. Returns [`StepResult::Record`] with the previous record.
     Record(Attempt, RecordStep),
     /// Changes nothing. The round removes the pending writes that are stored.
@@ -156,16 +168,10 @@ pub enum RecordStep {
     Renew,
     /// Removes the record if it is open.
     Abort,
-    /// Commits if the record is open and no other attempt has locked a prefix of a written key.
-    Decide {
-        /// The branch that takes effect.
-        branch: Branch,
-        /// The locked keys, starting with those that the branch writes.
-        keys: Vec<Key>,
-        /// The number of keys that the branch writes.
-        written: usize,
-    },
-    /// Removes the record.
+    /// Commits if the record is open and no other attempt has locked a prefix of a written key. Also
+    /// releases the keys in this partition.
+    Decide(Decision),
+    /// Removes a decided record with a later round. The proposer responds at once, without the record.
     Remove,
 }
 
@@ -181,7 +187,7 @@ pub enum StepResult {
         /// The lock of a transaction that may write the key.
         lock: Option<KeyLock>,
     },
-    /// The outcome of a write.
+    /// The outcome of a write or a transaction, or the refusal of a prefix lock.
     Written(Outcome),
     /// The record of an attempt before the step.
     Record(Option<TransactionRecord>),
@@ -194,16 +200,17 @@ pub enum StepResult {
 impl StrongRequest {
     /// Returns whether a duplicate of the request could be executed twice.
     pub fn is_at_most_once(&self) -> bool {
-        matches!(self, StrongRequest::Propose { .. } | StrongRequest::Continue { .. })
+        matches!(self, StrongRequest::Propose { .. } | StrongRequest::Continue { .. } | StrongRequest::Execute { .. })
     }
 }
 
 impl Step {
-    /// Returns the key whose current value the step needs.
-    pub fn key_to_load(&self) -> Option<&Key> {
+    /// Returns the keys whose current values the step needs.
+    pub fn keys_to_load(&self) -> SmallVec<[&Key; 1]> {
         match self {
-            Step::Get(key) | Step::Write { key, .. } | Step::Lock { key, .. } => Some(key),
-            _ => None,
+            Step::Get(key) | Step::Write { key, .. } | Step::Lock { key, .. } => [key].into(),
+            Step::Execute(transaction) => transaction.keys().into_iter().collect(),
+            _ => SmallVec::new(),
         }
     }
 
@@ -211,18 +218,21 @@ impl Step {
     pub fn is_repeatable(&self) -> bool {
         !matches!(
             self,
-            Step::Write { .. } | Step::Lock { .. } | Step::Record(_, RecordStep::Open | RecordStep::Decide { .. })
+            Step::Write { .. }
+                | Step::Execute(_)
+                | Step::Lock { opens_record: true, .. }
+                | Step::Record(_, RecordStep::Open | RecordStep::Decide(_))
         )
     }
 
     /// Returns the number of bytes that the step adds to the register, or `None` if it stores no value.
     pub fn new_bytes(&self) -> Option<usize> {
-        let values = match self {
-            Step::Write { content, .. } => [content.as_ref(), None],
-            Step::Lock { then, otherwise, .. } => [then, otherwise].map(|update| update.written().flatten()),
-            _ => return None,
-        };
-        let key_bytes = self.key_to_load()?.as_bytes().len();
-        values.into_iter().flatten().map(|content| key_bytes + content.bytes()).reduce(|sum, bytes| sum + bytes)
+        match self {
+            Step::Write { key, content, .. } => Some(key.as_bytes().len() + content.as_ref()?.bytes()),
+            Step::Execute(transaction) => transaction.new_bytes(),
+            Step::Release(key, _, change) => Some(key.as_bytes().len() + change.as_ref()?.bytes()),
+            Step::Record(_, RecordStep::Decide(decision)) => Some(decision_bytes(decision)),
+            _ => None,
+        }
     }
 }

@@ -1,11 +1,20 @@
 //! Client requests for transactions on strong keys, and their outcomes.
 
+use super::command::Condition;
 use super::{NewContent, Operation, Outcome};
 use bytes::Bytes;
+use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+
+/// An upper bound on the size of a key with its content type and metadata, in bytes.
+const MAX_ATTRIBUTE_BYTES: usize = 8 << 10;
+
+/// An upper bound on the size of all changes of one transaction, in bytes.
+const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_KEYS * MAX_ATTRIBUTE_BYTES;
 
 /// A client request that involves several strong keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,8 +36,10 @@ pub enum StrongOperation {
         user: String,
         /// The transaction is aborted if it is not used for this many milliseconds.
         ttl_ms: u64,
-        /// The keys that are read-only for other clients until the transaction ends.
-        exclusive: Option<KeyPrefix>,
+        /// The keys that other clients cannot write until the transaction ends.
+        exclusive: Option<(KeyPrefix, OtherWriters)>,
+        /// Keys to read at one instant. A transaction that reads no others and writes nothing cannot conflict.
+        prefetch: Vec<Key>,
     },
     /// Continues an interactive transaction that any node has started.
     Continue(InteractiveRequest),
@@ -44,8 +55,17 @@ pub enum StrongOperation {
     },
 }
 
+/// The effect of an exclusive transaction on other clients' writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OtherWriters {
+    /// They fail with [`TransactionError::Locked`].
+    Fail,
+    /// They wait. One that has waited for half of its timeout aborts the transaction.
+    Wait,
+}
+
 /// Comparisons, and the operations to execute atomically with them.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Transaction {
     /// The conditions that select the branch.
     pub comparisons: Vec<(Key, Comparison)>,
@@ -56,7 +76,7 @@ pub struct Transaction {
 }
 
 /// A condition on one key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Comparison {
     /// The key has exactly this value.
     Value(Bytes),
@@ -64,10 +84,12 @@ pub enum Comparison {
     Revision(u64),
     /// The key has a value.
     Exists,
+    /// The precondition of a single write holds.
+    Condition(Condition),
 }
 
 /// One operation of a one-shot transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyOperation {
     /// Reads the key, including earlier writes of the transaction.
     Get,
@@ -75,6 +97,17 @@ pub enum KeyOperation {
     Put(NewContent),
     /// Deletes the key.
     Delete,
+    /// Adds to a decimal signed 64-bit value, and keeps its attributes. An absent key counts as 0. The outcome is that of
+    /// reading the new value.
+    Increment {
+        /// The number to add.
+        by: i64,
+        /// The TTL in milliseconds if the key is created.
+        ttl_ms: Option<u64>,
+    },
+    /// Sets the TTL in milliseconds, or removes it. The key keeps its revision. For an absent key, the outcome is that of
+    /// reading it.
+    Touch(Option<u64>),
 }
 
 /// Identifies an interactive transaction, and the process that holds it in memory. Displayed as 48 hex digits.
@@ -104,6 +137,11 @@ pub struct InteractiveRequest {
 pub enum InteractiveOperation {
     /// Reads or writes a key. The outcome is the same as outside a transaction.
     Key(Key, Operation),
+    /// Applies an operation as in a one-shot transaction. The outcome is the result of that operation.
+    Apply(Key, KeyOperation),
+    /// Fails with [`TransactionError::Conflict`] unless the values read so far are consistent. The outcome is
+    /// [`StrongOutcome::Depth`].
+    Validate,
     /// Returns the transaction's own writes under a prefix, as [`StrongOutcome::Writes`]. The prefix must be within the
     /// exclusive prefix.
     ListWrites(Bytes),
@@ -178,29 +216,78 @@ pub enum TransactionError {
     #[error("the transaction conflicts with another write; nothing was written, so run it again")]
     Conflict,
     /// The transaction has ended or expired, was lost with its node, or belongs to another user.
-    #[error("the transaction does not exist; it has ended or expired, or its node has stopped")]
+    #[error("the transaction does not exist; it has ended or expired, or its node has restarted")]
     NotFound,
+    /// An increment found a value that is not a decimal signed 64-bit integer, or its result is not one.
+    #[error("the value of \"{0}\" is not a decimal signed 64-bit integer, or would overflow; nothing was written")]
+    NotIncrementable(KeyPrefix),
+    /// The node that holds the transaction cannot be reached.
+    #[error("the node that holds the transaction is unreachable; repeat the request, or run a new transaction")]
+    Unreachable,
     /// A listing is not within the transaction's exclusive prefix.
     #[error("a transaction can list only keys under its exclusive prefix")]
     NotExclusive,
-    /// The transaction exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_KEYS`].
+    /// The transaction exceeds [`MAX_TRANSACTION_KEYS`].
     #[error("the transaction involves too many keys")]
     TooManyKeys,
-    /// The transaction exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_BYTES`].
+    /// The transaction exceeds [`MAX_TRANSACTION_BYTES`].
     #[error("the values of the transaction are too large in total")]
     TooManyBytes,
-    /// A value exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES`].
+    /// A value exceeds [`MAX_TRANSACTION_VALUE_BYTES`].
     #[error("the value is too large for a transaction")]
     ValueTooLarge,
-    /// The transaction exceeds [`dunlin_model::base::limits::MAX_TRANSACTION_DEPTH`].
+    /// The transaction exceeds [`MAX_TRANSACTION_DEPTH`].
     #[error("the transaction is nested too deeply")]
     TooDeep,
     /// The node has reached its limit on the number or the total size of open transactions.
-    #[error("too many transactions are open on this node")]
+    #[error("too many transactions are open")]
     TooManyOpen,
     /// At the commit, the user no longer has write access to a key that the transaction has written.
     #[error("the caller no longer has the write role for all written keys, so the transaction was aborted")]
     Forbidden,
+}
+
+impl Transaction {
+    /// Returns the operations of both branches.
+    pub fn operations(&self) -> impl Iterator<Item = &(Key, KeyOperation)> + Clone {
+        self.then.iter().chain(&self.otherwise)
+    }
+
+    /// Returns all keys that are compared, read or written.
+    pub fn keys(&self) -> BTreeSet<&Key> {
+        self.comparisons.iter().map(|(key, _)| key).chain(self.operations().map(|(key, _)| key)).collect()
+    }
+
+    /// Returns the keys that either branch may write.
+    pub fn written_keys(&self) -> BTreeSet<&Key> {
+        self.operations().filter(|(_, operation)| *operation != KeyOperation::Get).map(|(key, _)| key).collect()
+    }
+
+    /// Returns an upper bound in bytes on the keys and values that the transaction stores, or `None` if it stores none.
+    pub fn new_bytes(&self) -> Option<usize> {
+        let sizes =
+            self.operations().filter_map(|(key, operation)| Some(key.as_bytes().len() + operation.new_bytes()?));
+        sizes.reduce(|sum, bytes| sum + bytes).map(|bytes| bytes.min(MAX_STORED_BYTES))
+    }
+}
+
+impl StrongOutcome {
+    /// Returns the results of a one-shot transaction. Other outcomes have none.
+    pub fn into_results(self) -> Vec<Outcome> {
+        if let StrongOutcome::Executed { results, .. } = self { results } else { Vec::new() }
+    }
+}
+
+impl KeyOperation {
+    /// Returns an upper bound in bytes on the value that the operation stores, or `None` if it stores none.
+    pub fn new_bytes(&self) -> Option<usize> {
+        match self {
+            KeyOperation::Get | KeyOperation::Delete => None,
+            KeyOperation::Put(content) => Some(content.bytes()),
+            KeyOperation::Increment { .. } => Some(MAX_ATTRIBUTE_BYTES),
+            KeyOperation::Touch(_) => Some(MAX_TRANSACTION_VALUE_BYTES + MAX_ATTRIBUTE_BYTES),
+        }
+    }
 }
 
 impl fmt::Display for TransactionId {

@@ -14,7 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, MAX_BATCH_OPERATIONS, TimeToLive};
 use dunlin_runtime::service::{
-    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, Ttl,
+    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, Ttl, Update,
     ValueAttributes, WriteRequest,
 };
 use hyper::StatusCode;
@@ -109,6 +109,8 @@ fn malformed(reason: &str) -> Problem {
         {"op": "put", "key": "or key_b64", "value": "or value_b64", "...": "content_type, ttl, metadata, context, if_match, if_none_match"},
         {"op": "get", "key": "or key_b64"},
         {"op": "delete", "key": "or key_b64", "...": "context, if_match, if_none_match"},
+        {"op": "increment", "key": "or key_b64", "...": "by, ttl"},
+        {"op": "touch", "key": "or key_b64", "ttl": "10m"},
     ]});
     Problem::new(Code::RequestMalformed, format!("invalid batch: {reason}")).allowed(allowed)
 }
@@ -120,7 +122,9 @@ pub(super) fn parse(
 ) -> Result<(KeyFields, Result<Operation, Problem>), FieldError> {
     let (BatchOperation::Get { key, key_b64 }
     | BatchOperation::Put { key, key_b64, .. }
-    | BatchOperation::Delete { key, key_b64, .. }) = &operation;
+    | BatchOperation::Delete { key, key_b64, .. }
+    | BatchOperation::Increment { key, key_b64, .. }
+    | BatchOperation::Touch { key, key_b64, .. }) = &operation;
     let fields = (key.clone(), key_b64.clone());
     let key = path::parse_key(decode("key", key.clone(), key_b64.clone())?);
     let parsed = match operation {
@@ -132,6 +136,12 @@ pub(super) fn parse(
                 selection: Selection::All,
             })
         }),
+        BatchOperation::Increment { by, ttl, .. } => key.and_then(|key| {
+            Ok(Operation::Update(key, options, Update::Increment(by.unwrap_or(1), ttl.map(parse_ttl).transpose()?)))
+        }),
+        BatchOperation::Touch { ttl, .. } => {
+            key.and_then(|key| Ok(Operation::Update(key, options, Update::Touch(parse_ttl(ttl)?))))
+        }
         BatchOperation::Delete { context, if_match, if_none_match, .. } => key.and_then(|key| {
             let preconditions = preconditions(context, if_match, if_none_match)?;
             Ok(Operation::Delete(WriteRequest { key, options, preconditions }))

@@ -10,11 +10,22 @@ const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, 
 pub(crate) const QUORUM_ERRORS: &[Code] =
     &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
 pub(crate) const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked];
-const TRANSACTION_ERRORS: &[Code] =
-    &[Code::NotStrong, Code::TransactionNotFound, Code::TransactionTooLarge, Code::TooManyRequests];
+const TRANSACTION_ERRORS: &[Code] = &[
+    Code::TransactionConflict,
+    Code::NotStrong,
+    Code::TransactionNotFound,
+    Code::TransactionTooLarge,
+    Code::TooManyRequests,
+];
 const READ_ERRORS: &[Code] =
     &[Code::NotFound, Code::NotAcceptable, Code::Siblings, Code::RangeNotSatisfiable, Code::ValueIncomplete];
-const STEP_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TransactionNotFound, Code::OutcomeUnknown];
+const STEP_ERRORS: &[Code] = &[
+    Code::TooFewReplicas,
+    Code::TransactionConflict,
+    Code::ParameterInvalid,
+    Code::TransactionNotFound,
+    Code::OutcomeUnknown,
+];
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -86,22 +97,24 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
             BODY_ERRORS,
             QUORUM_ERRORS,
             refusals,
-            &[Code::TransactionTooLarge],
+            &[Code::TransactionTooLarge, Code::NotIncrementable],
         ]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))
-            .errors(&[BODY_ERRORS, QUORUM_ERRORS, refusals, &[Code::TooManyRequests]])
+            .errors(&[
+                KEY_ERRORS,
+                BODY_ERRORS,
+                QUORUM_ERRORS,
+                refusals,
+                &[Code::TooManyRequests, Code::TransactionTooLarge],
+            ])
             .headers(&[TRANSACTION_LOCATION]),
         Route::new(TRANSACTIONS, routes!(transactions::list_transactions))
             .errors(&[&[Code::ParameterInvalid, Code::OutcomeUnknown]]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_nested))
             .errors(&[STEP_ERRORS, &[Code::TransactionTooLarge]]),
         Route::new(TRANSACTIONS, routes!(transactions::roll_back)).errors(&[STEP_ERRORS]),
-        Route::new(TRANSACTIONS, routes!(transactions::commit)).errors(&[
-            STEP_ERRORS,
-            QUORUM_ERRORS,
-            refusals,
-            &[Code::TransactionConflict],
-        ]),
+        Route::new(TRANSACTIONS, routes!(transactions::validate)).errors(&[STEP_ERRORS, QUORUM_ERRORS]),
+        Route::new(TRANSACTIONS, routes!(transactions::commit)).errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals]),
         Route::new(TRANSACTIONS, routes!(transactions::abort_transaction)).errors(&[STEP_ERRORS]),
     ]
 }

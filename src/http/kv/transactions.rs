@@ -3,13 +3,15 @@
 use super::batch::decode;
 use super::parameters::TRANSACTIONS;
 use super::query::{KeyQuery, duration_ms};
+use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{
-    BeginRequest, Begun, Code, Depth, OpenTransactions, TimeToLive, Timestamp, TransactionInfo, text_or_base64,
+    BeginRequest, Begun, Code, Depth, OpenTransactions, PrefetchKey, TimeToLive, Timestamp, TransactionInfo,
+    text_or_base64,
 };
-use dunlin_core::replication::{OpenTransaction, TransactionId};
+use dunlin_core::replication::{OpenTransaction, OtherWriters, TransactionId};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_runtime::service::{TransactionStep, Transactions};
@@ -23,8 +25,8 @@ const DEFAULT_TTL_MS: u64 = 30_000;
 /// The longest `ttl` in milliseconds. An abandoned transaction holds its memory and its exclusive prefix for that long.
 const MAX_TTL_MS: u64 = 3_600_000;
 
-/// Large enough for a prefix of the maximum length with JSON escapes.
-const MAX_BODY_BYTES: usize = 8 << 10;
+/// Large enough for a prefix and all prefetched keys at their maximum length, with JSON escapes.
+const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// Begin an interactive transaction
 ///
@@ -37,7 +39,7 @@ const MAX_BODY_BYTES: usize = 8 << 10;
 )]
 pub(super) async fn begin_transaction(request: ApiRequest) -> Result<Response, Problem> {
     let transactions = transactions(&request)?;
-    let BeginRequest { ttl, exclusive, exclusive_b64 } = settings(&request).await?;
+    let BeginRequest { ttl, exclusive, exclusive_b64, pause_writers, prefetch } = settings(&request).await?;
     let ttl_ms = match ttl {
         None => DEFAULT_TTL_MS,
         Some(TimeToLive::Seconds(seconds)) => duration_ms("ttl", &seconds.0.to_string(), "s", MAX_TTL_MS)?,
@@ -49,7 +51,17 @@ pub(super) async fn begin_transaction(request: ApiRequest) -> Result<Response, P
     if prefix.as_ref().is_some_and(|prefix| prefix.len() > MAX_KEY_BYTES) {
         return Err(Problem::invalid_parameter("exclusive", "exceeds the maximum key length", &["0..1024 bytes"]));
     }
-    let id = transactions.begin(ttl_ms, prefix.map(KeyPrefix::new)).await?;
+    if pause_writers && !is_exclusive {
+        return Err(malformed("pause_writers needs an exclusive prefix"));
+    }
+    let writers = if pause_writers { OtherWriters::Wait } else { OtherWriters::Fail };
+    let parse = |PrefetchKey { key, key_b64 }| {
+        path::parse_key(
+            decode("key", key, key_b64).map_err(|reason| malformed(&format!("an entry of prefetch {reason}")))?,
+        )
+    };
+    let prefetch = prefetch.into_iter().map(parse).collect::<Result<_, _>>()?;
+    let id = transactions.begin(ttl_ms, prefix.map(|prefix| (KeyPrefix::new(prefix), writers)), prefetch).await?;
     let mut response = response::json(StatusCode::CREATED, &Begun { id: id.to_string(), depth: 1 });
     response::set(&mut response, LOCATION, format!("/transactions/{id}"));
     Ok(response)
@@ -93,6 +105,19 @@ pub(super) async fn begin_nested(request: ApiRequest) -> Result<Response, Proble
 )]
 pub(super) async fn roll_back(request: ApiRequest) -> Result<Response, Problem> {
     step(&request, TransactionStep::Rollback).await
+}
+
+/// Check the reads of a transaction
+///
+/// Fails with 409 unless the values read so far belong to one state. Use it before reporting an error that those values
+/// have caused. The transaction stays open.
+#[utoipa::path(
+    post, path = "/transactions/{id}/validate", tag = "transactions",
+    params(("id" = String, Path, description = "The id of the transaction")),
+    responses((status = 200, description = "The reads are consistent", body = Depth)),
+)]
+pub(super) async fn validate(request: ApiRequest) -> Result<Response, Problem> {
+    step(&request, TransactionStep::Validate).await
 }
 
 /// Commit all levels of a transaction

@@ -71,7 +71,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
 fn malformed(reason: &str) -> Problem {
     let allowed = json!({
         "if": [{"key": "or key_b64", "...": "one of value, value_b64, revision, exists"}],
-        "then": [{"op": "get, put or delete", "key": "or key_b64", "...": "for put: value or value_b64, content_type, ttl, metadata"}],
+        "then": [{"op": "get, put, delete, increment or touch", "key": "or key_b64", "...": "for put: value or value_b64, content_type, ttl, metadata"}],
         "else": "like then",
     });
     Problem::new(Code::RequestMalformed, format!("invalid transaction: {reason}")).allowed(allowed)

@@ -258,6 +258,8 @@ impl From<TransactionError> for Problem {
                 let remedy = format!("create one with `dunlin namespace set '{prefix}' --consistency strong`");
                 Problem::new(Code::NotStrong, format!("{detail}; {remedy}"))
             }
+            TransactionError::Unreachable => return Problem::transient(Code::TooFewReplicas, detail),
+            TransactionError::NotIncrementable(_) => Problem::new(Code::NotIncrementable, detail),
             TransactionError::Conflict => Problem::new(Code::TransactionConflict, detail),
             TransactionError::NotFound => Problem::new(Code::TransactionNotFound, detail),
             TransactionError::Forbidden => {

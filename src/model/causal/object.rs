@@ -32,9 +32,9 @@ pub struct Content {
 
 /// How a version was written, which decides how readers treat its siblings. Ordered from least to most strict.
 ///
-/// Serialized as `true`, `false` or nil, which takes one byte instead of the name of the variant.
+/// Serialized as `true`, `false`, nil or a number, which is shorter than the name of the variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(from = "Option<bool>", into = "Option<bool>")]
+#[serde(from = "Option<EncodedMode>", into = "Option<EncodedMode>")]
 pub enum WriteMode {
     /// Neither a context nor a condition. Readers may resolve a race between plain writes.
     Plain,
@@ -42,21 +42,35 @@ pub enum WriteMode {
     WithContext,
     /// A condition. Readers never merge the version, because equal values may be two increments or two lock holders.
     Conditional,
+    /// Only the expiry of a strong key was changed. Clients still see this earlier revision.
+    Touch(u64),
 }
 
-impl From<Option<bool>> for WriteMode {
-    fn from(encoded: Option<bool>) -> WriteMode {
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum EncodedMode {
+    IsPlain(bool),
+    Touch(u64),
+}
+
+impl From<Option<EncodedMode>> for WriteMode {
+    fn from(encoded: Option<EncodedMode>) -> WriteMode {
         match encoded {
-            Some(true) => WriteMode::Plain,
-            Some(false) => WriteMode::WithContext,
+            Some(EncodedMode::IsPlain(true)) => WriteMode::Plain,
+            Some(EncodedMode::IsPlain(false)) => WriteMode::WithContext,
+            Some(EncodedMode::Touch(revision)) => WriteMode::Touch(revision),
             None => WriteMode::Conditional,
         }
     }
 }
 
-impl From<WriteMode> for Option<bool> {
-    fn from(mode: WriteMode) -> Option<bool> {
-        (mode != WriteMode::Conditional).then_some(mode == WriteMode::Plain)
+impl From<WriteMode> for Option<EncodedMode> {
+    fn from(mode: WriteMode) -> Option<EncodedMode> {
+        match mode {
+            WriteMode::Plain | WriteMode::WithContext => Some(EncodedMode::IsPlain(mode == WriteMode::Plain)),
+            WriteMode::Touch(revision) => Some(EncodedMode::Touch(revision)),
+            WriteMode::Conditional => None,
+        }
     }
 }
 

@@ -11,5 +11,5 @@ mod transaction;
 mod vote;
 
 pub use state::{KeyChange, PendingWrite, Register, revision_at, revision_dot, revisions_up_to};
-pub use transaction::{Attempt, Branch, KeyLock, KeyUpdate, TransactionRecord};
+pub use transaction::{Attempt, Decision, KeyLock, PrefixLock, TransactionRecord, decision_bytes};
 pub use vote::{RegisterBallot, RegisterHead, RegisterVote, Stamp, VoterId};

@@ -1,8 +1,8 @@
 //! The value of a register.
 
-use super::transaction::{Attempt, KeyLock, TransactionRecord};
+use super::transaction::{Attempt, KeyLock, PrefixLock, TransactionRecord, decision_bytes};
 use super::vote::{RegisterHead, Stamp};
-use crate::base::{Key, KeyPrefix, WallTime};
+use crate::base::{Key, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Intervals, Version};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub struct Register {
     /// The keys that transactions have locked.
     pub locks: BTreeMap<Key, KeyLock>,
     /// The prefixes that exclusive transactions have made read-only for other clients.
-    pub prefix_locks: BTreeMap<Attempt, KeyPrefix>,
+    pub prefix_locks: BTreeMap<Attempt, PrefixLock>,
     /// The records of the transactions that are decided in this partition.
     pub records: BTreeMap<Attempt, TransactionRecord>,
 }
@@ -72,7 +72,7 @@ impl Register {
     /// Returns the revisions that the stored state of `key` need not cover: all that are pending or reserved by a lock,
     /// except those of the key's own pending change (coverage rule).
     pub fn revisions_irrelevant_to(&self, key: &Key) -> DotSet {
-        let mut dots: DotSet = self.locks.values().filter_map(|lock| lock.revision).map(revision_dot).collect();
+        let mut dots: DotSet = self.locks.values().flat_map(KeyLock::reserved).collect();
         let irrelevant = self.pending.iter().filter(|(other, write)| *other != key || write.change.is_none());
         irrelevant.for_each(|(_, write)| dots.union(&write.dots));
         dots
@@ -83,10 +83,14 @@ impl Register {
         self.pending.len() + self.locks.len() + self.prefix_locks.len() + self.records.len()
     }
 
-    /// Returns the total size of the keys and values in pending writes and locks, in bytes.
+    /// Returns the total size of the keys and values in pending writes and records, in bytes.
     pub fn bytes(&self) -> usize {
         let pending = self.pending.iter().map(|(key, write)| key.as_bytes().len() + write.bytes());
-        pending.chain(self.locks.iter().map(|(key, lock)| key.as_bytes().len() + lock.bytes())).sum()
+        let records = self.records.values().map(|record| match record {
+            TransactionRecord::Open { .. } => 0,
+            TransactionRecord::Decided(decision) => decision_bytes(decision),
+        });
+        pending.chain(records).sum()
     }
 }
 
@@ -99,11 +103,16 @@ impl PendingWrite {
     }
 
     fn bytes(&self) -> usize {
-        self.change.iter().flat_map(|change| &change.content).map(|content| content.bytes()).sum()
+        self.change.as_ref().map_or(0, KeyChange::bytes)
     }
 }
 
 impl KeyChange {
+    /// Returns the size of the new value with its attributes, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.content.as_ref().map_or(0, |content| content.bytes())
+    }
+
     /// Returns the version that the key has after this change, or `None` for a delete.
     pub fn version(&self) -> Option<Version> {
         self.content.clone().map(|content| Version { dot: revision_dot(self.revision), content })

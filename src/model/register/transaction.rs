@@ -1,52 +1,50 @@
 //! The locks and records of two-phase commit.
 
-use crate::base::Key;
-use crate::causal::Content;
+use super::{KeyChange, revision_dot};
+use crate::base::{Key, KeyPrefix};
+use crate::causal::Dot;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Identifies one attempt to commit a transaction. In a lock conflict, the lower attempt aborts the higher one
 /// (wound-wait; Rosenkrantz et al., "System Level Concurrency Control for Distributed Database Systems", 1978).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Attempt {
-    /// When the first attempt started, in milliseconds since the Unix epoch. Zero for an exclusive transaction.
+    /// When the first attempt started, in milliseconds since the Unix epoch. [`Self::EXCLUSIVE`] or
+    /// [`Self::PAUSING`] for an exclusive transaction.
     pub started: u64,
-    /// A random number. It also selects the partition that holds the attempt's record.
+    /// A mostly random number. Its top bits select the partition that holds the attempt's record.
     pub id: u64,
 }
 
-/// The operations that a transaction executes, depending on its comparisons.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Branch {
-    /// All comparisons are true.
-    Then,
-    /// A comparison is false.
-    Else,
-}
-
-/// The effect of one branch of a transaction on one key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum KeyUpdate<C = Arc<Content>> {
-    /// The key is not written.
-    Keep,
-    /// The key gets this value.
-    Put(C),
-    /// The key is deleted.
-    Delete,
-}
-
 /// A transaction's lock on one key. It has no effect unless the attempt has a [`TransactionRecord`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyLock {
     /// The holder.
     pub attempt: Attempt,
-    /// The revision that is reserved for the write, or `None` if neither branch writes the key.
-    pub revision: Option<u64>,
-    /// The effect of [`Branch::Then`].
-    pub then: KeyUpdate,
-    /// The effect of [`Branch::Else`].
-    pub otherwise: KeyUpdate,
+    /// The first of the consecutive revisions that are reserved for the writes.
+    pub first_revision: u64,
+    /// The number of reserved revisions. Zero if the key is only read.
+    pub writes: u16,
 }
+
+/// The keys that an exclusive transaction has made read-only for other clients.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PrefixLock {
+    /// The form in the first partition, which detects overlapping prefixes.
+    Full(KeyPrefix),
+    /// The form in all other partitions. Every round logs it, so its size must not depend on the prefix.
+    Hashed {
+        /// The length of the prefix in bytes.
+        length: usize,
+        /// The hash of the prefix, seeded with the id of the attempt.
+        hash: u64,
+    },
+}
+
+/// All keys that a committed attempt has locked, each with its change if it has one.
+pub type Decision = BTreeMap<Key, Option<KeyChange>>;
 
 /// The state of an attempt. An attempt without a record was aborted, or has released all its locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,44 +54,57 @@ pub enum TransactionRecord {
         /// How often the lease was renewed. Owners abort a record that stays unchanged for a whole lease.
         renewals: u64,
     },
-    /// The attempt has committed.
-    Decided {
-        /// The branch that takes effect.
-        branch: Branch,
-        /// The keys to release before the record may be removed.
-        keys: Vec<Key>,
-    },
+    /// The attempt has committed. Its keys must be released before the record may be removed.
+    Decided(Decision),
 }
 
-impl<C> KeyUpdate<C> {
-    /// Returns the new value, which is `None` for a delete, or `None` if the key is not written.
-    pub fn written(&self) -> Option<Option<&C>> {
-        match self {
-            KeyUpdate::Keep => None,
-            KeyUpdate::Put(content) => Some(Some(content)),
-            KeyUpdate::Delete => Some(None),
-        }
-    }
-
-    /// Converts the new value, if there is one.
-    pub fn map<D>(self, convert: impl FnOnce(C) -> D) -> KeyUpdate<D> {
-        match self {
-            KeyUpdate::Keep => KeyUpdate::Keep,
-            KeyUpdate::Put(content) => KeyUpdate::Put(convert(content)),
-            KeyUpdate::Delete => KeyUpdate::Delete,
-        }
-    }
+impl Attempt {
+    /// The priority of an exclusive transaction that refuses other writers. No other request aborts it.
+    pub const EXCLUSIVE: u64 = 0;
+    /// The priority of an exclusive transaction that makes other writers wait. They abort it rather than time out.
+    pub const PAUSING: u64 = u64::MAX;
 }
 
 impl KeyLock {
-    /// Returns the write that `branch` makes, or `None` if it leaves the key unchanged.
-    pub fn change(&self, branch: Branch) -> Option<super::KeyChange> {
-        let update = if branch == Branch::Then { &self.then } else { &self.otherwise };
-        Some(super::KeyChange { revision: self.revision?, content: update.written()?.cloned() })
+    /// Returns the dots of the reserved revisions.
+    pub fn reserved(&self) -> impl Iterator<Item = Dot> + use<> {
+        (self.first_revision..self.first_revision.saturating_add(self.writes.into())).map(revision_dot)
     }
 
-    /// Returns the size of the new values of both branches, in bytes.
-    pub fn bytes(&self) -> usize {
-        [&self.then, &self.otherwise].iter().filter_map(|update| update.written()?).map(|value| value.bytes()).sum()
+    /// Returns whether `change` was decided under this lock. A delayed request can lock a key again after its release.
+    pub fn covers(&self, change: &KeyChange) -> bool {
+        self.reserved().any(|dot| dot.counter == change.revision)
     }
+}
+
+impl PrefixLock {
+    /// Returns the hashed form of the lock of `holder`.
+    pub fn hashed(holder: Attempt, prefix: &[u8]) -> PrefixLock {
+        PrefixLock::Hashed { length: prefix.len(), hash: xxh3_64_with_seed(prefix, holder.id) }
+    }
+
+    /// Returns the locked prefix, if `key` starts with it.
+    pub fn matching(&self, holder: Attempt, key: &[u8]) -> Option<KeyPrefix> {
+        match self {
+            PrefixLock::Full(prefix) => key.starts_with(prefix.as_bytes()).then(|| prefix.clone()),
+            PrefixLock::Hashed { length, .. } => {
+                key.get(..*length).filter(|prefix| Self::hashed(holder, prefix) == *self).map(KeyPrefix::new)
+            }
+        }
+    }
+}
+
+impl TransactionRecord {
+    /// Returns the committed change of `key`, if there is one.
+    pub fn change_of(&self, key: &Key) -> Option<KeyChange> {
+        match self {
+            TransactionRecord::Open { .. } => None,
+            TransactionRecord::Decided(decision) => decision.get(key)?.clone(),
+        }
+    }
+}
+
+/// Returns the size of the keys and values of a decision, in bytes.
+pub fn decision_bytes(decision: &Decision) -> usize {
+    decision.iter().map(|(key, change)| key.as_bytes().len() + change.as_ref().map_or(0, KeyChange::bytes)).sum()
 }

@@ -10,6 +10,7 @@ use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::token_secrets::TokenSecrets;
+use super::transactions::Transactions;
 use crate::auth::{Authenticator, Caller};
 use crate::cluster::clock::ClusterClock;
 use crate::telemetry::metrics::Metrics;
@@ -263,6 +264,10 @@ impl KeyValueService {
                 Operation::Put(request, attributes, value) => {
                     OperationReply::Write(self.put(caller, request, attributes, value).await)
                 }
+                Operation::Update(key, options, update) => Transactions::new(self, caller, options.timeout_ms)
+                    .update(key, options, update)
+                    .await
+                    .unwrap_or_else(|error| OperationReply::Write(error.into())),
                 Operation::Delete(request) => OperationReply::Write(self.delete(caller, request).await),
             };
             results.push((index, convert(reply)));

@@ -37,7 +37,7 @@ pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
 pub use key_view::{KeyView, Sibling};
 pub use listing::{ListItem, ListPage, ListedValues, Listing, Plan, successor};
 pub use preconditions::{EntityTags, Preconditions};
-pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, WriteRequest};
+pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
 pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 pub use token_secrets::TokenSecrets;
 pub use transactions::{TransactionRequest, TransactionResponse, TransactionStep, Transactions};

@@ -1,5 +1,6 @@
 //! Requests to the key-value service.
 
+use super::Ttl;
 use super::attributes::ValueAttributes;
 use super::preconditions::Preconditions;
 use bytes::Bytes;
@@ -71,6 +72,17 @@ pub enum Operation {
     Put(WriteRequest, ValueAttributes, Bytes),
     /// Deletes a key.
     Delete(WriteRequest),
+    /// Changes a strong key depending on its value.
+    Update(Key, RequestOptions, Update),
+}
+
+/// An atomic change of a strong key.
+#[derive(Debug, Clone, Copy)]
+pub enum Update {
+    /// Adds to a decimal value. The TTL, or else that of the namespace, applies if the key is created.
+    Increment(i64, Option<Ttl>),
+    /// Changes only the expiry.
+    Touch(Ttl),
 }
 
 /// A listing of keys in byte order.
@@ -126,6 +138,7 @@ impl Operation {
     pub(super) fn key(&self) -> &Key {
         match self {
             Operation::Get(request) => &request.key,
+            Operation::Update(key, ..) => key,
             Operation::Put(request, ..) | Operation::Delete(request) => &request.key,
         }
     }

@@ -1,19 +1,21 @@
 //! One-shot and interactive transactions on strong keys.
 
-use super::consistency::{Session, expiry_time, unexpected};
+use super::Ttl;
+use super::consistency::{Mode, Session, expiry_time, unexpected};
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
 use super::key_view::KeyView;
 use super::preconditions::Preconditions;
-use super::request::{Operation, Selection};
+use super::request::{Operation, RequestOptions, Selection, Update};
 use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use crate::auth::Caller;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Outcome, StrongCommand,
-    StrongOperation, StrongOutcome, Transaction, TransactionId,
+    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters, Outcome,
+    StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,13 +53,15 @@ pub struct TransactionResponse<'a> {
     pub replies: Vec<OperationReply<'a>>,
 }
 
-/// A change of the nesting depth of an interactive transaction.
+/// An operation on a whole interactive transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionStep {
     /// Opens a nested transaction.
     Begin,
     /// Discards the innermost transaction.
     Rollback,
+    /// Checks that the reads are consistent, and changes nothing.
+    Validate,
     /// Commits all levels. Requires the `write` role for each written key.
     Commit,
 }
@@ -74,9 +78,7 @@ impl<'a> Transactions<'a> {
         comparisons.iter().try_for_each(|(key, _)| self.caller.authorize(Role::Read, key.as_bytes()))?;
         let (then, otherwise) = (self.branch(then)?, self.branch(otherwise)?);
         let transaction = Transaction { comparisons, then, otherwise };
-        let operations = transaction.then.iter().chain(&transaction.otherwise).map(|(key, _)| key);
-        let keys: Vec<&[u8]> =
-            transaction.comparisons.iter().map(|(key, _)| key).chain(operations).map(Key::as_bytes).collect();
+        let keys: Vec<&[u8]> = transaction.keys().into_iter().map(Key::as_bytes).collect();
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let branches = [&transaction.then, &transaction.otherwise];
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
@@ -92,19 +94,52 @@ impl<'a> Transactions<'a> {
         }
     }
 
+    /// Executes one update on its own, or in the interactive transaction that `options` names.
+    pub(super) async fn update(
+        &self,
+        key: Key,
+        options: RequestOptions,
+        update: Update,
+    ) -> Result<OperationReply<'a>, ServiceError> {
+        let (core, operation) = (self.service.core(), Operation::Update(key.clone(), options, update));
+        let Mode::Transaction(session) = Mode::of(core, self.caller, &key, &options)? else {
+            let request = TransactionRequest { comparisons: Vec::new(), then: vec![operation], otherwise: Vec::new() };
+            return self
+                .execute(request)
+                .await?
+                .replies
+                .pop()
+                .ok_or(ServiceError::UnexpectedOutcome { in_doubt: true });
+        };
+        let apply = InteractiveOperation::Apply(key.clone(), self.authorize(operation)?.1);
+        match session.run(core, apply, self.timeout_ms()).await {
+            Outcome::Failed(failure) => Err(failed(failure, core, None)),
+            outcome => Ok(self.reply(key, outcome)),
+        }
+    }
+
     /// Starts an interactive transaction that expires after `ttl_ms` without use. An `exclusive` prefix requires the
     /// `write` role for all its keys, and the transaction is aborted if the caller loses that role.
-    pub async fn begin(&self, ttl_ms: u64, exclusive: Option<KeyPrefix>) -> Result<TransactionId, ServiceError> {
+    pub async fn begin(
+        &self,
+        ttl_ms: u64,
+        exclusive: Option<(KeyPrefix, OtherWriters)>,
+        prefetch: BTreeSet<Key>,
+    ) -> Result<TransactionId, ServiceError> {
+        prefetch.iter().try_for_each(|key| self.caller.authorize(Role::Read, key.as_bytes()))?;
         let mut timeout_ms = self.timeout_ms();
-        if let Some(prefix) = &exclusive {
+        if let Some((prefix, _)) = &exclusive {
             self.caller.authorize(Role::Write, prefix.as_bytes())?;
             let allowed_ms = self.timeout_ms.unwrap_or(timeout_ms.max(EXCLUSIVE_TIMEOUT_MS));
             timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;
         }
-        let user = self.caller.name().to_owned();
-        match self.run(StrongOperation::Begin { user, ttl_ms, exclusive: exclusive.clone() }, timeout_ms).await {
+        let (user, prefetch) = (self.caller.name().to_owned(), prefetch.into_iter().collect());
+        match self
+            .run(StrongOperation::Begin { user, ttl_ms, exclusive: exclusive.clone(), prefetch }, timeout_ms)
+            .await
+        {
             Outcome::Strong(StrongOutcome::Begun(id)) => {
-                if let Some(prefix) = exclusive {
+                if let Some((prefix, _)) = exclusive {
                     self.abort_on_lost_access(id, prefix);
                 }
                 Ok(id)
@@ -143,6 +178,7 @@ impl<'a> Transactions<'a> {
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
         let operation = match step {
+            TransactionStep::Validate => InteractiveOperation::Validate,
             TransactionStep::Begin => InteractiveOperation::Begin,
             TransactionStep::Rollback => InteractiveOperation::Rollback,
             TransactionStep::Commit => {
@@ -208,6 +244,16 @@ impl<'a> Transactions<'a> {
         let (role, key, preconditions, operation) = match operation {
             Operation::Get(get) => (Role::Read, get.key, get.preconditions, KeyOperation::Get),
             Operation::Delete(delete) => (Role::Write, delete.key, delete.preconditions, KeyOperation::Delete),
+            Operation::Update(key, _, update) => {
+                let operation = match update {
+                    Update::Increment(by, ttl) => KeyOperation::Increment {
+                        by,
+                        ttl_ms: ttl.map_or(self.service.namespace(&key).ttl_ms, Ttl::millis),
+                    },
+                    Update::Touch(ttl) => KeyOperation::Touch(ttl.millis()),
+                };
+                (Role::Write, key, Preconditions::default(), operation)
+            }
             Operation::Put(put, attributes, value) => {
                 let limit = self.service.max_inline_value_bytes();
                 if value.len() > limit {

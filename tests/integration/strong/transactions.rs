@@ -17,6 +17,8 @@ fn transactions_are_atomic_isolated_and_usable_through_every_node() {
     check_conflict_and_expiry(&nodes);
     check_exclusive(&nodes);
     check_expiry_of_listed_key(&nodes);
+    check_increment_and_touch(&nodes);
+    check_prefetch_and_validation(&nodes);
     let admin = check_access(&nodes[0]);
     check_commit_after_lost_access(&nodes[0], &admin);
     check_exclusive_after_revocation(&nodes[0], &admin);
@@ -215,4 +217,44 @@ fn check_exclusive_after_revocation(node: &Node, admin: &str) {
     expect_problem(423, "locked", by(admin, put("bank/held/a", "x")));
     expect(204, by(admin, Request::raw(Method::DELETE, format!("/admin/tokens/{id}"))));
     wait_for("the prefix to be released", || (by(admin, put("bank/held/a", "x")).status == 201).then_some(()));
+}
+
+fn check_increment_and_touch([a, b, c]: &[Node; 3]) {
+    let batch = |operation: Value| post("/batch", &json!({"ops": [operation]}));
+    let result = |response: Response| expect(200, response).json().unwrap()["results"][0].take();
+    let increment = |by: i64| json!({"op": "increment", "key": "bank/count", "by": by, "ttl": "1h"});
+    let touch = |ttl: &str| batch(json!({"op": "touch", "key": "bank/count", "ttl": ttl}));
+    assert_eq!(result(a.send(touch("1m")))["status"], 404);
+    let [created, counted] = [5, -7].map(|by| result(b.send(batch(increment(by)))));
+    assert_eq!([&created["value"], &counted["value"]], ["5", "-2"]);
+    assert_eq!(created["expires_at"].as_str().unwrap(), counted["expires_at"]);
+    let overflow = json!({"then": [write("bank/unwritten", "x"), increment(i64::MIN)]});
+    expect_problem(409, "not_incrementable", c.send(post("/txn", &overflow)));
+    expect(404, c.send(get("bank/unwritten")));
+    assert_eq!(result(c.send(touch("none")))["revision"], counted["revision"]);
+    let read = result(a.send(batch(json!({"op": "get", "key": "bank/count"}))));
+    assert_eq!([&read["context"], &read["expires_at"]], [&counted["context"], &Value::Null]);
+    let id = &begin(a, &Value::Null);
+    assert_eq!([1, 2].map(|by| result(b.send(within(id, batch(increment(by)))))["value"].take()), ["-1", "1"]);
+    assert_eq!(value(c.send(get("bank/count"))), "-2");
+    assert_eq!(depth(c.send(step(id, "commit"))), 0);
+    assert_eq!(value(c.send(get("bank/count"))), "1");
+    assert_eq!(result(a.send(batch(json!({"op": "increment", "key": "other"}))))["problem"]["code"], "not_strong");
+}
+
+fn check_prefetch_and_validation([a, b, _]: &[Node; 3]) {
+    let set =
+        |value| expect(200, b.send(post("/txn", &json!({"then": [write("bank/x", value), write("bank/y", value)]}))));
+    for (settings, second, status) in
+        [(json!({}), "2", 409), (json!({"prefetch": [{"key": "bank/x"}, {"key": "bank/y"}]}), "1", 200)]
+    {
+        set("1");
+        let id = &begin(a, &settings);
+        assert_eq!(value(a.send(within(id, get("bank/x")))), "1");
+        assert_eq!(depth(a.send(step(id, "validate"))), 1);
+        set("2");
+        assert_eq!(value(a.send(within(id, get("bank/y")))), second);
+        expect(status, a.send(step(id, "validate")));
+        expect(status, a.send(step(id, "commit")));
+    }
 }

@@ -2,35 +2,18 @@
 //!
 //! | File | Responsibility |
 //! |---|---|
-//! | `acceptor` | Votes on registers and reports them to readers |
-//! | `proposer` | Runs the Paxos rounds of one partition |
-//! | `edit`, `voters` | Compute the next register |
-//! | `replicate` | Stores chosen writes as ordinary objects |
-//! | `read` | Reads registers from a quorum |
-//! | `request` | Client requests for one key |
-//! | `commit` | Two-phase commit |
-//! | `interactive`, `open_transactions` | Interactive transactions |
-//! | `losses` | Remembers the partitions that need a forced recovery |
+//! | `consensus` | Replicates and reads the register of each partition |
+//! | `transaction` | Coordinates client requests and transactions |
 //! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
 //!
 //! Only the acceptor and the sweep use the local store. All other parts are `async` functions that exchange messages,
 //! also with their own node. The `executor` polls them deterministically while the shard handles an input.
 
-mod acceptor;
-mod commit;
-mod edit;
-mod executor;
-mod interactive;
-mod losses;
-mod open_transactions;
-mod proposer;
-mod read;
-mod replicate;
-mod request;
+mod consensus;
 mod sweep;
-mod voters;
+mod transaction;
 
-pub(crate) use acceptor::{missing_votes, on_key_loaded, on_vote_durable, on_vote_failed};
+pub(crate) use consensus::acceptor::{missing_votes, on_key_loaded, on_vote_durable, on_vote_failed};
 
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
@@ -39,18 +22,21 @@ use crate::replication::{
     Command, Failure, Outcome, Step, StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest,
     StrongResponse,
 };
+use consensus::executor::Executor;
+use consensus::proposer::{Proposal, ProposerHandle};
+use consensus::request::Request;
+use consensus::{acceptor, executor, proposer, read};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::ring::PartitionId;
-use executor::Executor;
 use futures_util::FutureExt;
-use open_transactions::OpenTransactions;
-use proposer::{Proposal, ProposerHandle};
-use request::Request;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use sweep::Sweep;
+use transaction::coordinator::Coordinator;
+use transaction::interactive::{self, Services};
+use transaction::open_transactions::{self, OpenTransactions};
 
 /// One shard's work on strong keys.
 #[derive(Debug)]
@@ -58,8 +44,7 @@ pub(crate) struct Strong {
     executor: Executor,
     /// A proposer starts with its partition's first step, and then keeps its ballot between rounds.
     proposers: BTreeMap<PartitionId, ProposerHandle>,
-    /// Only the first shard has interactive transactions.
-    transactions: OpenTransactions,
+    transactions: Services,
     sweep: Sweep,
     /// Each delete of an expired key holds a clone while it is in progress.
     expiring: Arc<()>,
@@ -69,14 +54,18 @@ impl Strong {
     pub(crate) fn new(cx: &mut Context) -> Self {
         let executor = Executor::new(cx);
         Sweep::schedule(cx);
-        let transactions = OpenTransactions::new(executor.io());
+        let table = OpenTransactions::new(executor.io());
+        let transactions = Services { coordinator: Coordinator::new(), table, releaser: Default::default() };
         Self { executor, proposers: BTreeMap::new(), transactions, sweep: Sweep::default(), expiring: Arc::default() }
     }
 
     /// Starts a client's read or write of a strong key.
     pub(crate) fn start_command(&mut self, cx: &mut Context, origin: Origin, command: Command) {
         let Command { key, operation, options } = command;
-        self.start(cx, origin, options.timeout_ms, |request| async move { request.execute(key, operation).await });
+        let coordinator = self.transactions.coordinator.clone();
+        self.start(cx, origin, options.timeout_ms, |request| async move {
+            coordinator.execute_key(&request, key, operation).await
+        });
     }
 
     /// Starts a client's request that involves several keys.
@@ -85,10 +74,11 @@ impl Strong {
         self.start(cx, origin, command.timeout_ms, |request| async move {
             match command.operation {
                 StrongOperation::Execute(transaction) => {
-                    commit::execute(&request, &transaction).await.map(Outcome::Strong)
+                    transactions.coordinator.execute(&request, transaction).await.map(Outcome::Strong)
                 }
-                StrongOperation::Begin { user, ttl_ms, exclusive } => {
-                    interactive::begin(&request, transactions, user, Duration::from_millis(ttl_ms), exclusive).await
+                StrongOperation::Begin { user, ttl_ms, exclusive, prefetch } => {
+                    interactive::begin(&request, transactions, user, Duration::from_millis(ttl_ms), exclusive, prefetch)
+                        .await
                 }
                 StrongOperation::Continue(interactive) => open_transactions::forward(&request, interactive).await,
                 StrongOperation::ListOpen => Ok(open_transactions::list_all(&request).await),
@@ -123,8 +113,8 @@ impl Strong {
     /// Requests that the proposer deletes a key if it has expired by the proposer's clock (strong-expiry rule).
     pub(crate) fn expire(&mut self, cx: &mut Context, key: Key) {
         let job = sweep::Job::Step(cx.partition_of(&key), Box::new(Step::Get(key)));
-        let expiring = Arc::clone(&self.expiring);
-        self.executor.enter(cx, |io| io.spawn(job.run(io.clone()).map(move |()| drop(expiring))));
+        let (expiring, releaser) = (Arc::clone(&self.expiring), self.transactions.releaser.clone());
+        self.executor.enter(cx, |io| io.spawn(job.run(io.clone(), releaser).map(move |()| drop(expiring))));
     }
 
     /// Returns the number of unfinished calls of [`Self::expire`].
@@ -165,10 +155,20 @@ impl Strong {
                 });
             }
             StrongRequest::Continue { request, timeout_ms } => self.executor.enter(cx, |io| {
-                self.transactions.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, request);
+                self.transactions.table.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, request);
+            }),
+            StrongRequest::Execute { transaction, timeout_ms } => self.executor.enter(cx, |io| {
+                let (request, coordinator) =
+                    (Request::new(io, Duration::from_millis(timeout_ms)), self.transactions.coordinator.clone());
+                io.spawn(async move {
+                    let result = coordinator.execute_queued(&request, &Arc::new(transaction)).await;
+                    request
+                        .io()
+                        .reply(caller, StrongResponse::Outcome(result.map_or_else(Outcome::Failed, Outcome::Strong)));
+                });
             }),
             StrongRequest::ListOpen => {
-                let open = Outcome::Strong(StrongOutcome::Open(self.transactions.list()));
+                let open = Outcome::Strong(StrongOutcome::Open(self.transactions.table.list()));
                 acceptor::respond(cx, caller, StrongResponse::Outcome(open));
             }
         }
@@ -185,7 +185,7 @@ impl Strong {
     }
 
     pub(crate) fn on_sweep_timer(&mut self, cx: &mut Context, store: &LocalStore) {
-        self.sweep.scan(cx, store, &mut self.executor);
+        self.sweep.scan(cx, store, &mut self.executor, &self.transactions.releaser);
     }
 
     /// Must be called when a vote or the state of a replica has changed.

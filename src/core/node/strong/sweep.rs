@@ -4,10 +4,11 @@
 //! Every owner sweeps its own copy of each register. A lease is measured with the local monotonic clock, from the time
 //! at which this node first saw the record in its current state, so wall clocks do not affect it.
 
-use super::acceptor::may_vote;
-use super::commit;
-use super::executor::{Executor, Io};
-use super::request::Request;
+use super::consensus::acceptor::may_vote;
+use super::consensus::executor::{Executor, Io};
+use super::consensus::request::Request;
+use super::transaction::commit;
+use super::transaction::exclusive::PrefixReleaser;
 use crate::node::context::{Context, Timer};
 use crate::node::local::LocalStore;
 use crate::replication::{RecordStep, Step};
@@ -77,7 +78,13 @@ impl Sweep {
     }
 
     /// Starts the jobs that are due, those that have waited longest first.
-    pub(super) fn scan(&mut self, cx: &mut Context, store: &LocalStore, executor: &mut Executor) {
+    pub(super) fn scan(
+        &mut self,
+        cx: &mut Context,
+        store: &LocalStore,
+        executor: &mut Executor,
+        releaser: &PrefixReleaser,
+    ) {
         // The registers on a stalled disk miss the renewals of leases.
         if cx.disk.is_stalled() {
             self.due.clear();
@@ -108,7 +115,7 @@ impl Sweep {
         executor.enter(cx, |io| {
             for (_, _, job) in due {
                 let running = Arc::clone(&self.running);
-                io.spawn(job.run(io.clone()).map(move |()| drop(running)));
+                io.spawn(job.run(io.clone(), releaser.clone()).map(move |()| drop(running)));
             }
         });
     }
@@ -152,22 +159,34 @@ fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &
             let abort = Job::Step(partition, Box::new(Step::Record(*attempt, RecordStep::Abort)));
             (Subject::Open(*attempt, *renewals), (TRANSACTION_LEASE, abort))
         }
-        TransactionRecord::Decided { .. } => (Subject::Decided(*attempt), (GRACE_PERIOD, Job::Finish(*attempt))),
+        TransactionRecord::Decided(_) => (Subject::Decided(*attempt), (GRACE_PERIOD, Job::Finish(*attempt))),
     }));
 }
 
 impl Job {
-    pub(super) async fn run(self, io: Io) {
+    pub(super) async fn run(self, io: Io, releaser: PrefixReleaser) {
         let request = Request::new(&io, 2 * TIMEOUT);
         match self {
             Job::Step(partition, step) => _ = request.step(partition, *step).await,
-            Job::Resolve(attempt, locks) => _ = commit::resolve(&request, attempt, locks).await,
+            Job::Resolve(attempt, locks) => {
+                let Ok(record @ (None | Some(TransactionRecord::Decided(_)))) =
+                    request.record(attempt, RecordStep::Get).await
+                else {
+                    return;
+                };
+                releaser.release(
+                    &io,
+                    attempt,
+                    locks.iter().filter(|(_, key)| key.is_none()).map(|(partition, _)| *partition),
+                );
+                let change = |key: Key| (key.clone(), record.as_ref().and_then(|record| record.change_of(&key)));
+                let changes = locks.into_iter().filter_map(|(_, key)| key).map(change).collect();
+                _ = commit::release(&request, attempt, changes).await;
+            }
             // The local register may never have been chosen, so its decision proves nothing (release rule).
             Job::Finish(attempt) => {
-                if let Ok(Some(TransactionRecord::Decided { branch, keys })) =
-                    request.record(attempt, RecordStep::Get).await
-                {
-                    commit::finish(io, attempt, Some(branch), keys).await;
+                if let Ok(Some(TransactionRecord::Decided(decision))) = request.record(attempt, RecordStep::Get).await {
+                    commit::finish(&io, attempt, decision).await;
                 }
             }
         }

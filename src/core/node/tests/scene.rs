@@ -5,7 +5,8 @@ use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
 };
 use crate::replication::{
-    Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, WriteResult,
+    Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, StrongCommand,
+    StrongOperation, WriteResult,
 };
 use crate::store::{
     Body, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome, Opened, PageEnd, PartitionTable,
@@ -523,6 +524,14 @@ impl Scene {
         while let Some((id, ..)) = self.test_node(at).lists.pop_front() {
             self.feed(at, Input::Listed { id, page: None });
         }
+    }
+
+    /// Starts a transaction request on `at` and returns its request id.
+    pub(super) fn strong_command(&mut self, at: NodeId, operation: StrongOperation) -> u64 {
+        self.next_request += 1;
+        let (request, command) = (self.next_request, StrongCommand { operation, timeout_ms: 2_000 }.into());
+        self.feed(at, Input::Strong { request, command });
+        request
     }
 
     /// Starts a client listing on `at` and returns its request id.

@@ -1,10 +1,16 @@
-//! The sweep's handling of abandoned transactions.
+//! Contended, abandoned and exclusive transactions.
 
 use super::forced_recovery::{finish_generation, propose, start_generation};
 use super::scene::{Scene, get, put, values};
-use crate::replication::{Command, Operation, RecordStep, Step};
-use dunlin_model::base::KeyPrefix;
-use dunlin_model::register::{Attempt, Branch, KeyUpdate};
+use crate::control::LiveLayouts;
+use crate::node::NodeEvent;
+use crate::replication::{
+    Command, InteractiveOperation, InteractiveRequest, KeyOperation, Operation, OtherWriters, Outcome, RecordStep,
+    Step, StrongOperation, StrongOutcome, Transaction, TransactionError,
+};
+use dunlin_model::base::{Key, KeyPrefix, NodeId};
+use dunlin_model::register::{Attempt, KeyChange};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 #[test]
@@ -19,18 +25,15 @@ fn decision_that_was_not_chosen_does_not_commit() {
         unreachable!()
     };
     let attempt = Attempt { started: 1, id: 1 };
-    let lock = Step::Lock { key: key.clone(), attempt, then: KeyUpdate::Put(content), otherwise: KeyUpdate::Keep };
+    let lock = Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: false };
+    let change = KeyChange { revision: 1, content: Some(content.stamp(Default::default(), Default::default()).into()) };
     for step in [Step::Record(attempt, RecordStep::Open), lock] {
         propose(&mut scene, a, step);
         scene.settle();
     }
 
     // Only `c` accepts the decision. The other two then choose an abort.
-    propose(
-        &mut scene,
-        a,
-        Step::Record(attempt, RecordStep::Decide { branch: Branch::Then, keys: vec![key], written: 1 }),
-    );
+    propose(&mut scene, a, Step::Record(attempt, RecordStep::Decide([(key, Some(change))].into())));
     scene.deliver(a, c);
     scene.flush(c);
     scene.fail_appends(a);
@@ -48,4 +51,125 @@ fn decision_that_was_not_chosen_does_not_commit() {
     let read = scene.command(b, get("s/key"));
     scene.settle();
     assert_eq!(values(&scene.outcome(read).unwrap()), Vec::<String>::new());
+}
+
+fn strong_scene(partitions: u32) -> (Scene, [NodeId; 3]) {
+    let mut scene = Scene::new(partitions, &[1; 3]);
+    let (nodes, first) = (scene.primaries(), scene.first_layout());
+    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    start_generation(&mut scene, nodes[0], &first, &strong);
+    let versions = vec![Arc::clone(&first), Arc::clone(&strong)];
+    let both = LiveLayouts { versions, ..LiveLayouts::single(first) };
+    nodes.into_iter().for_each(|node| scene.set_layouts(node, both.clone()));
+    run_for(&mut scene, 3_000, &[]);
+    finish_generation(&mut scene, &strong);
+    (scene, nodes)
+}
+
+fn run_for(scene: &mut Scene, ms: u64, cut_off: &[NodeId]) {
+    for _ in 0..ms / 20 {
+        scene.wait(20);
+        scene.settle_without(cut_off);
+    }
+}
+
+fn on_four_keys(operation: &KeyOperation) -> StrongOperation {
+    let then = ["s/a", "s/b", "s/c", "s/d"].map(|key| (Key::new(key).unwrap(), operation.clone())).into();
+    StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() })
+}
+
+fn run(scene: &mut Scene, at: NodeId, operation: StrongOperation) -> Outcome {
+    let request = scene.strong_command(at, operation);
+    scene.settle();
+    scene.outcome(request).unwrap()
+}
+
+fn begin(
+    scene: &mut Scene,
+    at: NodeId,
+    writers: OtherWriters,
+) -> impl Fn(InteractiveOperation) -> StrongOperation + use<> {
+    let exclusive = Some((KeyPrefix::new("s/"), writers));
+    let begin = StrongOperation::Begin { user: String::new(), ttl_ms: 60_000, exclusive, prefetch: Vec::new() };
+    let Outcome::Strong(StrongOutcome::Begun(id)) = run(scene, at, begin) else {
+        panic!("the transaction has not begun")
+    };
+    move |operation| StrongOperation::Continue(InteractiveRequest { id, user: None, operation })
+}
+
+fn rounds(scene: &mut Scene) -> usize {
+    scene.primaries().into_iter().map(|node| scene.event_count(node, NodeEvent::StrongRoundChosen)).sum()
+}
+
+#[test]
+fn contended_transactions_share_their_rounds_and_reads_need_none() {
+    let (mut scene, nodes) = strong_scene(4);
+    let (before, increment) = (rounds(&mut scene), KeyOperation::Increment { by: 1, ttl_ms: None });
+    let requests: Vec<_> =
+        (0..150).map(|number| scene.strong_command(nodes[number % 3], on_four_keys(&increment))).collect();
+    run_for(&mut scene, 200, &[]);
+    let count = |outcome: Outcome| {
+        let Outcome::Strong(executed) = outcome else { panic!("{outcome:?}") };
+        let counts: BTreeSet<_> = executed.into_results().iter().flat_map(values).collect();
+        assert_eq!(counts.len(), 1, "{counts:?}");
+        counts.first().unwrap().parse::<u32>().unwrap()
+    };
+    let counts: BTreeSet<_> = requests.into_iter().map(|request| count(scene.outcome(request).unwrap())).collect();
+    assert_eq!(counts, (1..=150).collect());
+    let after = rounds(&mut scene);
+    assert!(after - before < 150, "{} rounds", after - before);
+    assert_eq!(count(run(&mut scene, nodes[1], on_four_keys(&KeyOperation::Get))), 150);
+    assert_eq!(rounds(&mut scene), after);
+}
+
+#[test]
+fn delayed_lock_does_not_apply_a_change_again() {
+    let (mut scene, [a, ..]) = strong_scene(1);
+    let (key, attempt) = (Key::new("s/key").unwrap(), Attempt { started: 1, id: 1 });
+    let delete = Some(KeyChange { revision: 1, content: None });
+    let (lock, release) = (
+        Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: false },
+        Step::Release(key.clone(), attempt, delete.clone()),
+    );
+    let [open, decide] =
+        [RecordStep::Open, RecordStep::Decide([(key, delete)].into())].map(|step| Step::Record(attempt, step));
+    [open, lock.clone(), decide, release.clone()].into_iter().for_each(|step| propose(&mut scene, a, step));
+    scene.run(a, put("s/key", "newer"));
+    for step in [lock, release] {
+        propose(&mut scene, a, step);
+        scene.settle();
+        assert_eq!(values(&scene.run(a, get("s/key"))), ["newer"]);
+    }
+}
+
+#[test]
+fn exclusive_transaction_is_unusable_after_its_lease() {
+    let (mut scene, [a, _, c]) = strong_scene(1);
+    let within = begin(&mut scene, c, OtherWriters::Fail);
+    scene.down(a, c);
+    assert_eq!(
+        run(&mut scene, a, within(InteractiveOperation::Begin)),
+        Outcome::Failed(TransactionError::Unreachable.into())
+    );
+    run_for(&mut scene, 7_000, &[c]);
+    scene.up(a, c);
+    let listing = scene.strong_command(c, within(InteractiveOperation::ListWrites("s/".into())));
+    run_for(&mut scene, 2_000, &[]);
+    assert_eq!(scene.outcome(listing), Some(Outcome::Failed(TransactionError::Conflict.into())));
+    assert_eq!(run(&mut scene, a, StrongOperation::ListOpen), Outcome::Strong(StrongOutcome::Open(Vec::new())));
+}
+
+#[test]
+fn paused_writer_waits_and_aborts_the_pause_before_its_timeout() {
+    for (pause_ms, is_committed) in [(500, true), (1_500, false)] {
+        let (mut scene, [a, b, _]) = strong_scene(4);
+        let within = begin(&mut scene, a, OtherWriters::Wait);
+        let write = scene.command(b, put("s/key", "1"));
+        run_for(&mut scene, pause_ms, &[]);
+        assert_eq!(scene.outcome(write).is_none(), is_committed);
+        let commit = run(&mut scene, a, within(InteractiveOperation::Commit { writable: Vec::new() }));
+        assert_eq!(matches!(commit, Outcome::Strong(_)), is_committed);
+        run_for(&mut scene, 200, &[]);
+        assert!(matches!(scene.outcome(write), Some(Outcome::Written(_))));
+    }
 }

@@ -69,6 +69,7 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
             WriteMode::Plain => PLAIN,
             WriteMode::WithContext => 0,
             WriteMode::Conditional => CONDITIONAL,
+            WriteMode::Touch(_) => return None,
         };
     let mut out = Vec::with_capacity(MAX_OTHER_BYTES + key.as_bytes().len() + content.bytes());
     out.extend_from_slice(&[MARK, flags]);

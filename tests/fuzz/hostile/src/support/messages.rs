@@ -4,12 +4,13 @@ use bytes::Bytes;
 use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::{
     AntiEntropyMessage, Ballot, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command,
-    Condition, Eligibility, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyReport, KnownState,
-    LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent,
-    NodePosition, Operation, Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject,
-    ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId,
-    Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse,
-    TimeMessage, TransactionId, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
+    Comparison, Condition, Eligibility, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation,
+    KeyReport, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message,
+    NewContent, NodePosition, Operation, Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse,
+    PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
+    ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome,
+    StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId, VoteReport, VoterCoverage, Wait, Want,
+    WatchMessage, WriteId, WriteResult,
 };
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 use dunlin_model::base::{ClusterId, HybridTime, Key, KeyPrefix, NodeId, WallTime};
@@ -17,8 +18,8 @@ use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part,
 use dunlin_model::filter::{Filter, Operator, ValueCondition};
 use dunlin_model::policy::Policies;
 use dunlin_model::register::{
-    Attempt, Branch, KeyChange, KeyLock, KeyUpdate, PendingWrite, Register, RegisterBallot, RegisterHead, RegisterVote,
-    Stamp, TransactionRecord, VoterId, revision_dot,
+    Attempt, KeyChange, KeyLock, PendingWrite, PrefixLock, Register, RegisterBallot, RegisterHead, RegisterVote, Stamp,
+    TransactionRecord, VoterId, revision_dot,
 };
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use std::sync::Arc;
@@ -158,9 +159,8 @@ pub(crate) fn strong_key() -> (Key, PartitionId) {
 pub(crate) fn vote() -> RegisterVote {
     let (key, content) = (strong_key().0, state().versions[0].content.clone());
     let voters = [1, 2].map(|id| (NodeId(id), VoterId(id))).into();
-    let change = Some(KeyChange { revision: 3, content: Some(content.clone()) });
-    let (then, otherwise) = (KeyUpdate::Put(content), KeyUpdate::Delete);
-    let decided = TransactionRecord::Decided { branch: Branch::Then, keys: vec![key.clone()] };
+    let change = Some(KeyChange { revision: 3, content: Some(content) });
+    let decided = TransactionRecord::Decided([(key.clone(), change.clone())].into());
     let open = Attempt { started: 0, id: 7 };
     let register = Register {
         head: RegisterHead { stamp: Stamp { ballot: BALLOT, round: 2 }, revision: 4, voters },
@@ -168,8 +168,8 @@ pub(crate) fn vote() -> RegisterVote {
         layout: 1,
         ancestry: vec![Stamp::default()],
         pending: [(key.clone(), PendingWrite { change, dots: revision_dot(3).into() })].into(),
-        locks: [(key, KeyLock { attempt: ATTEMPT, revision: Some(4), then, otherwise })].into(),
-        prefix_locks: [(open, KeyPrefix::new("s/locked/"))].into(),
+        locks: [(key, KeyLock { attempt: ATTEMPT, first_revision: 4, writes: 1 })].into(),
+        prefix_locks: [(open, PrefixLock::hashed(open, b"s/locked/"))].into(),
         records: [(ATTEMPT, decided), (open, TransactionRecord::Open { renewals: 1 })].into(),
     };
     RegisterVote { voter: Some(VoterId(2)), promised: BALLOT, accepted: Some(register.into()) }
@@ -200,13 +200,20 @@ pub(crate) fn new_content() -> NewContent {
 
 fn strong_requests() -> Vec<StrongRequest> {
     let ((key, partition), content) = (strong_key(), new_content());
+    let then = [KeyOperation::Increment { by: -1, ttl_ms: None }, KeyOperation::Touch(Some(5))]
+        .map(|op| (key.clone(), op))
+        .into();
+    let transaction =
+        Transaction { comparisons: vec![(key.clone(), Comparison::Revision(0))], then, otherwise: Vec::new() };
     let steps = [
         Step::Get(key.clone()),
-        Step::Write { key: key.clone(), content: Some(content.clone()), condition: Condition::Exists },
-        Step::Lock { key: key.clone(), attempt: ATTEMPT, then: KeyUpdate::Put(content), otherwise: KeyUpdate::Keep },
-        Step::Release(key.clone(), ATTEMPT, Some(Branch::Else)),
-        Step::LockPrefix(ATTEMPT, KeyPrefix::new(STRONG_PREFIX)),
-        Step::Record(ATTEMPT, RecordStep::Decide { branch: Branch::Then, keys: vec![key.clone()], written: 1 }),
+        Step::Write { key: key.clone(), content: Some(content), condition: Condition::Exists },
+        Step::Lock { key: key.clone(), attempt: ATTEMPT, writes: 2, opens_record: false },
+        Step::Execute(transaction.clone().into()),
+        Step::Release(key.clone(), ATTEMPT, Some(KeyChange { revision: 4, content: None })),
+        Step::LockPrefix(ATTEMPT, PrefixLock::Full(KeyPrefix::new(STRONG_PREFIX))),
+        Step::ReleasePrefixes([ATTEMPT].into()),
+        Step::Record(ATTEMPT, RecordStep::Decide([(key.clone(), None)].into())),
     ];
     let operation = InteractiveOperation::Key(key.clone(), Operation::Get);
     let request = InteractiveRequest { id: transaction_id(), user: Some("user a".into()), operation };
@@ -216,6 +223,7 @@ fn strong_requests() -> Vec<StrongRequest> {
         StrongRequest::Read(key),
         StrongRequest::ListUnstored(STRONG_PREFIX.into()),
         StrongRequest::Continue { request, timeout_ms: 50 },
+        StrongRequest::Execute { transaction, timeout_ms: 50 },
         StrongRequest::ListOpen,
     ];
     requests.into_iter().chain(steps.map(|step| StrongRequest::Propose { partition, step, timeout_ms: 500 })).collect()
@@ -225,7 +233,7 @@ fn strong_responses() -> Vec<StrongResponse> {
     let ((key, partition), register) = (strong_key(), vote().accepted.unwrap());
     let (voter, head, change) = (Some(VoterId(2)), register.head.clone(), register.pending[&key].change.clone());
     let detail =
-        KeyReport { change, lock: register.locks.get(&key).cloned(), irrelevant: dots(), stored: Some(state()) };
+        KeyReport { change, lock: register.locks.get(&key).copied(), irrelevant: dots(), stored: Some(state()) };
     vec![
         StrongResponse::Promised { vote: RegisterVote { accepted: None, ..vote() }, stored: Some(DotSet::EMPTY) },
         StrongResponse::Accepted(VoterId(2)),
@@ -349,6 +357,8 @@ fn anti_entropy_messages() -> Vec<Message> {
         Message::LatencyQuery { request: 5, period_ms: 100 },
         Message::LatencyResponse { request: 5, load: ClientLoad { per_second: 900, tail_us: 2_000 } },
         Message::Watch(WatchMessage::Poll { next: LogPosition { log: 1, offset: 2 }, wait: Wait::ForChange }),
+        Message::Watch(WatchMessage::EndRequest(1)),
+        Message::Watch(WatchMessage::EndResponse(1, LogPosition { log: 1, offset: 2 })),
         Message::Watch(WatchMessage::Entries {
             first: LogPosition { log: 1, offset: 2 },
             keys: Key::new("changed").into_iter().collect(),

@@ -9,7 +9,7 @@ use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, n
 use super::{read, replicate};
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{LocalStore, StrongCaller};
-use crate::replication::{Failure, Step, StepResult, StrongRequest, StrongResponse};
+use crate::replication::{Failure, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
 use crate::store::Durability;
 use dunlin_model::base::Time;
 use dunlin_model::causal::DotSet;
@@ -17,9 +17,10 @@ use dunlin_model::policy::Quorum;
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all, pending, select};
 use futures_util::{FutureExt, StreamExt};
 use std::collections::{BTreeSet, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,11 +34,17 @@ const MAX_QUEUED_STEPS: usize = 4096;
 /// largest transaction fits.
 const MAX_REGISTER_BYTES: usize = 8 << 20;
 
+/// The part of that size which only releases may use. Decided records could otherwise block their own releases.
+const RELEASE_BYTES: usize = 2 << 20;
+
 /// A larger register is emptied as soon as its writes are stored, instead of with the next step or by the sweep.
 const MAX_IDLE_REGISTER_BYTES: usize = 64 << 10;
 
 /// The same in in-memory mode, where the idle registers of all partitions must stay small beside the memory limit.
 const MAX_IDLE_REGISTER_BYTES_IN_MEMORY: usize = 2 << 10;
+
+/// The longest time for which the removal of a record waits for a round. The sweep waits longer.
+const MAX_REMOVAL_DELAY: Duration = Duration::from_millis(600);
 
 /// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
 const MAX_ANCESTRY: usize = 8;
@@ -55,7 +62,7 @@ const MAX_PREEMPTED_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A step and the task that waits for its result.
 #[derive(Debug)]
-pub(super) struct Proposal {
+pub(crate) struct Proposal {
     caller: StrongCaller,
     step: Step,
     /// If no round has included the step by then, it is refused, so that the caller learns that nothing was written.
@@ -66,7 +73,7 @@ pub(super) struct Proposal {
 
 /// Submits steps to a running proposer.
 #[derive(Debug, Clone)]
-pub(super) struct ProposerHandle(UnboundedSender<Input>);
+pub(crate) struct ProposerHandle(UnboundedSender<Input>);
 
 #[derive(Debug)]
 enum Input {
@@ -99,6 +106,8 @@ struct Proposer {
     /// The register that the next round builds on, while this proposer holds a ballot. In round 0 it is not chosen yet.
     register: Option<Arc<Register>>,
     queue: VecDeque<Proposal>,
+    /// The removals of decided records, which wait for a round that is needed anyway, each until the given time.
+    removals: Vec<(Time, Step)>,
     /// Steps that were proposed under a stamp which is not known to be chosen, with their results.
     in_doubt: Vec<(Stamp, Proposal, StepResult)>,
     /// The dots of pending writes that are being stored, and of those that a majority has stored.
@@ -111,13 +120,17 @@ struct Proposer {
 }
 
 /// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
-pub(super) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
+pub(crate) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
     let has_strong_keys = cx.view.layouts.newest().strong_generation().is_some();
     // The proposer's clock decides when a key expires (strong-expiry rule).
     if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {
         return Err(Failure::NotReady);
     }
-    if step.new_bytes().is_some() && cx.view.lacks_space(partition, Quorum::Majority) {
+    // The coordinator of a two-phase commit checks the space, because a decided write must be released.
+    if matches!(step, Step::Write { .. } | Step::Execute(_))
+        && step.new_bytes().is_some()
+        && cx.view.lacks_space(partition, Quorum::Majority)
+    {
         return Err(Failure::DiskFull);
     }
     if matches!(step, Step::Write { content: Some(content), .. } if !store.may_create(cx, partition, content)) {
@@ -127,7 +140,7 @@ pub(super) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, st
 }
 
 /// Starts the proposer of a partition. It runs for as long as the shard exists.
-pub(super) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> ProposerHandle {
+pub(crate) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> ProposerHandle {
     let (sender, inputs) = unbounded();
     let proposer = Proposer {
         io: io.clone(),
@@ -139,6 +152,7 @@ pub(super) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> 
         highest_ballot: RegisterBallot::default(),
         register: None,
         queue: VecDeque::new(),
+        removals: Vec::new(),
         in_doubt: Vec::new(),
         storing: DotSet::EMPTY,
         stored: DotSet::EMPTY,
@@ -151,13 +165,13 @@ pub(super) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> 
 }
 
 impl Proposal {
-    pub(super) fn new(caller: StrongCaller, step: Step, now: Time, timeout: Duration) -> Proposal {
+    pub(crate) fn new(caller: StrongCaller, step: Step, now: Time, timeout: Duration) -> Proposal {
         Proposal { caller, step, refuse_at: now + timeout / 4 * 3, deadline: now + timeout }
     }
 }
 
 impl ProposerHandle {
-    pub(super) fn submit(&self, proposal: Proposal, promised: RegisterBallot) {
+    pub(crate) fn submit(&self, proposal: Proposal, promised: RegisterBallot) {
         self.send(Input::Submit(Box::new(proposal), promised));
     }
 
@@ -171,8 +185,14 @@ impl Proposer {
     async fn run(mut self) {
         loop {
             while self.queue.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
-                let Some(input) = self.inputs.next().await else { return };
-                self.receive(input);
+                let io = self.io.clone();
+                let due =
+                    self.removals.first().map_or(Either::Left(pending()), |(at, _)| Either::Right(io.sleep_until(*at)));
+                match select(self.inputs.next(), pin!(due)).await {
+                    Either::Left((Some(input), _)) => self.receive(input),
+                    Either::Left((None, _)) => return,
+                    Either::Right(_) => self.maintenance = Maintenance::Flush,
+                }
             }
             while let Some(Some(input)) = self.inputs.next().now_or_never() {
                 self.receive(input);
@@ -196,8 +216,12 @@ impl Proposer {
 
     fn receive(&mut self, input: Input) {
         match input {
-            Input::Submit(proposal, _) if self.queue.len() >= MAX_QUEUED_STEPS => {
+            Input::Submit(proposal, _) if self.queue.len() + self.removals.len() >= MAX_QUEUED_STEPS => {
                 self.reply(&proposal, Err(Failure::Overloaded));
+            }
+            Input::Submit(proposal, _) if matches!(proposal.step, Step::Record(_, RecordStep::Remove)) => {
+                self.reply(&proposal, Ok(StepResult::Record(None)));
+                self.removals.push((self.io.after(MAX_REMOVAL_DELAY), proposal.step));
             }
             Input::Submit(proposal, promised) => {
                 self.highest_ballot = self.highest_ballot.max(promised);
@@ -359,9 +383,15 @@ impl Proposer {
 
     /// Proposes the waiting steps, and responds to them once they are chosen (round rule).
     async fn run_round(&mut self) -> Result<(), Failure> {
+        // If the round fails, the sweep repeats them.
+        let removals = std::mem::take(&mut self.removals);
         let current = self.current_register().await?;
         self.check_reachable(&current)?;
         let mut edit = Edit::new(Register::clone(&current), &self.stored, self.io.now().wall);
+        if !removals.is_empty() {
+            self.maintenance = self.maintenance.max(Maintenance::Flush);
+        }
+        removals.into_iter().for_each(|(_, step)| _ = edit.apply(step));
         let batch = self.take_batch(edit.register().bytes());
         if batch.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
             // The register is full. Wait until some of its writes are stored.
@@ -398,7 +428,9 @@ impl Proposer {
         let mut batch = Vec::new();
         for proposal in std::mem::take(&mut self.queue) {
             let added = proposal.step.new_bytes();
-            if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= MAX_REGISTER_BYTES) {
+            let is_release = matches!(proposal.step, Step::Release(..));
+            let max_bytes = MAX_REGISTER_BYTES - if is_release { 0 } else { RELEASE_BYTES };
+            if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= max_bytes) {
                 bytes += added.unwrap_or_default();
                 batch.push(proposal);
             } else {
@@ -411,7 +443,7 @@ impl Proposer {
     /// Loads the values that `batch` needs into `edit`. Refuses the steps whose value is unavailable, and returns the
     /// others.
     async fn load_values(&self, current: &Register, edit: &mut Edit, mut batch: Vec<Proposal>) -> Vec<Proposal> {
-        let keys: BTreeSet<_> = batch.iter().filter_map(|proposal| proposal.step.key_to_load().cloned()).collect();
+        let keys: BTreeSet<_> = batch.iter().flat_map(|proposal| proposal.step.keys_to_load()).cloned().collect();
         let deadline = self.phase_deadline();
         let loads: Vec<_> = keys.iter().map(|key| read::load(&self.io, current, key, deadline)).collect();
         let values = join_all(loads).await;
@@ -419,7 +451,7 @@ impl Proposer {
             match value {
                 Ok(version) => edit.load(key, version),
                 Err(failure) => {
-                    let refused = batch.extract_if(.., |proposal| proposal.step.key_to_load() == Some(&key));
+                    let refused = batch.extract_if(.., |proposal| proposal.step.keys_to_load().contains(&&key));
                     refused.for_each(|proposal| self.reply(&proposal, Err(failure.clone())));
                 }
             }

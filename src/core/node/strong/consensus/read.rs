@@ -6,22 +6,24 @@ use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, Vote
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, NodeMap, Time};
 use dunlin_model::causal::{DotSet, Filled, Version};
-use dunlin_model::register::{KeyLock, Register, RegisterHead, revisions_up_to};
+use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, revisions_up_to};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The committed state of a strong key.
 #[derive(Debug, Clone)]
-pub(super) struct KeyState {
+pub(crate) struct KeyState {
     /// The value, unless the key has none.
-    pub(super) version: Option<Version>,
+    pub(crate) version: Option<Version>,
     /// The lock of a transaction that may write the key.
-    pub(super) lock: Option<KeyLock>,
+    pub(crate) lock: Option<KeyLock>,
+    /// The stamp of the register that proves this state, unless it was read with a step.
+    pub(crate) stamp: Option<Stamp>,
 }
 
 /// Reads a key in one round trip (quorum-read rule). Returns `None` if the responses do not prove its value; the
 /// caller must then read through the proposer.
-pub(super) async fn read_key(io: &Io, key: &Key, deadline: Time) -> Option<KeyState> {
+pub(crate) async fn read_key(io: &Io, key: &Key, deadline: Time) -> Option<KeyState> {
     let view = io.view();
     let owners = view.layouts.replicas(view.layout().partitioning.of(key));
     let mut call = io.call(&owners, StrongRequest::Read(key.clone()), deadline);
@@ -47,7 +49,7 @@ fn proven_state(reports: &NodeMap<VoteReport<KeyReport>>) -> Option<KeyState> {
             stored_version(states, head.revision, &detail.irrelevant)?
         }
     };
-    Some(KeyState { version, lock: detail.lock.clone() })
+    Some(KeyState { version, lock: detail.lock, stamp: Some(head.stamp) })
 }
 
 /// Returns the report with the highest register, provided that a quorum of that register's voters has reported. That
@@ -75,7 +77,7 @@ fn stored_version<'a>(
 }
 
 /// Returns the value that a key has in a proposer's `register`. Tries the local replica first.
-pub(super) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time) -> Result<Option<Version>, Failure> {
+pub(crate) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time) -> Result<Option<Version>, Failure> {
     if let Some(change) = register.pending.get(key).and_then(|write| write.change.as_ref()) {
         return Ok(change.version());
     }
@@ -100,7 +102,7 @@ pub(super) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time
 }
 
 /// Returns the keys with `prefix` that are pending or locked in any partition, in ascending order.
-pub(super) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Result<Vec<Key>, Failure> {
+pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Result<Vec<Key>, Failure> {
     let view = io.view();
     let layout = view.layout();
     let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<Vec<Key>>>> =

@@ -1,8 +1,8 @@
 //! The table of a node's interactive transactions, and the routing of requests to them.
 
-use super::executor::{Io, lock};
-use super::request::Request;
 use crate::node::local::StrongCaller;
+use crate::node::strong::consensus::executor::{Io, lock};
+use crate::node::strong::consensus::request::Request;
 use crate::replication::{
     Failure, InteractiveOperation, InteractiveRequest, OpenTransaction, Outcome, StrongOutcome, StrongRequest,
     StrongResponse, TransactionError, TransactionId,
@@ -29,7 +29,7 @@ pub(super) struct Waiting {
 
 /// The interactive transactions that this process has started. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct OpenTransactions(Arc<Mutex<Table>>);
+pub(crate) struct OpenTransactions(Arc<Mutex<Table>>);
 
 #[derive(Debug)]
 struct Table {
@@ -47,10 +47,10 @@ fn not_found() -> Outcome {
 
 /// Returns the failure for a transaction whose state is unavailable. A commit may have succeeded before, so the client
 /// must not be told to run the transaction again.
-fn lost(request: &InteractiveRequest) -> Failure {
+fn unavailable(request: &InteractiveRequest, error: TransactionError) -> Failure {
     match request.operation {
         InteractiveOperation::Commit { .. } => unknown(request.id.node),
-        _ => TransactionError::NotFound.into(),
+        _ => error.into(),
     }
 }
 
@@ -59,14 +59,14 @@ fn unknown(node: NodeId) -> Failure {
 }
 
 /// Sends a request to the node that holds its transaction, which may be this node.
-pub(super) async fn forward(request: &Request, interactive: InteractiveRequest) -> Result<Outcome, Failure> {
+pub(crate) async fn forward(request: &Request, interactive: InteractiveRequest) -> Result<Outcome, Failure> {
     let (io, node) = (request.io(), interactive.id.node);
     let view = io.view();
     if node != view.me && !view.peers.contains_key(&node) && !view.layouts.members().contains(&node) {
         return Err(TransactionError::NotFound.into());
     }
     if !view.is_up(node) {
-        return Err(lost(&interactive));
+        return Err(unavailable(&interactive, TransactionError::Unreachable));
     }
     // The holder gets less time, so that its failure arrives before the timeout.
     let timeout_ms = (request.remaining() / 8 * 7).as_millis() as u64;
@@ -78,7 +78,7 @@ pub(super) async fn forward(request: &Request, interactive: InteractiveRequest) 
 }
 
 /// Returns the open transactions of all nodes that respond in time.
-pub(super) async fn list_all(request: &Request) -> Outcome {
+pub(crate) async fn list_all(request: &Request) -> Outcome {
     let view = request.io().view();
     let nodes: Vec<NodeId> = view.peers.keys().copied().chain([view.me]).collect();
     let (mut call, mut all) = (request.io().call(&nodes, StrongRequest::ListOpen, request.deadline()), Vec::new());
@@ -92,7 +92,7 @@ pub(super) async fn list_all(request: &Request) -> Outcome {
 }
 
 impl OpenTransactions {
-    pub(super) fn new(io: &Io) -> Self {
+    pub(crate) fn new(io: &Io) -> Self {
         let last = TransactionId { node: io.view().me, process: io.random(), number: 0 };
         Self(Arc::new(Mutex::new(Table { last, open: BTreeMap::new(), bytes: 0, ended: BTreeMap::new() })))
     }
@@ -138,18 +138,20 @@ impl OpenTransactions {
         }
     }
 
-    pub(super) fn list(&self) -> Vec<OpenTransaction> {
+    pub(crate) fn list(&self) -> Vec<OpenTransaction> {
         lock(&self.0).open.values().map(|(summary, _)| summary.clone()).collect()
     }
 
     /// Queues an operation for its transaction, or responds at once if that is not open.
-    pub(super) fn submit(&self, request: Request, caller: StrongCaller, interactive: InteractiveRequest) {
+    pub(crate) fn submit(&self, request: Request, caller: StrongCaller, interactive: InteractiveRequest) {
         let io = request.io().clone();
         let table = &mut *lock(&self.0);
         let (id, is_commit) = (interactive.id, matches!(interactive.operation, InteractiveOperation::Commit { .. }));
         let is_allowed = |owner: &String| interactive.user.as_ref().is_none_or(|user| user == owner);
         let outcome = match (table.open.get_mut(&id.number), table.ended.get(&id.number)) {
-            _ if id.process != table.last.process => Outcome::Failed(lost(&interactive)),
+            _ if id.process != table.last.process => {
+                Outcome::Failed(unavailable(&interactive, TransactionError::NotFound))
+            }
             (Some((summary, queue)), _) if is_allowed(&summary.user) => {
                 match queue.try_send(Waiting { request, caller, operation: interactive.operation }) {
                     Ok(()) => return,
@@ -157,7 +159,9 @@ impl OpenTransactions {
                 }
             }
             (None, Some((user, outcome))) if is_commit && is_allowed(user) => outcome.clone(),
-            (None, None) if (1..=table.last.number).contains(&id.number) => Outcome::Failed(lost(&interactive)),
+            (None, None) if (1..=table.last.number).contains(&id.number) => {
+                Outcome::Failed(unavailable(&interactive, TransactionError::NotFound))
+            }
             _ => not_found(),
         };
         io.reply(caller, StrongResponse::Outcome(outcome));

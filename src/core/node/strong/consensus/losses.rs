@@ -10,7 +10,7 @@ const LOST_VOTES_LEASE: Duration = Duration::from_secs(30);
 
 /// State that a proposer did not find, although all owners responded from complete replicas.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Loss {
+pub(crate) enum Loss {
     /// A majority of the votes.
     Votes,
     /// A chosen write.

@@ -92,13 +92,13 @@ pub(super) fn first_register(
         }
         let is_stored = |revision: u64| stored.contains(revision_dot(revision));
         register.pending.retain(|_, write| !write.change.as_ref().is_some_and(|change| is_stored(change.revision)));
-        register.locks.retain(|_, lock| !lock.revision.is_some_and(is_stored));
+        register.locks.retain(|_, lock| !lock.reserved().any(|dot| stored.contains(dot)));
     }
     register.head.revision = register.head.revision.max(last_stored).max(base_revision);
     (register.head.voters, register.voters_chosen) = (voters.clone(), false);
     (register.layout, register.ancestry) = (0, Vec::new());
 
-    let mut accounted: DotSet = register.locks.values().filter_map(|lock| lock.revision).map(revision_dot).collect();
+    let mut accounted: DotSet = register.locks.values().flat_map(|lock| lock.reserved()).collect();
     register.pending.values().map(|write| &write.dots).chain([stored]).for_each(|dots| accounted.union(dots));
     let lost = revisions_up_to(register.head.revision).difference(&accounted);
     if !lost.is_empty() {

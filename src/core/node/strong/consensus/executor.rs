@@ -28,7 +28,7 @@ const UNRESPONSIVE: Range<Duration> = Duration::from_millis(500)..Duration::from
 type Task = BoxFuture<'static, ()>;
 
 /// Owns and polls the tasks of one shard.
-pub(super) struct Executor {
+pub(crate) struct Executor {
     io: Io,
     tasks: BTreeMap<u64, (Task, Waker)>,
     woken: Arc<Mutex<VecDeque<u64>>>,
@@ -42,7 +42,7 @@ struct TaskWaker {
 
 /// A task's access to its environment: time, the cluster view, randomness and messages. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Io(Arc<Mutex<Environment>>);
+pub(crate) struct Io(Arc<Mutex<Environment>>);
 
 struct Environment {
     now: Now,
@@ -73,14 +73,14 @@ enum Output {
 }
 
 /// A request that was sent to some nodes. Dropping it discards later responses.
-pub(super) struct Call {
+pub(crate) struct Call {
     io: Io,
     id: u64,
     responses: UnboundedReceiver<(NodeId, StrongResponse)>,
 }
 
 /// Locks a mutex. It cannot be poisoned in production, where a panic ends the process.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -91,7 +91,7 @@ impl Wake for TaskWaker {
 }
 
 impl Executor {
-    pub(super) fn new(cx: &Context) -> Self {
+    pub(crate) fn new(cx: &Context) -> Self {
         let (mut random, shards) = (cx.random.clone().fork(), cx.me.shards as u64);
         let environment = Environment {
             now: cx.now,
@@ -110,17 +110,17 @@ impl Executor {
         Self { io: Io(Arc::new(Mutex::new(environment))), tasks: BTreeMap::new(), woken: Arc::default(), last_task: 0 }
     }
 
-    pub(super) fn io(&self) -> &Io {
+    pub(crate) fn io(&self) -> &Io {
         &self.io
     }
 
     /// Returns the number of unfinished tasks.
-    pub(super) fn tasks(&self) -> usize {
+    pub(crate) fn tasks(&self) -> usize {
         self.tasks.len()
     }
 
     /// Runs `action`, polls tasks until all of them wait, and passes their effects to `cx`.
-    pub(super) fn enter(&mut self, cx: &mut Context, action: impl FnOnce(&Io)) {
+    pub(crate) fn enter(&mut self, cx: &mut Context, action: impl FnOnce(&Io)) {
         {
             let mut environment = self.io.lock();
             (environment.now, environment.view) = (cx.now, Arc::clone(&cx.view));
@@ -164,60 +164,60 @@ impl Io {
         lock(&self.0)
     }
 
-    pub(super) fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         self.lock().now
     }
 
     /// Returns the monotonic time at which `duration` will have passed.
-    pub(super) fn after(&self, duration: Duration) -> Time {
+    pub(crate) fn after(&self, duration: Duration) -> Time {
         self.now().time + duration
     }
 
-    pub(super) fn view(&self) -> Arc<View> {
+    pub(crate) fn view(&self) -> Arc<View> {
         Arc::clone(&self.lock().view)
     }
 
-    pub(super) fn random(&self) -> u64 {
+    pub(crate) fn random(&self) -> u64 {
         self.lock().random.u64()
     }
 
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.lock().spawned.push(Box::pin(task));
     }
 
-    pub(super) fn emit(&self, event: NodeEvent) {
+    pub(crate) fn emit(&self, event: NodeEvent) {
         self.lock().outputs.push(Output::Event(event));
     }
 
     /// Records a loss that was found under `view`, unless a recovery was in progress then.
-    pub(super) fn report_loss(&self, view: &View, partition: PartitionId, loss: Loss) {
+    pub(crate) fn report_loss(&self, view: &View, partition: PartitionId, loss: Loss) {
         let (now, generation) = (self.now().time, view.layouts.oldest().strong_generation());
         self.lock().losses.record(now, generation, partition, loss);
     }
 
-    pub(super) fn lost_partitions(&self, now: Time) -> Vec<PartitionId> {
+    pub(crate) fn lost_partitions(&self, now: Time) -> Vec<PartitionId> {
         let generation = self.view().layouts.newest().strong_generation();
         self.lock().losses.partitions(now, generation)
     }
 
     /// Sends the outcome of a client's request.
-    pub(super) fn respond(&self, origin: Origin, outcome: Outcome) {
+    pub(crate) fn respond(&self, origin: Origin, outcome: Outcome) {
         self.lock().outputs.push(Output::Respond(origin, outcome));
     }
 
     /// Sends the response to another task's call.
-    pub(super) fn reply(&self, caller: StrongCaller, response: StrongResponse) {
+    pub(crate) fn reply(&self, caller: StrongCaller, response: StrongResponse) {
         let message = Message::Strong(StrongMessage::Response(caller.id, response));
         self.lock().outputs.push(Output::Send(Nodes::from_slice(&[caller.node]), message));
     }
 
     /// Sends a request to those of `nodes` that are up, which may include this node.
-    pub(super) fn call(&self, nodes: &[NodeId], request: StrongRequest, deadline: Time) -> Call {
+    pub(crate) fn call(&self, nodes: &[NodeId], request: StrongRequest, deadline: Time) -> Call {
         self.call_with(nodes, |id| Message::Strong(StrongMessage::Request(id, request)), deadline)
     }
 
     /// Like [`Self::call`], for any message that `message` builds from the call's id.
-    pub(super) fn call_with(&self, nodes: &[NodeId], message: impl FnOnce(u64) -> Message, deadline: Time) -> Call {
+    pub(crate) fn call_with(&self, nodes: &[NodeId], message: impl FnOnce(u64) -> Message, deadline: Time) -> Call {
         let view = self.view();
         let to: Nodes = nodes.iter().copied().filter(|node| view.is_up(*node)).collect();
         let call = self.open(&to, deadline);
@@ -247,25 +247,25 @@ impl Io {
         Call { io: self.clone(), id, responses }
     }
 
-    pub(super) async fn sleep_until(&self, deadline: Time) {
+    pub(crate) async fn sleep_until(&self, deadline: Time) {
         self.open(&[], deadline).next().await;
     }
 
     /// Returns a random time within the next `longest`, at least one millisecond from now.
-    pub(super) fn jittered(&self, longest: Duration) -> Time {
+    pub(crate) fn jittered(&self, longest: Duration) -> Time {
         let micros = self.lock().random.between(1_000, longest.as_micros() as u64);
         self.after(Duration::from_micros(micros))
     }
 
     /// Returns whether a peer has stopped responding, although the failure detector still considers it up.
-    pub(super) fn is_unresponsive(&self, node: NodeId) -> bool {
+    pub(crate) fn is_unresponsive(&self, node: NodeId) -> bool {
         let environment = self.lock();
         let since = environment.waiting_since.get(&node);
         since.is_some_and(|since| UNRESPONSIVE.contains(&environment.now.time.since(*since)))
     }
 
     /// Passes a response to its call. Duplicates and responses to closed calls are ignored.
-    pub(super) fn deliver(&self, from: NodeId, id: u64, response: StrongResponse) {
+    pub(crate) fn deliver(&self, from: NodeId, id: u64, response: StrongResponse) {
         let mut environment = self.lock();
         environment.waiting_since.remove(&from);
         let Some(call) = environment.calls.get_mut(&id).filter(|call| call.waiting.contains_key(&from)) else { return };
@@ -279,7 +279,7 @@ impl Io {
     }
 
     /// Stops waiting for the peers that `is_lost` selects.
-    pub(super) fn abandon(&self, is_lost: impl Fn(NodeId) -> bool) {
+    pub(crate) fn abandon(&self, is_lost: impl Fn(NodeId) -> bool) {
         let mut environment = self.lock();
         environment.waiting_since.retain(|node, _| !is_lost(*node));
         let mut ended = Vec::new();
@@ -290,7 +290,7 @@ impl Io {
         ended.into_iter().for_each(|id| environment.close(id));
     }
 
-    pub(super) fn close_overdue_calls(&self) {
+    pub(crate) fn close_overdue_calls(&self) {
         let mut environment = self.lock();
         while let Some(&(_, id)) = environment.deadlines.first().filter(|(at, _)| *at <= environment.now.time) {
             environment.close(id);
@@ -309,7 +309,7 @@ impl Environment {
 
 impl Call {
     /// Returns the next response, or `None` once the deadline has passed or all nodes have responded or gone down.
-    pub(super) async fn next(&mut self) -> Option<(NodeId, StrongResponse)> {
+    pub(crate) async fn next(&mut self) -> Option<(NodeId, StrongResponse)> {
         self.responses.next().await
     }
 }

@@ -11,7 +11,7 @@ use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId};
 use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
-pub(super) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongResponse) {
+pub(crate) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongResponse) {
     cx.send(&[caller.node], Message::Strong(StrongMessage::Response(caller.id, response)));
 }
 
@@ -19,14 +19,14 @@ pub(super) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongRe
 ///
 /// Its store must keep all votes across a power loss, or lose the voter id with them. Its peers must have confirmed that
 /// the disk was not rolled back.
-pub(super) fn may_vote(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
+pub(crate) fn may_vote(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
     cx.is_replica(partition)
         && cx.view.store_check == StoreCheck::Confirmed
         && cx.config.durability != Durability::Os
         && !store.get(partition).is_some_and(Replica::is_corrupt)
 }
 
-pub(super) fn prepare(
+pub(crate) fn prepare(
     cx: &mut Context,
     store: &mut LocalStore,
     caller: StrongCaller,
@@ -38,7 +38,7 @@ pub(super) fn prepare(
     });
 }
 
-pub(super) fn accept(
+pub(crate) fn accept(
     cx: &mut Context,
     store: &mut LocalStore,
     caller: StrongCaller,
@@ -104,7 +104,7 @@ pub(crate) fn on_vote_failed(cx: &mut Context, caller: StrongCaller) {
     respond(cx, caller, StrongResponse::Unavailable);
 }
 
-pub(super) fn read(cx: &mut Context, store: &mut LocalStore, caller: StrongCaller, key: &Key) {
+pub(crate) fn read(cx: &mut Context, store: &mut LocalStore, caller: StrongCaller, key: &Key) {
     let partition = cx.partition_of(key);
     if !cx.is_replica(partition) {
         return respond(cx, caller, StrongResponse::Unavailable);
@@ -137,7 +137,7 @@ pub(crate) fn on_key_loaded(
 fn key_report(register: &Register, key: &Key) -> KeyReport {
     KeyReport {
         change: register.pending.get(key).and_then(|write| write.change.clone()),
-        lock: register.locks.get(key).filter(|lock| lock.revision.is_some()).cloned(),
+        lock: register.locks.get(key).filter(|lock| lock.writes > 0).copied(),
         irrelevant: register.revisions_irrelevant_to(key),
         stored: None,
     }
@@ -153,7 +153,7 @@ fn strong_part(mut state: Filled) -> Filled {
 }
 
 /// Responds with the pending and locked keys of this shard's partitions.
-pub(super) fn list_unstored(cx: &mut Context, store: &LocalStore, caller: StrongCaller, prefix: &[u8]) {
+pub(crate) fn list_unstored(cx: &mut Context, store: &LocalStore, caller: StrongCaller, prefix: &[u8]) {
     let keys = |register: &Register| {
         let keys = register.pending.keys().chain(register.locks.keys());
         keys.filter(|key| key.as_bytes().starts_with(prefix)).cloned().collect()

@@ -1,0 +1,72 @@
+//! Builds the operations of batches and one-shot transactions, and parses their results.
+
+use super::request::InvalidResponse;
+use super::request_error::{Problem, RequestError};
+use super::retry::classify;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use dunlin_api::{BatchOperation, BatchResult, TimeToLive, Txn, TxnComparison};
+use hyper::StatusCode;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Returns the result of a request with one operation, or the error of that operation.
+pub(super) fn only_result(mut results: Vec<BatchResult>) -> Result<BatchResult, RequestError> {
+    let result = results.pop().ok_or(InvalidResponse::Field("results"))?;
+    let status = StatusCode::from_u16(result.status).map_err(|_| InvalidResponse::Field("status"))?;
+    if status.is_success() {
+        return Ok(result);
+    }
+    let problem = *result.problem.unwrap_or_default();
+    Err(classify(Problem { status, code: problem.code.into_owned(), detail: problem.detail }))
+}
+
+/// Returns the value in the result of an increment.
+pub(super) fn sum(result: BatchResult) -> Result<i64, RequestError> {
+    Ok(result.value.and_then(|text| text.parse().ok()).ok_or(InvalidResponse::Field("value"))?)
+}
+
+/// Returns a transaction that executes `operation` if `key` has this revision. A key without a value has revision 0.
+pub(super) fn if_revision(key: &[u8], revision: u64, operation: BatchOperation) -> Txn {
+    let comparison = TxnComparison { key_b64: base64(key), revision: Some(revision), ..TxnComparison::default() };
+    Txn { comparisons: vec![comparison], then: vec![operation], otherwise: Vec::new() }
+}
+
+pub(super) fn get(key: &[u8]) -> BatchOperation {
+    BatchOperation::Get { key: None, key_b64: base64(key) }
+}
+
+pub(super) fn put(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
+    BatchOperation::Put {
+        key: None,
+        key_b64: base64(key),
+        value: Some(value.into()),
+        value_b64: None,
+        content_type: None,
+        ttl: Some(time_to_live(ttl)),
+        metadata: BTreeMap::new(),
+        context: None,
+        if_match: None,
+        if_none_match: None,
+    }
+}
+
+pub(super) fn delete(key: &[u8]) -> BatchOperation {
+    BatchOperation::Delete { key: None, key_b64: base64(key), context: None, if_match: None, if_none_match: None }
+}
+
+pub(super) fn increment(key: &[u8], by: i64, ttl: Option<Duration>) -> BatchOperation {
+    BatchOperation::Increment { key: None, key_b64: base64(key), by: Some(by), ttl: ttl.map(time_to_live) }
+}
+
+pub(super) fn touch(key: &[u8], ttl: Duration) -> BatchOperation {
+    BatchOperation::Touch { key: None, key_b64: base64(key), ttl: time_to_live(ttl) }
+}
+
+pub(super) fn time_to_live(ttl: Duration) -> TimeToLive {
+    format!("{}ms", ttl.as_millis()).into()
+}
+
+pub(super) fn base64(key: &[u8]) -> Option<String> {
+    Some(STANDARD.encode(key))
+}

@@ -1,0 +1,112 @@
+//! A lock with a lease, on a strong key.
+
+use super::lease::Lease;
+use super::waiter::Waiter;
+use crate::{Cluster, InDoubt, RequestError, RetryPolicy};
+use futures_util::TryFutureExt;
+use hyper::StatusCode;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+/// The pause between attempts while an exclusive transaction makes the key read-only.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A held lock. A background task renews it until it is released or dropped; a dropped lock expires after its TTL.
+///
+/// A paused process can lose its lock without noticing in time. Pass [`Lock::revision`] to the protected resource as a
+/// fencing token, and let that reject lower tokens than it has seen.
+#[derive(Debug)]
+pub struct Lock {
+    lease: Lease,
+    revision: u64,
+    renewal: JoinHandle<()>,
+    deadline: watch::Receiver<Instant>,
+}
+
+impl Lock {
+    /// Waits until the strong key `key` has no value, and takes it for `ttl` at a time. A `ttl` below 5 s is extended to
+    /// between 3.4 and 5 s, so that the lock survives the failure of a node.
+    ///
+    /// Clients get the lock in the order of their arrival. If the future is dropped, its position in the queue expires
+    /// within 5 s, and a lock that was just taken expires too.
+    ///
+    /// Fails with the code `not_strong` for an eventual key, and if a request does not succeed within the retry time.
+    pub async fn acquire(cluster: &Cluster, key: &[u8], ttl: Duration) -> Result<Lock, RequestError> {
+        Self::acquire_until(cluster, key, ttl, std::future::pending()).await
+    }
+
+    /// Like [`Lock::acquire`], but leaves the queue and fails with the output of `cancelled` if that completes first.
+    pub async fn acquire_until<E: From<RequestError>>(
+        cluster: &Cluster,
+        key: &[u8],
+        ttl: Duration,
+        cancelled: impl Future<Output = E>,
+    ) -> Result<Lock, E> {
+        // All requests of a lock are safe to repeat.
+        let cluster = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..cluster.retry_policy() });
+        let (lease, mut waiter) = (Lease::new(cluster.clone(), key, ttl), Waiter::new(&cluster, key));
+        let result = tokio::select! {
+            lock = Self::take_in_turn(lease, &mut waiter) => lock.map_err(E::from),
+            error = cancelled => Err(error),
+        };
+        waiter.leave().await;
+        if result.is_ok() {
+            waiter.delete_queue_if_last().await;
+        }
+        result
+    }
+
+    async fn take_in_turn(lease: Lease, waiter: &mut Waiter<'_>) -> Result<Lock, RequestError> {
+        let mut taken = if waiter.is_queue_empty().await? { lease.take().await } else { Ok(None) };
+        loop {
+            match taken {
+                Ok(Some((revision, start))) => {
+                    let (sender, deadline) = watch::channel(lease.deadline(start));
+                    let renewal = tokio::spawn(lease.clone().keep(revision, start, sender));
+                    return Ok(Lock { lease, revision, renewal, deadline });
+                }
+                Ok(None) => {}
+                Err(RequestError::Refused(problem)) if problem.status == StatusCode::LOCKED => sleep(RETRY_DELAY).await,
+                Err(error) => return Err(error),
+            }
+            taken = waiter.await_turn().and_then(|()| lease.take()).await;
+        }
+    }
+
+    /// Returns the fencing token. It is higher than that of every earlier holder, and is the revision of the key for as
+    /// long as the lock is held.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Completes once the key was deleted or overwritten, or could not be renewed. In the last case, no other client can
+    /// acquire the lock for another [`Lock::grace_period`].
+    pub async fn lost(&self) {
+        let mut deadline = self.deadline();
+        while deadline.changed().await.is_ok() {}
+    }
+
+    /// Returns the time at which the lock counts as lost. Each renewal updates it, and the loss closes the channel.
+    pub fn deadline(&self) -> watch::Receiver<Instant> {
+        self.deadline.clone()
+    }
+
+    /// Returns the time between a failed renewal and the earliest expiry of the lock.
+    pub fn grace_period(&self) -> Duration {
+        self.lease.interval
+    }
+
+    /// Releases the lock, unless another client holds it by now. After an error, it expires.
+    pub async fn release(self) -> Result<(), RequestError> {
+        self.renewal.abort();
+        self.lease.release(self.revision).await
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.renewal.abort();
+    }
+}

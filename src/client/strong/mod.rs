@@ -1,0 +1,9 @@
+//! Transactions and locks, which need strong keys.
+
+mod lease;
+mod lock;
+mod transaction;
+mod waiter;
+
+pub use lock::Lock;
+pub use transaction::{Transaction, TransactionOptions};

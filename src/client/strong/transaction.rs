@@ -1,0 +1,317 @@
+//! Interactive transactions on strong keys.
+
+use crate::operation::{self, base64, only_result, time_to_live};
+use crate::{Cluster, Found, InDoubt, Problem, Query, ReadResult, Request, RequestError, Response, RetryPolicy};
+use bytes::Bytes;
+use dunlin_api::{
+    BatchOperation, BatchResult, BatchResults, BeginRequest, Begun, Depth, PrefetchKey, bytes_of, header,
+};
+use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
+use hyper::{Method, StatusCode};
+use serde_json::json;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The longest pause before a transaction runs again. It starts at the minimum and doubles with each run.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Pause before a commit with an unknown outcome is repeated.
+const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The minimum timeout for beginning an exclusive transaction. It exceeds the server's default of 10 s.
+const EXCLUSIVE_TIMEOUT: Duration = Duration::from_secs(11);
+
+/// The error codes of a transaction that cannot commit.
+const CONFLICT: &str = "transaction_conflict";
+const NOT_FOUND: &str = "transaction_not_found";
+
+/// The settings of a [`Transaction`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TransactionOptions {
+    /// How long the transaction survives without a request. The default is 30 s.
+    pub ttl: Option<Duration>,
+    /// A key prefix that is read-only for all other clients until the transaction ends.
+    pub exclusive: Option<Vec<u8>>,
+}
+
+/// An open transaction. If it is dropped without [`commit`](Self::commit) or [`abort`](Self::abort), it expires.
+///
+/// ```no_run
+/// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), dunlin_client::RequestError> {
+/// use dunlin_client::{Transaction, TransactionOptions};
+///
+/// // Moves a value to another key. After a conflict, the closure runs again.
+/// Transaction::run(&cluster, &TransactionOptions::default(), async |transaction| {
+///     let Some(value) = transaction.get(b"strong/from").await?.value().cloned() else { return Ok(()) };
+///     transaction.delete(b"strong/from").await?;
+///     transaction.put(b"strong/to", value).await
+/// })
+/// .await
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Transaction {
+    cluster: Cluster,
+    /// Prefers the node that began the transaction.
+    coordinator: Cluster,
+    id: String,
+    reads: ReadKeys,
+    /// The first failure after which the transaction is lost, or its writes or depth are unknown. It cannot commit then.
+    failure: OnceLock<RequestError>,
+}
+
+/// The keys that the runs of a transaction have read most recently. Clones share them.
+#[derive(Debug, Clone, Default)]
+struct ReadKeys(Arc<Mutex<VecDeque<Bytes>>>);
+
+impl ReadKeys {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, key: Bytes) {
+        let mut keys = self.lock();
+        keys.retain(|other| *other != key);
+        keys.push_front(key);
+        keys.truncate(MAX_TRANSACTION_KEYS);
+    }
+
+    fn add_batch(&self, batch: &BatchResults) {
+        let reads =
+            batch.results.iter().filter(|result| matches!(result.status, 200 | 404) && result.context.is_some());
+        let keys = reads.filter_map(|read| bytes_of(read.key.as_deref(), read.key_b64.as_deref()));
+        keys.for_each(|key| self.add(key.into()));
+    }
+}
+
+impl Transaction {
+    /// Begins a transaction.
+    pub async fn begin(cluster: &Cluster, options: &TransactionOptions) -> Result<Transaction, RequestError> {
+        Self::begin_with_prefetch(cluster, options, ReadKeys::default()).await
+    }
+
+    async fn begin_with_prefetch(
+        cluster: &Cluster,
+        options: &TransactionOptions,
+        reads: ReadKeys,
+    ) -> Result<Transaction, RequestError> {
+        let policy = RetryPolicy { in_doubt: InDoubt::Report, ..cluster.retry_policy() };
+        let settings = BeginRequest {
+            ttl: options.ttl.map(time_to_live),
+            exclusive_b64: options.exclusive.as_deref().and_then(base64),
+            prefetch: reads.lock().iter().map(|key| PrefetchKey { key: None, key_b64: base64(key) }).collect(),
+            ..BeginRequest::default()
+        };
+        let attempt_timeout =
+            policy.attempt_timeout.max(options.exclusive.as_ref().map_or(Duration::ZERO, |_| EXCLUSIVE_TIMEOUT));
+        // A transaction whose id was not received just expires.
+        let beginning = cluster.with_retry_policy(RetryPolicy { attempt_timeout, in_doubt: InDoubt::Retry, ..policy });
+        let (begun, coordinator) =
+            beginning.send_and_prefer(Request::raw(Method::POST, "/transactions").json(&settings)).await?;
+        let Begun { id, .. } = begun.parse()?;
+        let (cluster, coordinator) = (cluster.with_retry_policy(policy), coordinator.with_retry_policy(policy));
+        Ok(Transaction { cluster, coordinator, id, reads, failure: OnceLock::new() })
+    }
+
+    /// Calls `body` in a transaction, and commits if it succeeds. After a conflict or the loss of the transaction, calls
+    /// it again in a new one, until the cluster's [`RetryPolicy::retry_for`] has passed.
+    ///
+    /// An error of `body` reaches the caller only if the values that it has read are consistent. A rerun reads
+    /// the keys of the earlier runs at one instant, so a `body` that only reads the same keys does not conflict again.
+    ///
+    /// The transaction takes effect at most once. Fails with [`RequestError::OutcomeUnknown`] if it may have committed.
+    pub async fn run<T, E: From<RequestError>>(
+        cluster: &Cluster,
+        options: &TransactionOptions,
+        mut body: impl AsyncFnMut(&Transaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let (started, mut backoff, reads) = (Instant::now(), MIN_BACKOFF, ReadKeys::default());
+        loop {
+            let error = match Transaction::begin_with_prefetch(cluster, options, reads.clone()).await {
+                Ok(mut transaction) => {
+                    // A rerun on another node is faster than waiting for this one.
+                    transaction.coordinator = transaction.coordinator.without_retries();
+                    let result = body(&transaction).await;
+                    let ended = match result {
+                        Ok(_) => transaction.commit().await,
+                        Err(_) => transaction.validate_and_abort().await,
+                    };
+                    match ended {
+                        Ok(()) => return result,
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            if !can_run_again(&error) || started.elapsed() >= cluster.retry_policy().retry_for {
+                return Err(error.into());
+            }
+            tokio::time::sleep(backoff.mul_f64(rand::random())).await;
+            backoff = (2 * backoff).min(MAX_BACKOFF);
+        }
+    }
+
+    /// Reads a key, including the writes of this transaction.
+    pub async fn get(&self, key: &[u8]) -> Result<ReadResult, RequestError> {
+        Ok(ReadResult::parse(&self.send(Request::get(key)).await?)?)
+    }
+
+    /// Writes a value at the commit.
+    pub async fn put(&self, key: &[u8], value: impl Into<Bytes>) -> Result<(), RequestError> {
+        self.send(Request::put(key, value)).await.map(drop)
+    }
+
+    /// Deletes a key at the commit.
+    pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
+        self.send(Request::delete(key)).await.map(drop)
+    }
+
+    /// Like [`Cluster::increment`], at the commit. It counts as a read of the key.
+    pub async fn increment(&self, key: &[u8], by: i64, ttl: Option<Duration>) -> Result<i64, RequestError> {
+        operation::sum(self.apply(operation::increment(key, by, ttl)).await?)
+    }
+
+    /// Like [`Cluster::touch`], at the commit. It counts as a read of the key.
+    pub async fn touch(&self, key: &[u8], ttl: Duration) -> Result<(), RequestError> {
+        self.apply(operation::touch(key, ttl)).await.map(drop)
+    }
+
+    /// Like [`Cluster::find`], including the writes of this transaction. The query's prefix must be within the
+    /// exclusive prefix.
+    pub async fn find(&self, query: &Query) -> Result<Vec<Found>, RequestError> {
+        query.all(|request| self.send(request)).await
+    }
+
+    /// Like [`Cluster::send`], for a key, batch or listing request that is part of this transaction.
+    pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
+        let read_key = request.key.clone().filter(|_| request.method.is_safe());
+        let is_batch = request.path.starts_with("/batch");
+        let sent = self.coordinator.send(request.header(header::TRANSACTION, &self.id)).await;
+        let response = sent.and_then(reject_ended).inspect_err(|error| self.record_failure(error))?;
+        if let Some(key) = read_key {
+            self.reads.add(key);
+        } else if is_batch {
+            self.reads.add_batch(&response.parse()?);
+        }
+        Ok(response)
+    }
+
+    /// Opens a nested transaction, and returns the new depth. At most 64 levels can be open.
+    pub async fn begin_nested(&self) -> Result<u64, RequestError> {
+        Ok(self.send(self.step("begin")).await?.parse::<Depth>()?.depth as u64)
+    }
+
+    /// Discards the innermost transaction, and returns the new depth. At depth 0 the transaction has ended.
+    pub async fn rollback(&self) -> Result<u64, RequestError> {
+        Ok(self.send(self.step("rollback")).await?.parse::<Depth>()?.depth as u64)
+    }
+
+    /// Commits all levels. Only [`RequestError::OutcomeUnknown`] means that the writes may have taken effect. A conflict
+    /// is [`RequestError::Refused`] with the code `transaction_conflict`.
+    pub async fn commit(self) -> Result<(), RequestError> {
+        if self.failure.get().is_some() {
+            return Err(self.give_up().await);
+        }
+        let (started, mut unknown) = (Instant::now(), None);
+        loop {
+            let nodes = if unknown.is_none() { &self.coordinator } else { &self.cluster };
+            match nodes.send(self.step("commit")).await {
+                Ok(_) => return Ok(()),
+                // A repeated commit returns the first outcome, and never writes twice.
+                Err(error @ RequestError::OutcomeUnknown(_))
+                    if started.elapsed() < self.cluster.retry_policy().retry_for =>
+                {
+                    unknown = Some(error);
+                }
+                Err(RequestError::Refused(problem)) if matches!(problem.status.as_u16(), 404 | 409) => {
+                    return Err(RequestError::Refused(problem));
+                }
+                Err(error) => {
+                    self.try_abort().await;
+                    return Err(unknown.unwrap_or(error));
+                }
+            }
+            tokio::time::sleep(COMMIT_RETRY_DELAY).await;
+        }
+    }
+
+    /// Discards all levels.
+    pub async fn abort(self) -> Result<(), RequestError> {
+        self.cluster.send(Request::raw(Method::DELETE, format!("/transactions/{}", self.id))).await.map(drop)
+    }
+
+    async fn apply(&self, operation: BatchOperation) -> Result<BatchResult, RequestError> {
+        let response = self.send(Request::raw(Method::POST, "/batch").json(&json!({"ops": [operation]}))).await?;
+        only_result(response.parse::<BatchResults>()?.results).inspect_err(|error| self.record_failure(error))
+    }
+
+    /// Prevents the commit if the transaction cannot continue after `error`.
+    fn record_failure(&self, error: &RequestError) {
+        let is_fatal = match error {
+            RequestError::Refused(problem) => matches!(problem.code.as_str(), CONFLICT | NOT_FOUND),
+            RequestError::OutcomeUnknown(_) => true,
+            // A rerun replaces the retries of the request.
+            RequestError::Unavailable(_) => self.coordinator.retry_policy() != self.cluster.retry_policy(),
+        };
+        if is_fatal {
+            self.failure.get_or_init(|| error.clone());
+        }
+    }
+
+    /// Aborts the transaction. Fails unless its reads are known to be consistent.
+    async fn validate_and_abort(self) -> Result<(), RequestError> {
+        if self.failure.get().is_none() {
+            // A failure that requires a rerun is recorded.
+            let _ = self.send(self.step("validate")).await;
+        }
+        if self.failure.get().is_some() {
+            return Err(self.give_up().await);
+        }
+        self.try_abort().await;
+        Ok(())
+    }
+
+    /// Makes one attempt to abort. If that fails, the transaction has ended or expires.
+    async fn try_abort(self) {
+        let _ = Transaction { cluster: self.cluster.without_retries(), ..self }.abort().await;
+    }
+
+    /// Aborts a transaction that cannot commit, and returns the reason as an error that means "nothing was written".
+    async fn give_up(self) -> RequestError {
+        let failure = self.failure.get().cloned();
+        self.try_abort().await;
+        let reason = match failure {
+            Some(refused @ RequestError::Refused(_)) => return refused,
+            failure => failure.as_ref().map(ToString::to_string).unwrap_or_default(),
+        };
+        RequestError::Unavailable(format!("the transaction was aborted, because one of its requests failed: {reason}"))
+    }
+
+    fn step(&self, name: &str) -> Request {
+        Request::raw(Method::POST, format!("/transactions/{}/{name}", self.id))
+    }
+}
+
+/// Fails if the response to a read means that the transaction has ended. The response to a HEAD has no error code.
+fn reject_ended(response: Response) -> Result<Response, RequestError> {
+    let code = match response.status {
+        // The 404 of a key without a value has a context, and strong keys have no siblings.
+        StatusCode::NOT_FOUND if response.context().is_none() => NOT_FOUND,
+        StatusCode::CONFLICT => CONFLICT,
+        _ => return Ok(response),
+    };
+    Err(RequestError::Refused(Problem { code: code.into(), ..Problem::parse(&response) }))
+}
+
+/// Returns whether nothing was written, and a new transaction can succeed.
+fn can_run_again(error: &RequestError) -> bool {
+    match error {
+        RequestError::Refused(problem) => {
+            matches!(problem.code.as_str(), CONFLICT | NOT_FOUND | "locked")
+        }
+        RequestError::Unavailable(_) => true,
+        RequestError::OutcomeUnknown(_) => false,
+    }
+}

@@ -1,0 +1,228 @@
+//! Applies steps to a register. This is the state machine that CASPaxos replicates.
+
+use super::evaluate::{check_condition, evaluate, has_expired, stamp, write_result};
+use crate::replication::{
+    Condition, NewContent, Outcome, RecordStep, Step, StepResult, Transaction, TransactionError, WriteResult,
+};
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::{DotSet, Version};
+use dunlin_model::register::{
+    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, TransactionRecord, revision_dot,
+};
+use std::collections::BTreeMap;
+
+/// Maximum number of exclusive transactions in a cluster. Each adds to every round of every partition.
+const MAX_PREFIX_LOCKS: usize = 64;
+
+/// The next register while a round applies its steps.
+#[derive(Debug)]
+pub(super) struct Edit {
+    register: Register,
+    /// The values that the steps' keys had before this round.
+    loaded: BTreeMap<Key, Option<Version>>,
+    wall: WallTime,
+}
+
+impl Edit {
+    /// Starts from `register`, without the pending writes whose dots are `stored`.
+    pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime) -> Edit {
+        register.pending.retain(|_, write| {
+            write.change.take_if(|change| stored.contains(revision_dot(change.revision)));
+            write.dots = write.dots.difference(stored);
+            !write.dots.is_empty()
+        });
+        Edit { register, loaded: BTreeMap::new(), wall }
+    }
+
+    pub(super) fn register(&self) -> &Register {
+        &self.register
+    }
+
+    pub(super) fn finish(self) -> Register {
+        self.register
+    }
+
+    /// Provides the value of a key. Must be called for [`Step::keys_to_load`] before the step is applied.
+    pub(super) fn load(&mut self, key: Key, version: Option<Version>) {
+        self.loaded.insert(key, version);
+    }
+
+    pub(super) fn apply(&mut self, step: Step) -> StepResult {
+        match step {
+            Step::Get(key) => self.state_of(&key),
+            Step::Write { key, content, condition } => self.write(key, content, &condition),
+            Step::Execute(transaction) => self.execute(&transaction),
+            Step::Lock { key, attempt, writes, opens_record } => {
+                if opens_record {
+                    self.update_record(attempt, RecordStep::Open);
+                }
+                self.lock(key, attempt, writes)
+            }
+            Step::Release(key, attempt, change) => self.release(&key, attempt, change),
+            Step::LockPrefix(attempt, lock) => self.lock_prefix(attempt, lock),
+            Step::ReleasePrefixes(attempts) => {
+                self.register.prefix_locks.retain(|holder, _| !attempts.contains(holder));
+                StepResult::Done
+            }
+            Step::Record(attempt, step) => self.update_record(attempt, step),
+            Step::Flush | Step::Enroll => StepResult::Done,
+        }
+    }
+
+    /// Returns the key's value. An expired value is deleted first, because a node with a slower clock could otherwise
+    /// return it later (strong-expiry rule). A locked value does not expire until it is released.
+    fn value_of(&mut self, key: &Key) -> Option<Version> {
+        let version = match self.register.pending.get(key).and_then(|write| write.change.as_ref()) {
+            Some(change) => change.version(),
+            None => self.loaded.get(key).cloned().flatten(),
+        }?;
+        if has_expired(&version, self.wall) && !self.register.locks.contains_key(key) {
+            let revision = self.next_revision();
+            self.add_pending(key.clone(), revision, Some(KeyChange { revision, content: None }));
+            return None;
+        }
+        Some(version)
+    }
+
+    fn state_of(&mut self, key: &Key) -> StepResult {
+        let lock = self.register.locks.get(key).filter(|lock| lock.writes > 0).copied();
+        StepResult::Key { version: self.value_of(key), lock }
+    }
+
+    fn next_revision(&mut self) -> u64 {
+        self.register.head.revision = self.register.head.revision.saturating_add(1);
+        self.register.head.revision
+    }
+
+    fn add_pending(&mut self, key: Key, revision: u64, change: Option<KeyChange>) {
+        let write = self.register.pending.entry(key).or_default();
+        write.dots.insert(revision_dot(revision));
+        write.change = change.or(write.change.take());
+    }
+
+    /// Returns the result for a step that conflicts with a prefix lock of an attempt other than `own`.
+    fn prefix_conflict(&self, own: Option<Attempt>, key: &Key) -> Option<StepResult> {
+        let mut others = self.register.prefix_locks.iter().filter(|(holder, _)| Some(**holder) != own);
+        others
+            .find_map(|(holder, lock)| Some(StepResult::PrefixLocked(*holder, lock.matching(*holder, key.as_bytes())?)))
+    }
+
+    fn lock_prefix(&mut self, attempt: Attempt, lock: PrefixLock) -> StepResult {
+        let locks = &mut self.register.prefix_locks;
+        if let PrefixLock::Full(prefix) = &lock
+            && !locks.contains_key(&attempt)
+        {
+            for (holder, other) in locks.iter() {
+                // A pause only delays the commit of an overlapping transaction.
+                if let PrefixLock::Full(other) = other
+                    && holder.started.max(attempt.started) != Attempt::PAUSING
+                    && (other.as_bytes().starts_with(prefix.as_bytes())
+                        || prefix.as_bytes().starts_with(other.as_bytes()))
+                {
+                    return StepResult::PrefixLocked(*holder, other.clone());
+                }
+            }
+            if locks.len() >= MAX_PREFIX_LOCKS {
+                return StepResult::Written(Outcome::Failed(TransactionError::TooManyOpen.into()));
+            }
+        }
+        locks.insert(attempt, lock);
+        StepResult::Done
+    }
+
+    fn write(&mut self, key: Key, content: Option<NewContent>, condition: &Condition) -> StepResult {
+        if let Some(conflict) = self.prefix_conflict(None, &key) {
+            return conflict;
+        }
+        if let Some(lock) = self.register.locks.get(&key) {
+            return StepResult::KeyLocked(lock.attempt);
+        }
+        let before = self.value_of(&key);
+        if let Some(failed) = check_condition(condition, before.clone()) {
+            return StepResult::Written(failed);
+        }
+        let revision = self.next_revision();
+        let change = KeyChange { revision, content: content.map(|content| stamp(content, self.wall)) };
+        let (acks, replicas) = (self.register.head.quorum(), self.register.head.voters.len());
+        let written = write_result(before.as_ref(), &change, self.wall);
+        self.add_pending(key, revision, Some(change));
+        StepResult::Written(Outcome::Written(WriteResult { acks, replicas, ..written }))
+    }
+
+    fn execute(&mut self, transaction: &Transaction) -> StepResult {
+        let keys = transaction.keys();
+        if let Some(lock) = keys.iter().find_map(|key| self.register.locks.get(*key)) {
+            return StepResult::KeyLocked(lock.attempt);
+        }
+        let values = keys.into_iter().filter_map(|key| Some((key.clone(), self.value_of(key)?))).collect();
+        let mut revision = self.register.head.revision;
+        let next_revision = |_: &Key| {
+            revision = revision.saturating_add(1);
+            revision
+        };
+        let (outcome, changes) = match evaluate(transaction, &values, next_revision, self.wall) {
+            Ok(evaluated) => evaluated,
+            Err(error) => return StepResult::Written(Outcome::Failed(error.into())),
+        };
+        if let Some(conflict) = changes.keys().find_map(|key| self.prefix_conflict(None, key)) {
+            return conflict;
+        }
+        self.register.head.revision = revision;
+        changes.into_iter().for_each(|(key, change)| self.add_pending(key, change.revision, Some(change)));
+        StepResult::Written(Outcome::Strong(outcome))
+    }
+
+    fn lock(&mut self, key: Key, attempt: Attempt, writes: u16) -> StepResult {
+        let version = self.value_of(&key);
+        let revision = &mut self.register.head.revision;
+        let lock = *self.register.locks.entry(key).or_insert_with(|| {
+            let last = std::mem::replace(revision, revision.saturating_add(writes.into()));
+            KeyLock { attempt, first_revision: last.saturating_add(1), writes }
+        });
+        if lock.attempt == attempt {
+            StepResult::Key { version, lock: Some(lock) }
+        } else {
+            StepResult::KeyLocked(lock.attempt)
+        }
+    }
+
+    fn release(&mut self, key: &Key, attempt: Attempt, change: Option<KeyChange>) -> StepResult {
+        if self.register.locks.get(key).is_some_and(|lock| lock.attempt == attempt)
+            && let Some(lock) = self.register.locks.remove(key)
+        {
+            let mut change = change.filter(|change| lock.covers(change));
+            // Unused revisions are stored too. Otherwise no partition clock would ever cover them.
+            lock.reserved().for_each(|dot| self.add_pending(key.clone(), dot.counter, change.take()));
+        }
+        StepResult::Done
+    }
+
+    fn update_record(&mut self, attempt: Attempt, step: RecordStep) -> StepResult {
+        let before = self.register.records.get(&attempt).cloned();
+        let is_open = matches!(before, Some(TransactionRecord::Open { .. }));
+        let after = match (step, &before) {
+            (RecordStep::Open, None) => Some(TransactionRecord::Open { renewals: 0 }),
+            (RecordStep::Renew, Some(TransactionRecord::Open { renewals })) => {
+                Some(TransactionRecord::Open { renewals: renewals.wrapping_add(1) })
+            }
+            (RecordStep::Abort, _) if is_open => None,
+            (RecordStep::Remove, _) => None,
+            (RecordStep::Decide(decision), _) if is_open => {
+                let mut written = decision.iter().filter(|(_, change)| change.is_some());
+                if let Some(conflict) = written.find_map(|(key, _)| self.prefix_conflict(Some(attempt), key)) {
+                    return conflict;
+                }
+                let (local, remote): (Decision, _) =
+                    decision.into_iter().partition(|(key, _)| self.register.locks.contains_key(key));
+                local.into_iter().for_each(|(key, change)| _ = self.release(&key, attempt, change));
+                Some(TransactionRecord::Decided(remote))
+            }
+            _ => before.clone(),
+        };
+        match after {
+            Some(record) => self.register.records.insert(attempt, record),
+            None => self.register.records.remove(&attempt),
+        };
+        StepResult::Record(before)
+    }
+}

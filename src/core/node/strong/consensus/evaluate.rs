@@ -1,0 +1,146 @@
+//! The effects and results of operations on strong keys, given their current values.
+
+use crate::replication::{
+    Comparison, Condition, KeyOperation, NewContent, Outcome, ReadResult, StrongOutcome, Transaction, TransactionError,
+    WriteResult,
+};
+use dunlin_model::base::limits::MAX_TRANSACTION_BYTES;
+use dunlin_model::base::{HybridTime, Key, KeyPrefix, WallTime};
+use dunlin_model::causal::{Content, DotSet, Filled, Version, WriteMode};
+use dunlin_model::register::{KeyChange, revision_dot};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The content type of a value that an increment creates.
+const COUNTER_CONTENT_TYPE: &str = "text/plain";
+
+/// The values of those keys that have one.
+pub(crate) type Values = BTreeMap<Key, Version>;
+
+/// Returns the outcome and the changes of a transaction. `next_revision` is called once for each changed key.
+pub(crate) fn evaluate(
+    transaction: &Transaction,
+    values: &Values,
+    mut next_revision: impl FnMut(&Key) -> u64,
+    wall: WallTime,
+) -> Result<(StrongOutcome, BTreeMap<Key, KeyChange>), TransactionError> {
+    let succeeded = transaction.comparisons.iter().all(|(key, comparison)| holds(comparison, values.get(key)));
+    let (mut changes, mut results, mut read_bytes) = (BTreeMap::<Key, KeyChange>::new(), Vec::new(), 0);
+    for (key, operation) in if succeeded { &transaction.then } else { &transaction.otherwise } {
+        let earlier = changes.get(key);
+        let before = earlier.map_or_else(|| values.get(key).cloned(), KeyChange::version);
+        let Some(content) = content_after(key, operation, before.as_ref(), wall)? else {
+            read_bytes += before.as_ref().map_or(0, |version| version.content.value.len());
+            results.push(Outcome::Read(read_result(before)));
+            continue;
+        };
+        let change =
+            KeyChange { revision: earlier.map_or_else(|| next_revision(key), |change| change.revision), content };
+        results.push(match operation {
+            KeyOperation::Increment { .. } => Outcome::Read(read_result(change.version())),
+            _ => Outcome::Written(write_result(before.as_ref(), &change, wall)),
+        });
+        changes.insert(key.clone(), change);
+    }
+    let written_bytes = changes.values().flat_map(|change| &change.content).map(|content| content.value.len()).sum();
+    if read_bytes.max(written_bytes) > MAX_TRANSACTION_BYTES {
+        return Err(TransactionError::TooManyBytes);
+    }
+    Ok((StrongOutcome::Executed { succeeded, results }, changes))
+}
+
+/// Returns the new value, which is `None` for a delete, or `None` if the operation writes nothing.
+pub(crate) fn content_after(
+    key: &Key,
+    operation: &KeyOperation,
+    before: Option<&Version>,
+    wall: WallTime,
+) -> Result<Option<Option<Arc<Content>>>, TransactionError> {
+    let content = match (operation, before) {
+        (KeyOperation::Get, _) | (KeyOperation::Touch(_), None) => return Ok(None),
+        (KeyOperation::Delete, _) => return Ok(Some(None)),
+        (KeyOperation::Put(content), _) => stamp(content.clone(), wall),
+        (KeyOperation::Increment { by, ttl_ms }, None) => {
+            let (value, content_type) = (by.to_string().into(), COUNTER_CONTENT_TYPE.into());
+            stamp(NewContent { value, content_type, ttl_ms: *ttl_ms, ..NewContent::default() }, wall)
+        }
+        (KeyOperation::Increment { by, .. }, Some(Version { content, .. })) => {
+            let sum = str::from_utf8(&content.value).ok().and_then(|text| text.parse::<i64>().ok()?.checked_add(*by));
+            let sum = sum.ok_or_else(|| TransactionError::NotIncrementable(KeyPrefix::new(key.as_bytes())))?;
+            let (value, written_at) = (sum.to_string().into(), HybridTime::from_wall(wall));
+            Arc::new(Content { value, written_at, mode: WriteMode::WithContext, ..Content::clone(content) })
+        }
+        (KeyOperation::Touch(ttl_ms), Some(version)) => {
+            let expires_at = ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)));
+            Arc::new(Content {
+                expires_at,
+                mode: WriteMode::Touch(revision_of(before)),
+                ..Content::clone(&version.content)
+            })
+        }
+    };
+    Ok(Some(Some(content)))
+}
+
+/// Returns the revision that clients see (touch rule), or 0 for a key without a value.
+pub(crate) fn revision_of(version: Option<&Version>) -> u64 {
+    version.map_or(0, |version| match version.content.mode {
+        WriteMode::Touch(revision) => revision,
+        _ => version.dot.counter,
+    })
+}
+
+fn holds(comparison: &Comparison, version: Option<&Version>) -> bool {
+    match comparison {
+        Comparison::Value(value) => {
+            version.is_some_and(|version| !version.content.is_chunked() && version.content.value == *value)
+        }
+        Comparison::Revision(revision) => revision_of(version) == *revision,
+        Comparison::Exists => version.is_some(),
+        Comparison::Condition(condition) => check_condition(condition, version.cloned()).is_none(),
+    }
+}
+
+pub(crate) fn has_expired(version: &Version, wall: WallTime) -> bool {
+    version.content.expires_at.is_some_and(|at| at <= wall)
+}
+
+pub(crate) fn stamp(content: NewContent, wall: WallTime) -> Arc<Content> {
+    Arc::new(content.stamp(HybridTime::from_wall(wall), wall))
+}
+
+/// Returns the outcome of a write whose condition is false for the value `current`, or `None` if it is true.
+pub(crate) fn check_condition(condition: &Condition, current: Option<Version>) -> Option<Outcome> {
+    let state = state_of(current);
+    // The caller has already decided that the value has not expired.
+    (!condition.holds(&state, WallTime(0))).then(|| Outcome::PreconditionFailed { live_hash: state.live_hash() })
+}
+
+fn state_of(mut version: Option<Version>) -> Filled {
+    if let Some(version) = &mut version {
+        version.dot.counter = revision_of(Some(version));
+    }
+    let context = version.as_ref().map_or(DotSet::EMPTY, |version| version.dot.into());
+    Filled { versions: version.into_iter().collect(), context }
+}
+
+/// Returns the result of a read that found `version`, without acknowledgement counts.
+pub(crate) fn read_result(version: Option<Version>) -> ReadResult {
+    ReadResult { state: state_of(version), responses: 0, replicas: 0, hinted: 0 }
+}
+
+/// Returns the result of a write that replaced `before`, without acknowledgement counts.
+pub(crate) fn write_result(before: Option<&Version>, change: &KeyChange, wall: WallTime) -> WriteResult {
+    let revision = change.version().map_or(change.revision, |version| revision_of(Some(&version)));
+    let (content, context) = (change.content.as_ref(), DotSet::from(revision_dot(revision)));
+    WriteResult {
+        created: before.is_none(),
+        live: if content.is_some() { context.clone() } else { DotSet::EMPTY },
+        context,
+        acks: 0,
+        replicas: 0,
+        hinted: 0,
+        written_at: content.map_or(HybridTime::from_wall(wall), |content| content.written_at),
+        expires_at: content.and_then(|content| content.expires_at),
+    }
+}

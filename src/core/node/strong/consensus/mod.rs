@@ -1,0 +1,22 @@
+//! The registers of the partitions, and the steps that change them.
+//!
+//! | File | Responsibility |
+//! |---|---|
+//! | `acceptor` | Votes on registers and reports them to readers |
+//! | `proposer` | Runs the Paxos rounds of one partition |
+//! | `edit`, `evaluate`, `voters` | Compute the next register |
+//! | `replicate` | Stores chosen writes as ordinary objects |
+//! | `read` | Reads registers from a quorum |
+//! | `request` | Sends the steps of a client request |
+//! | `losses` | Remembers the partitions that need a forced recovery |
+
+pub(super) mod acceptor;
+mod edit;
+pub(super) mod evaluate;
+pub(super) mod executor;
+mod losses;
+pub(super) mod proposer;
+pub(super) mod read;
+mod replicate;
+pub(super) mod request;
+mod voters;

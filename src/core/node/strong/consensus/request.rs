@@ -1,0 +1,256 @@
+//! A client request in progress: sends steps to proposers, and resolves the locks that block them.
+
+use super::evaluate::has_expired;
+use super::executor::Io;
+use super::read::{self, KeyState};
+use crate::replication::{
+    Failure, Outcome, RecordStep, Step, StepResult, StrongRequest, StrongResponse, TransactionError,
+};
+use dunlin_model::base::{Key, KeyPrefix, Time};
+use dunlin_model::register::{Attempt, TransactionRecord};
+use dunlin_model::ring::PartitionId;
+use std::time::Duration;
+
+/// Longest random pause before a blocked step is sent again. It starts at the minimum and doubles with each attempt.
+const MIN_RETRY_PAUSE: Duration = Duration::from_millis(4);
+const MAX_RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// No step is sent if less than this remains of the timeout. It would turn a clear failure into an unknown outcome.
+const MIN_STEP_TIME: Duration = Duration::from_millis(2);
+
+/// The deadline and the lock priority of one request.
+#[derive(Debug, Clone)]
+pub(crate) struct Request {
+    io: Io,
+    deadline: Time,
+    timeout: Duration,
+    /// From then on the request also aborts older lock holders, whose coordinators may have failed.
+    waits_until: Time,
+    /// See [`Attempt::started`].
+    started: u64,
+}
+
+impl Request {
+    pub(crate) fn new(io: &Io, timeout: Duration) -> Request {
+        Request {
+            io: io.clone(),
+            deadline: io.after(timeout),
+            timeout,
+            waits_until: io.after(timeout / 2),
+            started: io.now().wall.0.max(1),
+        }
+    }
+
+    /// Returns the request with another [`Attempt::started`].
+    pub(crate) fn with_priority(&self, started: u64) -> Request {
+        Request { started, ..self.clone() }
+    }
+
+    /// Returns a request that serves both: it has the later deadline and the higher priority.
+    pub(crate) fn merged_with(self, other: Request) -> Request {
+        let (started, waits_until) = (self.started.min(other.started), self.waits_until.min(other.waits_until));
+        Request { started, waits_until, ..if other.deadline > self.deadline { other } else { self } }
+    }
+
+    /// Returns the request without the last eighth of its timeout, which is kept for a final step.
+    pub(crate) fn before_last_step(&self) -> Request {
+        Request { deadline: self.io.after(self.remaining().saturating_sub(self.timeout / 8)), ..self.clone() }
+    }
+
+    /// Returns the request with half of its remaining time, which leaves time to react to a timeout.
+    pub(crate) fn with_half_the_time(&self) -> Request {
+        Request { deadline: self.io.after(self.remaining() / 2), ..self.clone() }
+    }
+
+    pub(crate) fn io(&self) -> &Io {
+        &self.io
+    }
+
+    pub(crate) fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    pub(crate) fn remaining(&self) -> Duration {
+        self.deadline.since(self.io.now().time)
+    }
+
+    /// Returns a new attempt whose record is in the partition of `key`, or in any partition.
+    pub(crate) fn new_attempt(&self, key: Option<&Key>) -> Attempt {
+        let (random, mask) = (self.io.random(), u64::MAX >> self.io.view().layout().partitioning.count().ilog2());
+        Attempt { started: self.started, id: key.map_or(random, |key| (key.hash64() & !mask) | (random & mask)) }
+    }
+
+    pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {
+        self.io.view().layout().partitioning.of(key)
+    }
+
+    /// Returns the partition that holds the record of an attempt.
+    pub(crate) fn record_partition(&self, attempt: Attempt) -> PartitionId {
+        self.io.view().layout().partitioning.partition_of_hash(attempt.id)
+    }
+
+    /// Checks that all keys with `prefix` are strong, and that no node can still treat them as eventual (switch rule).
+    pub(crate) fn check_strong(&self, prefix: &[u8]) -> Result<(), Failure> {
+        let view = self.io.view();
+        let (oldest, newest) = (view.layouts.oldest(), view.layouts.newest());
+        if !newest.is_strong(prefix) {
+            return Err(TransactionError::NotStrong(KeyPrefix::new(prefix)).into());
+        }
+        let is_usable = oldest.is_strong(prefix)
+            && (oldest.strong_generation() == newest.strong_generation() || view.layouts.is_settled());
+        if is_usable { Ok(()) } else { Err(Failure::NotReady) }
+    }
+
+    /// Pauses before the retry with this `number`, counted from 0. Returns `false` without pausing if so little of the
+    /// timeout remains that the retry would probably end with an unknown outcome.
+    pub(crate) async fn pause_for_retry(&self, number: u32) -> bool {
+        let resume_at = self.io.jittered((MIN_RETRY_PAUSE * (1 << number.min(8))).min(MAX_RETRY_PAUSE));
+        if resume_at + self.timeout / 8 >= self.deadline {
+            return false;
+        }
+        self.io.sleep_until(resume_at).await;
+        true
+    }
+
+    /// Has a step chosen by the first owner that is up and responsive. All nodes then use the same proposer.
+    ///
+    /// The step goes to another owner only if it is certain to have had no effect, or if it is repeatable.
+    pub(crate) async fn step(&self, partition: PartitionId, step: Step) -> Result<StepResult, Failure> {
+        let mut owners = self.io.view().layouts.replicas(partition);
+        owners.sort_by_key(|owner| self.io.is_unresponsive(*owner));
+        let required = self.io.view().layout().copies() / 2 + 1;
+        let mut failure = Failure::TooFewReplicas { required, reachable: 0 };
+        for owner in owners {
+            if !self.io.view().is_up(owner) || self.remaining() < MIN_STEP_TIME {
+                continue;
+            }
+            let timeout = if step.is_repeatable() { self.remaining() / 2 } else { self.remaining() };
+            let request =
+                StrongRequest::Propose { partition, step: step.clone(), timeout_ms: timeout.as_millis() as u64 };
+            let response = self.io.call(&[owner], request, self.io.after(timeout)).next().await;
+            failure = match response {
+                Some((_, StrongResponse::Proposed(Ok(result)))) => return Ok(result),
+                Some((_, StrongResponse::Proposed(Err(failure)))) => failure,
+                _ => {
+                    let coordinator = Some(owner).filter(|owner| *owner != self.io.view().me);
+                    Failure::OutcomeUnknown { required, acks: 0, coordinator }
+                }
+            };
+            // An overloaded proposer is working, and a second one would only compete with it.
+            if failure == Failure::Overloaded || !(failure.nothing_written() || step.is_repeatable()) {
+                break;
+            }
+        }
+        Err(match failure {
+            Failure::OutcomeUnknown { .. } if step.is_repeatable() => Failure::ReadTimeout { required, responses: 0 },
+            failure => failure,
+        })
+    }
+
+    /// Applies a step to the record of an attempt, and returns the previous record.
+    pub(crate) async fn record(
+        &self,
+        attempt: Attempt,
+        step: RecordStep,
+    ) -> Result<Option<TransactionRecord>, Failure> {
+        match self.step(self.record_partition(attempt), Step::Record(attempt, step)).await? {
+            StepResult::Record(record) => Ok(record),
+            _ => Err(Failure::NotReady),
+        }
+    }
+
+    /// Like [`Self::step`], but resolves or waits for prefix locks. Fails if an exclusive transaction refuses the step.
+    pub(crate) async fn step_past_prefixes(&self, partition: PartitionId, step: Step) -> Result<StepResult, Failure> {
+        loop {
+            let (holder, prefix) = match self.step(partition, step.clone()).await? {
+                StepResult::PrefixLocked(holder, prefix) => (holder, prefix),
+                StepResult::Written(Outcome::Failed(failure)) => return Err(failure),
+                result => return Ok(result),
+            };
+            if holder.started == Attempt::PAUSING {
+                self.await_end(holder, self.waits_until).await?;
+            } else if let Some(TransactionRecord::Open { .. }) = self.record(holder, RecordStep::Get).await? {
+                return Err(TransactionError::Locked(prefix).into());
+            }
+            self.step(partition, Step::ReleasePrefixes([holder].into())).await?;
+        }
+    }
+
+    /// Like [`Self::step_past_prefixes`], but also resolves or waits for the lock on `key` (wound-wait rule).
+    pub(crate) async fn step_past_locks(&self, key: &Key, step: Step) -> Result<StepResult, Failure> {
+        let own = match &step {
+            Step::Lock { attempt, .. } => *attempt,
+            _ => Attempt { started: self.started, id: u64::MAX },
+        };
+        loop {
+            let holder = match self.step_past_prefixes(self.partition_of(key), step.clone()).await? {
+                StepResult::KeyLocked(holder) => holder,
+                result => return Ok(result),
+            };
+            let abort_at = match holder.started {
+                _ if own < holder => Time(0),
+                Attempt::EXCLUSIVE => Time::NEVER,
+                _ => self.waits_until,
+            };
+            let change = self.await_end(holder, abort_at).await?.and_then(|record| record.change_of(key));
+            self.step(self.partition_of(key), Step::Release(key.clone(), holder, change)).await?;
+        }
+    }
+
+    /// Waits until an attempt has ended, or aborts it at `abort_at`. Returns its last record.
+    async fn await_end(&self, holder: Attempt, abort_at: Time) -> Result<Option<TransactionRecord>, Failure> {
+        let mut retry = 0;
+        while self.io.now().time < abort_at {
+            match self.record(holder, RecordStep::Get).await? {
+                Some(TransactionRecord::Open { .. }) if self.pause_for_retry(retry).await => retry += 1,
+                Some(TransactionRecord::Open { .. }) if abort_at == Time::NEVER => {
+                    return Err(TransactionError::Contended.into());
+                }
+                Some(TransactionRecord::Open { .. }) => break,
+                record => return Ok(record),
+            }
+        }
+        self.record(holder, RecordStep::Abort).await
+    }
+
+    /// Returns the latest committed state of a key. Never waits for a transaction (reader rule).
+    pub(crate) async fn get(&self, key: &Key) -> Result<KeyState, Failure> {
+        loop {
+            let state = self.read_state(key).await?;
+            let Some(lock) = state.lock else { return Ok(state) };
+            if let Some(record) = self.record(lock.attempt, RecordStep::Get).await? {
+                let change = record.change_of(key).filter(|change| lock.covers(change));
+                return Ok(KeyState { version: change.map_or(state.version, |change| change.version()), ..state });
+            }
+            // The attempt was aborted, or it has committed and released the lock since the key was read.
+            self.step(self.partition_of(key), Step::Release(key.clone(), lock.attempt, None)).await?;
+        }
+    }
+
+    async fn read_state(&self, key: &Key) -> Result<KeyState, Failure> {
+        let state = read::read_key(&self.io, key, self.io.after(self.remaining() / 4)).await;
+        let is_live = |state: &KeyState| !state.version.as_ref().is_some_and(|v| has_expired(v, self.io.now().wall));
+        if let Some(state) = state.filter(is_live) {
+            return Ok(state);
+        }
+        match self.step(self.partition_of(key), Step::Get(key.clone())).await? {
+            StepResult::Key { version, lock } => Ok(KeyState { version, lock, stamp: None }),
+            _ => Err(Failure::NotReady),
+        }
+    }
+}
+
+/// Converts the failure of a preparatory step. Even if that step took effect, the client's write did not.
+pub(crate) fn as_unwritten(failure: Failure) -> Failure {
+    match failure {
+        Failure::OutcomeUnknown { required, acks, .. } | Failure::ReadTimeout { required, responses: acks } => {
+            Failure::TooFewReplicas { required, reachable: acks }
+        }
+        failure => failure,
+    }
+}
+
+/// Converts the failure of a request that writes. A step that only reads may have timed out.
+pub(crate) fn as_write_failure(failure: Failure) -> Failure {
+    if failure.nothing_written() { as_unwritten(failure) } else { failure }
+}

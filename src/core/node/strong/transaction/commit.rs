@@ -1,0 +1,246 @@
+//! Two-phase commit over strong keys, in the style of Percolator (Peng and Dabek, "Large-scale Incremental Processing
+//! Using Distributed Transactions and Notifications", 2010). One attempt commits a batch of transactions.
+//!
+//! ```text
+//! open a record -> lock all keys -> decide (the commit) -> respond -> release the locks -> remove the record
+//! ```
+//!
+//! The coordinator has no durable state. If it stops, other requests and the sweep finish its work from the record.
+
+use super::queue::{Executed, Member};
+use crate::node::context::NodeEvent;
+use crate::node::strong::consensus::evaluate::{Values, evaluate};
+use crate::node::strong::consensus::executor::Io;
+use crate::node::strong::consensus::request::{Request, as_unwritten};
+use crate::replication::{Failure, RecordStep, Step, StepResult, TransactionError};
+use dunlin_model::base::Key;
+use dunlin_model::register::{Attempt, Decision, TransactionRecord};
+use futures_util::future::{Either, join_all};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time limit for releasing the locks of an attempt. The sweep handles any that remain.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The reaction of an attempt to a key that another attempt has locked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnConflict {
+    Fail,
+    WoundOrWait,
+}
+
+/// The result of locking the keys of a batch.
+#[derive(Default)]
+pub(super) struct Locked {
+    values: Values,
+    /// The first reserved revision of each key, or the reason that it may not be locked.
+    revisions: BTreeMap<Key, Result<u64, Failure>>,
+}
+
+/// Creates the record of a new attempt. It must exist before any lock, or that lock would count as abandoned (record
+/// rule). With a key and its number of writes, the record is in that key's partition, and the same step tries to lock it.
+pub(super) async fn open(request: &Request, first: Option<(&Key, u16)>) -> Result<(Attempt, StepResult), Failure> {
+    let mut retry = 0;
+    loop {
+        let attempt = request.new_attempt(first.map(|(key, _)| key));
+        let lock = |(key, writes): (&Key, u16)| Step::Lock { key: key.clone(), attempt, writes, opens_record: true };
+        let step = first.map_or(Step::Record(attempt, RecordStep::Open), lock);
+        match request.with_half_the_time().step(request.record_partition(attempt), step).await {
+            Ok(result) => return Ok((attempt, result)),
+            // The next attempt avoids the proposer that has not responded.
+            Err(failure) if !failure.nothing_written() && request.pause_for_retry(retry).await => retry += 1,
+            Err(failure) => return Err(as_unwritten(failure)),
+        }
+        end_record(request.io(), attempt, RecordStep::Abort);
+    }
+}
+
+/// Opens an attempt, and runs it.
+pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_conflict: OnConflict) {
+    while let Some(first) = members.first().map(Member::transaction) {
+        let key = first.written_keys().pop_first().or(first.keys().pop_first()).cloned();
+        let writes = key.as_ref().and_then(|key| count_writes(&members).remove(key));
+        match open(&request, key.as_ref().zip(writes)).await {
+            Ok((attempt, result)) => {
+                let mut locked = Locked::default();
+                if let Some(key) = key.filter(|_| matches!(result, StepResult::Key { .. })) {
+                    locked.add(&key, Ok(result));
+                }
+                return run_attempt(request, attempt, locked, members, on_conflict).await;
+            }
+            // The other members may not need that partition.
+            Err(failure) => members.remove(0).respond(Err(failure)),
+        }
+    }
+}
+
+/// Executes `members` in order, responds to them, and releases their keys. They fail as
+/// [`TransactionError::Contended`] if the attempt was aborted.
+pub(super) async fn run_attempt(
+    request: Request,
+    attempt: Attempt,
+    mut locked: Locked,
+    members: Vec<Member>,
+    on_conflict: OnConflict,
+) {
+    locked.lock_rest(&request.before_last_step(), attempt, &members, on_conflict).await;
+    let mut ready = Vec::new();
+    for member in members {
+        let failure = member.transaction().keys().into_iter().find_map(|key| locked.revisions.get(key)?.clone().err());
+        match failure {
+            Some(failure) => member.respond(Err(failure)),
+            None => ready.extend(member.claim().then_some(member)),
+        }
+    }
+    match commit(&request, attempt, &locked, ready).await {
+        Ok(mut decision) => {
+            decision.retain(|key, _| request.partition_of(key) != request.record_partition(attempt));
+            finish(request.io(), attempt, decision).await;
+        }
+        Err(failure) if failure.nothing_written() => {
+            request.io().emit(NodeEvent::TransactionAborted);
+            end_record(request.io(), attempt, RecordStep::Abort);
+            // The sweep releases any lock that remains.
+            let _ = release(&Request::new(request.io(), FINISH_TIMEOUT), attempt, locked.unchanged()).await;
+        }
+        // The record decides. Other requests and the sweep release the locks accordingly.
+        Err(_) => {}
+    }
+}
+
+/// Returns all keys of `members`, each with the number of members that may write it.
+fn count_writes(members: &[Member]) -> BTreeMap<&Key, u16> {
+    let mut writes = BTreeMap::new();
+    for transaction in members.iter().map(Member::transaction) {
+        let written = transaction.written_keys();
+        transaction
+            .keys()
+            .into_iter()
+            .for_each(|key| *writes.entry(key).or_default() += u16::from(written.contains(key)));
+    }
+    writes
+}
+
+/// Decides, and responds to the members. Those that an exclusive transaction refuses are left out.
+async fn commit(
+    request: &Request,
+    attempt: Attempt,
+    locked: &Locked,
+    mut members: Vec<Member>,
+) -> Result<Decision, Failure> {
+    while !members.is_empty() {
+        let (decision, results) = locked.evaluate(request.io(), &members);
+        let decided = decide(request, attempt, decision.clone()).await;
+        let mut remaining = Vec::new();
+        for (member, (result, changed)) in members.into_iter().zip(results) {
+            match &decided {
+                Ok(()) => member.respond(result),
+                Err(Failure::Transaction(TransactionError::Locked(prefix)))
+                    if !changed.iter().any(|key| key.as_bytes().starts_with(prefix.as_bytes())) =>
+                {
+                    remaining.push(member)
+                }
+                Err(failure) => member.respond(Err(failure.clone())),
+            }
+        }
+        if remaining.is_empty() {
+            return decided.map(|()| decision);
+        }
+        members = remaining;
+    }
+    Err(TransactionError::Contended.into())
+}
+
+impl Locked {
+    /// Locks all remaining keys, also those that are only read (lock rule).
+    async fn lock_rest(&mut self, request: &Request, attempt: Attempt, members: &[Member], on_conflict: OnConflict) {
+        let mut writes = count_writes(members);
+        writes.retain(|key, _| !self.revisions.contains_key(*key));
+        let lock = |(&key, &writes)| {
+            let step = Step::Lock { key: Key::clone(key), attempt, writes, opens_record: false };
+            match on_conflict {
+                OnConflict::Fail => Either::Left(request.step(request.partition_of(key), step)),
+                OnConflict::WoundOrWait => Either::Right(request.step_past_locks(key, step)),
+            }
+        };
+        let steps: Vec<_> = writes.iter().map(lock).collect();
+        let results = join_all(steps).await;
+        writes.into_keys().zip(results).for_each(|(key, result)| self.add(key, result));
+    }
+
+    fn add(&mut self, key: &Key, result: Result<StepResult, Failure>) {
+        let revision = match result {
+            Ok(StepResult::Key { version, lock: Some(lock) }) => {
+                self.values.extend(version.map(|version| (key.clone(), version)));
+                Ok(lock.first_revision)
+            }
+            Ok(_) => Err(TransactionError::Contended.into()),
+            Err(failure) => Err(as_unwritten(failure)),
+        };
+        self.revisions.insert(key.clone(), revision);
+    }
+
+    fn unchanged(&self) -> Decision {
+        self.revisions.keys().map(|key| (key.clone(), None)).collect()
+    }
+
+    /// Returns the combined effect of `members`, and the result and the changed keys of each.
+    fn evaluate(&self, io: &Io, members: &[Member]) -> (Decision, Vec<(Executed, Vec<Key>)>) {
+        let (mut values, mut decision, mut results) = (self.values.clone(), self.unchanged(), Vec::new());
+        for member in members {
+            let next_revision = |key: &Key| match (decision.get(key), self.revisions.get(key)) {
+                (Some(Some(earlier)), _) => earlier.revision.saturating_add(1),
+                (_, first) => first.and_then(|first| first.clone().ok()).unwrap_or_default(),
+            };
+            let (result, changes) = match evaluate(member.transaction(), &values, next_revision, io.now().wall) {
+                Ok((outcome, changes)) => (Ok(outcome), changes),
+                Err(error) => (Err(error.into()), BTreeMap::new()),
+            };
+            results.push((result, changes.keys().cloned().collect()));
+            for (key, change) in changes {
+                values.remove(&key);
+                values.extend(change.version().map(|version| (key.clone(), version)));
+                decision.insert(key, Some(change));
+            }
+        }
+        (decision, results)
+    }
+}
+
+/// Commits if the record is still open. This also proves that all locks were held until now (decision rule).
+async fn decide(request: &Request, attempt: Attempt, decision: Decision) -> Result<(), Failure> {
+    let (partition, step) = (request.record_partition(attempt), Step::Record(attempt, RecordStep::Decide(decision)));
+    let unknown = match request.with_half_the_time().step_past_prefixes(partition, step).await {
+        Ok(StepResult::Record(Some(TransactionRecord::Open { .. }))) => return Ok(()),
+        Ok(_) => return Err(TransactionError::Contended.into()),
+        Err(failure) if failure.nothing_written() => return Err(as_unwritten(failure)),
+        Err(unknown) => unknown,
+    };
+    match request.record(attempt, RecordStep::Abort).await {
+        Ok(Some(TransactionRecord::Decided(_))) => Ok(()),
+        Ok(Some(TransactionRecord::Open { .. })) => Err(TransactionError::Contended.into()),
+        // A missing record may have been aborted, or committed and removed. Another attempt could apply twice.
+        Ok(None) | Err(_) => Err(unknown),
+    }
+}
+
+/// Releases the locks of a committed attempt, then starts to remove its record (release rule).
+pub(crate) async fn finish(io: &Io, attempt: Attempt, decision: Decision) {
+    // Without the record, the remaining locks would be released as aborted.
+    if release(&Request::new(io, FINISH_TIMEOUT), attempt, decision).await.is_ok() {
+        end_record(io, attempt, RecordStep::Remove);
+    }
+}
+
+/// Aborts or removes a record in the background. After a failure, the sweep does that.
+pub(super) fn end_record(io: &Io, attempt: Attempt, step: RecordStep) {
+    let request = Request::new(io, FINISH_TIMEOUT);
+    io.spawn(async move { drop(request.record(attempt, step).await) });
+}
+
+/// Releases some locks of an attempt that has ended.
+pub(crate) async fn release(request: &Request, attempt: Attempt, changes: Decision) -> Result<(), Failure> {
+    let release = |(key, change)| request.step(request.partition_of(&key), Step::Release(key, attempt, change));
+    let releases: Vec<_> = changes.into_iter().map(release).collect();
+    join_all(releases).await.into_iter().try_for_each(|result| result.map(drop))
+}

@@ -1,0 +1,235 @@
+//! Executes requests in the cheapest way that their keys allow.
+//!
+//! A request first runs on its own, and never waits for a key. If it meets a lock, it goes to the one node that queues
+//! all contended requests (batch rule).
+
+use super::commit::{self, OnConflict};
+use super::queue::{Executed, Member, Queue};
+use super::snapshot;
+use crate::node::context::NodeEvent;
+use crate::node::strong::consensus::evaluate::read_result;
+use crate::node::strong::consensus::executor::lock;
+use crate::node::strong::consensus::request::{Request, as_write_failure};
+use crate::replication::{
+    Comparison, Condition, Failure, KeyOperation, NewContent, Operation, Outcome, Quorum, ReadResult, Step, StepResult,
+    StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
+};
+use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
+use dunlin_model::base::{Key, Time};
+use dunlin_model::register::Attempt;
+use futures_util::FutureExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// For this long after a conflict, transactions on the same keys go to the queue without trying on their own.
+const CONTENDED_TIME: Duration = Duration::from_secs(1);
+
+/// Maximum number of keys that are remembered as contended. At the limit all are forgotten.
+const MAX_CONTENDED_KEYS: usize = 4096;
+
+const CONTENDED: Executed = Err(Failure::Transaction(TransactionError::Contended));
+
+/// Coordinates the strong requests of one shard. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Coordinator {
+    snapshots: Queue,
+    commits: Queue,
+    /// By key hash, the time until which the key counts as contended.
+    contended: Arc<Mutex<BTreeMap<u64, Time>>>,
+}
+
+impl Coordinator {
+    pub(crate) fn new() -> Self {
+        Self {
+            snapshots: Queue::new(|request, members| snapshot::run_batch(request, members).boxed()),
+            commits: Queue::new(|request, members| {
+                commit::run_batch(request, members, OnConflict::WoundOrWait).boxed()
+            }),
+            contended: Arc::default(),
+        }
+    }
+
+    /// Executes a linearizable read or write of one key.
+    pub(crate) async fn execute_key(
+        &self,
+        request: &Request,
+        key: Key,
+        operation: Operation,
+    ) -> Result<Outcome, Failure> {
+        request.check_strong(key.as_bytes())?;
+        match operation {
+            Operation::Get => {
+                let replicas = request.io().view().layout().copies();
+                let result = read_result(request.get(&key).await?.version);
+                Ok(Outcome::Read(ReadResult { responses: replicas / 2 + 1, replicas, ..result }))
+            }
+            // The front end turns a context into a condition once it knows that the key is strong.
+            Operation::Write { seen: Some(_), condition: Condition::Always, .. } => Err(Failure::NotReady),
+            Operation::Write { content, condition, .. } => {
+                self.write(request, key, content, condition).await.map_err(as_write_failure)
+            }
+        }
+    }
+
+    async fn write(
+        &self,
+        request: &Request,
+        key: Key,
+        content: Option<NewContent>,
+        condition: Condition,
+    ) -> Result<Outcome, Failure> {
+        let step = Step::Write { key: key.clone(), content: content.clone(), condition: condition.clone() };
+        // Only a proposer may create a chunked value (open-upload rule).
+        let result = if content.as_ref().is_some_and(|content| content.chunks.is_some()) {
+            request.step_past_locks(&key, step).boxed().await?
+        } else {
+            request.step_past_prefixes(request.partition_of(&key), step).await?
+        };
+        if let StepResult::Written(outcome) = result {
+            return Ok(outcome);
+        }
+        let transaction = Arc::new(Transaction {
+            comparisons: vec![(key.clone(), Comparison::Condition(condition))],
+            then: vec![(key.clone(), content.map_or(KeyOperation::Delete, KeyOperation::Put))],
+            otherwise: vec![(key, KeyOperation::Get)],
+        });
+        let replicas = request.io().view().layout().copies();
+        match self.forward(request, &transaction).boxed().await?.into_results().pop() {
+            Some(Outcome::Written(written)) => {
+                Ok(Outcome::Written(WriteResult { acks: replicas / 2 + 1, replicas, ..written }))
+            }
+            Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
+            _ => Err(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None }),
+        }
+    }
+
+    /// Executes a transaction atomically. An attempt that is aborted is repeated until the timeout.
+    pub(crate) async fn execute(&self, request: &Request, transaction: Transaction) -> Executed {
+        check(request, &transaction)?;
+        let transaction = Arc::new(transaction);
+        let mut result = self.execute_alone(request, &transaction).await;
+        if result == CONTENDED {
+            result = self.forward(request, &transaction).await;
+        }
+        result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted)).map_err(as_write_failure)
+    }
+
+    /// Executes a transaction as the attempt of an exclusive transaction, which ends with it.
+    pub(super) async fn execute_as(request: &Request, attempt: Attempt, transaction: Transaction) -> Executed {
+        check(request, &transaction)?;
+        let run = |member| {
+            commit::run_attempt(request.clone(), attempt, Default::default(), vec![member], OnConflict::WoundOrWait)
+        };
+        let result = Member::run(request, &Arc::new(transaction), |member| request.io().spawn(run(member))).await;
+        result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted))
+    }
+
+    async fn execute_alone(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
+        if transaction.written_keys().is_empty() {
+            return self.snapshots.execute(request, transaction).await;
+        }
+        let (io, keys) = (request.io(), transaction.keys());
+        let mut partitions: BTreeSet<_> = keys.iter().map(|key| request.partition_of(key)).collect();
+        if let Some(partition) =
+            partitions.pop_first().filter(|_| partitions.is_empty() && fits_in_message(transaction))
+        {
+            return match request
+                .step_past_prefixes(partition, Step::Execute(Transaction::clone(transaction).into()))
+                .await?
+            {
+                StepResult::Written(Outcome::Strong(outcome)) => Ok(outcome),
+                _ => CONTENDED,
+            };
+        }
+        let now = io.now().time;
+        if keys.iter().any(|key| lock(&self.contended).get(&key.hash64()).is_some_and(|until| *until > now)) {
+            return CONTENDED;
+        }
+        let run = |member| io.spawn(commit::run_batch(request.clone(), vec![member], OnConflict::Fail));
+        let result = Member::run(request, transaction, run).await;
+        if result == CONTENDED {
+            let mut contended = lock(&self.contended);
+            if contended.len() >= MAX_CONTENDED_KEYS {
+                contended.clear();
+            }
+            contended.extend(keys.iter().map(|key| (key.hash64(), io.after(CONTENDED_TIME))));
+        }
+        result
+    }
+
+    /// Queues a transaction at the first node of the layout that responds, or else at this node.
+    async fn forward(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
+        let (io, view) = (request.io(), request.io().view());
+        if request.before_last_step().remaining().is_zero() {
+            return CONTENDED;
+        }
+        let first =
+            view.layout().nodes.iter().map(|node| node.id).find(|node| view.is_up(*node) && !io.is_unresponsive(*node));
+        if let Some(node) = first.filter(|_| fits_in_message(transaction)) {
+            // The receiver gets less time, so that its failure arrives before the timeout.
+            let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
+            let message = StrongRequest::Execute { transaction: Transaction::clone(transaction), timeout_ms };
+            match io.call(&[node], message, request.deadline()).next().await.map(|(_, response)| response) {
+                Some(StrongResponse::Outcome(Outcome::Strong(outcome))) => return Ok(outcome),
+                // This node may reach more replicas.
+                Some(StrongResponse::Outcome(Outcome::Failed(Failure::NotReady | Failure::TooFewReplicas { .. })))
+                    if node != view.me => {}
+                Some(StrongResponse::Outcome(Outcome::Failed(failure))) => return Err(failure),
+                _ if transaction.written_keys().is_empty() => {}
+                _ => return Err(Failure::OutcomeUnknown { required: 1, acks: 0, coordinator: Some(node) }),
+            }
+        }
+        self.execute_queued(request, transaction).await
+    }
+
+    /// Executes a transaction through the queue of this shard.
+    pub(crate) async fn execute_queued(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
+        check(request, transaction)?;
+        let mut retry = 0;
+        loop {
+            let result = self.commits.execute(request, transaction).await;
+            if result != CONTENDED || !request.pause_for_retry(retry).await {
+                return result;
+            }
+            retry += 1;
+        }
+    }
+}
+
+/// Checks the size limits, that all keys are strong, and that there is space for the values.
+fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
+    let (keys, view) = (transaction.keys(), request.io().view());
+    if keys.len() > MAX_TRANSACTION_KEYS {
+        return Err(TransactionError::TooManyKeys.into());
+    }
+    if contents(transaction).any(|content| content.value.len() > MAX_TRANSACTION_VALUE_BYTES) {
+        return Err(TransactionError::ValueTooLarge.into());
+    }
+    if contents(transaction).map(|content| content.value.len()).sum::<usize>() > MAX_TRANSACTION_BYTES {
+        return Err(TransactionError::TooManyBytes.into());
+    }
+    keys.into_iter().try_for_each(|key| request.check_strong(key.as_bytes()))?;
+    let mut storing = transaction.operations().filter(|(_, operation)| operation.new_bytes().is_some());
+    if storing.any(|(key, _)| view.lacks_space(request.partition_of(key), Quorum::Majority)) {
+        return Err(Failure::DiskFull);
+    }
+    // This node's clock sets the expiry times (expiry rule).
+    if view.time.is_measuring { Err(Failure::NotReady) } else { Ok(()) }
+}
+
+fn contents(transaction: &Transaction) -> impl Iterator<Item = &NewContent> {
+    transaction.operations().filter_map(|(_, operation)| match operation {
+        KeyOperation::Put(content) => Some(content),
+        _ => None,
+    })
+}
+
+/// Returns whether a transaction may be sent to a peer. Its size limit excludes metadata and compared values.
+fn fits_in_message(transaction: &Transaction) -> bool {
+    let compared = transaction.comparisons.iter().map(|(_, comparison)| match comparison {
+        Comparison::Value(value) => value.len(),
+        _ => 0,
+    });
+    compared.chain(contents(transaction).map(NewContent::bytes)).sum::<usize>() <= MAX_TRANSACTION_BYTES
+}

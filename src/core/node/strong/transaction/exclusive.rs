@@ -1,0 +1,163 @@
+//! Locks the prefix of an exclusive transaction in every partition, and renews its record (exclusive rule).
+
+use super::commit;
+use crate::node::strong::consensus::executor::{Io, lock};
+use crate::node::strong::consensus::request::{Request, as_unwritten};
+use crate::replication::{Failure, OtherWriters, RecordStep, Step, TransactionError};
+use dunlin_model::base::limits::TRANSACTION_LEASE;
+use dunlin_model::base::{KeyPrefix, Time};
+use dunlin_model::register::{Attempt, PrefixLock};
+use dunlin_model::ring::PartitionId;
+use futures_channel::oneshot;
+use futures_util::future::{Either, join_all, select};
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Number of partitions in which a prefix is locked concurrently, and in which a shard releases prefixes concurrently.
+const LOCK_CONCURRENCY: usize = 256;
+const RELEASE_CONCURRENCY: usize = 64;
+
+/// Time limit for aborting a record, and for releasing prefixes in one partition.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A locked prefix. Dropping it ends the renewals and releases the prefix.
+pub(super) struct Exclusive {
+    attempt: Attempt,
+    lease: Arc<Mutex<Lease>>,
+    _release: oneshot::Sender<()>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lease {
+    /// The last successful renewal began at this time.
+    Renewed(Time),
+    Lost,
+}
+
+/// Removes the prefix locks of ended transactions. One step serves all that are waiting. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PrefixReleaser(Arc<Mutex<Releases>>);
+
+#[derive(Debug, Default)]
+struct Releases {
+    /// Bounded by the limit on prefix locks: the first partition admits new ones only as fast as it is visited.
+    waiting: BTreeMap<PartitionId, BTreeSet<Attempt>>,
+    is_running: bool,
+}
+
+impl Exclusive {
+    /// Locks the first partition before the others, so that only one of two competing transactions proceeds.
+    pub(super) async fn acquire(
+        request: &Request,
+        releaser: PrefixReleaser,
+        prefix: &KeyPrefix,
+        writers: OtherWriters,
+    ) -> Result<Exclusive, Failure> {
+        let (io, view) = (request.io(), request.io().view());
+        // A pause may span several strong namespaces. It does not affect the eventual keys between them.
+        let inner = view
+            .layouts
+            .newest()
+            .strong
+            .prefixes
+            .iter()
+            .find(|strong| strong.as_bytes().starts_with(prefix.as_bytes()));
+        let (started, strong) = match writers {
+            OtherWriters::Fail => (Attempt::EXCLUSIVE, prefix),
+            OtherWriters::Wait => (Attempt::PAUSING, inner.unwrap_or(prefix)),
+        };
+        request.check_strong(strong.as_bytes())?;
+        let lease = Arc::new(Mutex::new(Lease::Renewed(io.now().time)));
+        let (attempt, _) = commit::open(&request.with_priority(started), None).await?;
+        let first = Step::LockPrefix(attempt, PrefixLock::Full(prefix.clone()));
+        if let Err(failure) = request.step_past_prefixes(PartitionId(0), first).await {
+            commit::end_record(io, attempt, RecordStep::Abort);
+            return Err(as_unwritten(failure));
+        }
+        let (release, released) = oneshot::channel();
+        io.spawn(hold(io.clone(), attempt, Arc::clone(&lease), released, releaser));
+        let others: Vec<_> = view.layout().partitioning.all().skip(1).collect();
+        let step = Step::LockPrefix(attempt, PrefixLock::hashed(attempt, prefix.as_bytes()));
+        for chunk in others.chunks(LOCK_CONCURRENCY) {
+            let locks: Vec<_> = chunk.iter().map(|partition| request.step(*partition, step.clone())).collect();
+            join_all(locks).await.into_iter().try_for_each(|result| result.map(drop)).map_err(as_unwritten)?;
+        }
+        Ok(Exclusive { attempt, lease, _release: release })
+    }
+
+    pub(super) fn attempt(&self) -> Attempt {
+        self.attempt
+    }
+
+    /// Returns whether a renewal has found that other clients can write the prefix again.
+    pub(super) fn is_lost(&self) -> bool {
+        *lock(&self.lease) == Lease::Lost
+    }
+
+    /// Fails unless the prefix is still locked. That needs no step while the lease is fresh and no writer may end it.
+    pub(super) async fn confirm(&self, request: &Request) -> Result<(), Failure> {
+        let is_stale =
+            matches!(*lock(&self.lease), Lease::Renewed(at) if at + TRANSACTION_LEASE / 2 < request.io().now().time);
+        if is_stale || self.attempt.started == Attempt::PAUSING {
+            renew(request, self.attempt, &self.lease).await.map_err(as_unwritten)?;
+        }
+        if self.is_lost() { Err(TransactionError::Conflict.into()) } else { Ok(()) }
+    }
+}
+
+async fn renew(request: &Request, attempt: Attempt, lease: &Mutex<Lease>) -> Result<(), Failure> {
+    let began = request.io().now().time;
+    let found = request.record(attempt, RecordStep::Renew).await?.map_or(Lease::Lost, |_| Lease::Renewed(began));
+    let mut lease = lock(lease);
+    *lease = found.max(*lease);
+    Ok(())
+}
+
+/// Renews a record until `released` completes, then releases its prefix.
+async fn hold(
+    io: Io,
+    attempt: Attempt,
+    lease: Arc<Mutex<Lease>>,
+    mut released: oneshot::Receiver<()>,
+    releaser: PrefixReleaser,
+) {
+    while let Either::Right(_) = select(&mut released, pin!(io.sleep_until(io.after(TRANSACTION_LEASE / 4)))).await {
+        let (request, lease) = (Request::new(&io, TRANSACTION_LEASE), Arc::clone(&lease));
+        // Renewals overlap, so that one lost message does not use up the lease.
+        io.spawn(async move { drop(renew(&request, attempt, &lease).await) });
+    }
+    // After a failure, the lease ends and the sweep releases the prefix.
+    if Request::new(&io, RELEASE_TIMEOUT).record(attempt, RecordStep::Abort).await.is_ok() {
+        releaser.release(&io, attempt, io.view().layout().partitioning.all());
+    }
+}
+
+impl PrefixReleaser {
+    /// Starts to remove the prefix locks of an attempt that has ended. After a failure, the sweep calls this again.
+    pub(crate) fn release(&self, io: &Io, attempt: Attempt, partitions: impl Iterator<Item = PartitionId>) {
+        let mut releases = lock(&self.0);
+        partitions.for_each(|partition| _ = releases.waiting.entry(partition).or_default().insert(attempt));
+        if !std::mem::replace(&mut releases.is_running, true) {
+            io.spawn(self.clone().run(io.clone()));
+        }
+    }
+
+    async fn run(self, io: Io) {
+        loop {
+            let partitions: Vec<_> = lock(&self.0).waiting.keys().copied().collect();
+            if partitions.is_empty() {
+                lock(&self.0).is_running = false;
+                return;
+            }
+            for chunk in partitions.chunks(RELEASE_CONCURRENCY) {
+                let request = Request::new(&io, RELEASE_TIMEOUT);
+                let take =
+                    |partition| Step::ReleasePrefixes(lock(&self.0).waiting.remove(&partition).unwrap_or_default());
+                let steps: Vec<_> = chunk.iter().map(|partition| request.step(*partition, take(*partition))).collect();
+                join_all(steps).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,412 @@
+//! Interactive transactions: one node keeps a read set and a stack of write buffers in memory. The commit is a one-shot
+//! transaction that compares every read (optimistic concurrency control; Kung and Robinson, 1981).
+//!
+//! An exclusive transaction also locks its prefix in every partition, and renews its record until it ends.
+
+use super::coordinator::Coordinator;
+use super::exclusive::{Exclusive, PrefixReleaser};
+use super::open_transactions::{OpenTransactions, Waiting};
+use crate::node::strong::consensus::evaluate::{
+    check_condition, content_after, read_result, revision_of, write_result,
+};
+use crate::node::strong::consensus::executor::Io;
+use crate::node::strong::consensus::request::{Request, as_unwritten};
+use crate::replication::{
+    Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Operation,
+    OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction, TransactionError, WriteResult,
+};
+use dunlin_model::base::limits::{
+    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES,
+};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
+use dunlin_model::causal::{Actor, Dot, DotSet, Version};
+use dunlin_model::register::KeyChange;
+use futures_channel::mpsc::Receiver;
+use futures_util::StreamExt;
+use futures_util::future::{Either, select};
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// A value up to this size in bytes is kept with the read set, so that reading it again returns the same value. A
+/// larger one is read again, and the commit fails if it has changed.
+const MAX_CACHED_READ_BYTES: usize = 16 << 10;
+
+/// Maximum number of buffered increments and touches. The commit repeats them all.
+const MAX_UPDATES: usize = 1000;
+
+/// How often an idle exclusive transaction checks whether it has lost its prefix.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The components that all transactions of a shard share. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Services {
+    pub(crate) coordinator: Coordinator,
+    /// Only the first shard has interactive transactions.
+    pub(crate) table: OpenTransactions,
+    pub(crate) releaser: PrefixReleaser,
+}
+
+struct Interactive {
+    io: Io,
+    coordinator: Coordinator,
+    table: OpenTransactions,
+    summary: OpenTransaction,
+    ttl: Duration,
+    exclusive: Option<Exclusive>,
+    /// All reads, including those of levels that were rolled back, because the client has seen them (validation rule).
+    reads: BTreeMap<Key, Read>,
+    /// The writes of each level, outermost first.
+    levels: Vec<BTreeMap<Key, Write>>,
+    /// The small and absent values among the prefetched keys, all from one instant.
+    snapshot: BTreeMap<Key, Option<Version>>,
+    /// Numbers the buffered writes. It starts at a hash of the id, so that entity tags differ between transactions.
+    writes: u64,
+}
+
+struct Read {
+    revision: u64,
+    /// The value, if it is small or absent.
+    cached: Option<Option<Version>>,
+}
+
+/// The effect of one level on one key.
+struct Write {
+    /// The last put or delete of this or an outer level, and the increments and touches after it.
+    operations: Vec<KeyOperation>,
+    version: Option<Version>,
+}
+
+/// Starts an interactive transaction on this node.
+pub(crate) async fn begin(
+    request: &Request,
+    Services { coordinator, table, releaser }: Services,
+    user: String,
+    ttl: Duration,
+    prefix: Option<(KeyPrefix, OtherWriters)>,
+    prefetch: Vec<Key>,
+) -> Result<Outcome, Failure> {
+    let io = request.io().clone();
+    check_reachable(&io)?;
+    let exclusive = match &prefix {
+        Some((prefix, writers)) => Some(Exclusive::acquire(request, releaser, prefix, *writers).await?),
+        None => None,
+    };
+    let snapshot = read_snapshot(request, &coordinator, prefetch).await?;
+    let (expires_at, prefix) = (expiry(&io, ttl), prefix.map(|(prefix, _)| prefix));
+    let (summary, operations) =
+        table.add(|id| OpenTransaction { id, user, depth: 1, keys: 0, bytes: 0, exclusive: prefix, expires_at })?;
+    let (id, reads, levels) = (summary.id, BTreeMap::new(), vec![BTreeMap::new()]);
+    let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
+    let transaction = Interactive { io, coordinator, table, summary, ttl, exclusive, reads, levels, snapshot, writes };
+    request.io().spawn(transaction.run(operations));
+    Ok(Outcome::Strong(StrongOutcome::Begun(id)))
+}
+
+/// Fails if this node reaches no partition's majority, so that the client begins its transaction elsewhere.
+fn check_reachable(io: &Io) -> Result<(), Failure> {
+    let view = io.view();
+    let (layout, required) = (view.layout(), view.layout().copies() / 2 + 1);
+    let mut up = layout
+        .partitioning
+        .all()
+        .map(|partition| layout.primaries(partition).iter().filter(|node| view.is_up(**node)).count());
+    let reachable = up.next().unwrap_or_default();
+    if reachable >= required || up.any(|up| up >= required) {
+        Ok(())
+    } else {
+        Err(Failure::TooFewReplicas { required, reachable })
+    }
+}
+
+/// Reads `keys` at one instant. Values that are too large to keep are left to ordinary reads.
+async fn read_snapshot(
+    request: &Request,
+    coordinator: &Coordinator,
+    keys: Vec<Key>,
+) -> Result<BTreeMap<Key, Option<Version>>, Failure> {
+    if keys.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let then = keys.iter().map(|key| (key.clone(), KeyOperation::Get)).collect();
+    let results = match coordinator
+        .execute(request, Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() })
+        .await
+    {
+        Err(Failure::Transaction(TransactionError::TooManyBytes)) => Vec::new(),
+        outcome => outcome.map_err(as_unwritten)?.into_results(),
+    };
+    let values = keys.into_iter().zip(results).filter_map(|(key, result)| match result {
+        Outcome::Read(mut read) => Some((key, read.state.versions.pop())),
+        _ => None,
+    });
+    Ok(values.filter(|(_, version)| is_small(version.as_ref())).collect())
+}
+
+fn is_small(version: Option<&Version>) -> bool {
+    version.is_none_or(|version| version.content.bytes() <= MAX_CACHED_READ_BYTES)
+}
+
+fn expiry(io: &Io, ttl: Duration) -> WallTime {
+    WallTime(io.now().wall.0.saturating_add(ttl.as_millis() as u64))
+}
+
+impl Write {
+    fn bytes(&self) -> usize {
+        self.version.as_ref().map_or(0, |version| version.content.value.len())
+    }
+}
+
+impl Interactive {
+    /// Executes operations one at a time until the transaction ends or expires.
+    async fn run(mut self, mut operations: Receiver<Waiting>) {
+        let mut committed = None;
+        while !self.levels.is_empty() {
+            let Some(Waiting { request, caller, operation }) = self.next(&mut operations).await else { break };
+            let is_commit = matches!(operation, InteractiveOperation::Commit { .. });
+            let outcome = self.execute(&request, operation).await.unwrap_or_else(Outcome::Failed);
+            if self.levels.is_empty() && is_commit {
+                committed = Some(outcome.clone());
+            } else if self.levels.is_empty() {
+                self.abort_record(&request).await;
+            }
+            self.update_summary();
+            self.io.reply(caller, StrongResponse::Outcome(outcome));
+        }
+        if self.has_lost_prefix() {
+            committed.get_or_insert(Outcome::Failed(TransactionError::Conflict.into()));
+        }
+        let (id, user) = (self.summary.id, self.summary.user.clone());
+        self.table.end(id, committed);
+        // The table no longer holds the sender, so the queue ends after the operations that are already in it.
+        while let Some(Waiting { request, caller, operation }) = operations.next().await {
+            self.table.submit(request, caller, InteractiveRequest { id, user: Some(user.clone()), operation });
+        }
+    }
+
+    /// Waits for an operation. Returns `None` if the transaction expires or loses its prefix first.
+    async fn next(&self, operations: &mut Receiver<Waiting>) -> Option<Waiting> {
+        let expires_at = self.io.after(self.ttl);
+        while self.io.now().time < expires_at && !self.has_lost_prefix() {
+            let check_at =
+                self.exclusive.as_ref().map_or(expires_at, |_| self.io.after(LEASE_CHECK_INTERVAL).min(expires_at));
+            if let Either::Left((next, _)) = select(operations.next(), pin!(self.io.sleep_until(check_at))).await {
+                return next;
+            }
+        }
+        None
+    }
+
+    fn has_lost_prefix(&self) -> bool {
+        self.exclusive.as_ref().is_some_and(Exclusive::is_lost)
+    }
+
+    /// Ends an exclusive transaction's claim before the client gets its response, so that its next write succeeds.
+    async fn abort_record(&self, request: &Request) {
+        if let Some(exclusive) = &self.exclusive {
+            // After a failure, dropping the lock tries again.
+            let _ = request.record(exclusive.attempt(), RecordStep::Abort).await;
+        }
+    }
+
+    fn update_summary(&mut self) {
+        self.summary.bytes = self.levels.iter().flat_map(BTreeMap::values).map(Write::bytes).sum();
+        (self.summary.depth, self.summary.keys) = (self.levels.len(), self.keys().len());
+        self.summary.expires_at = expiry(&self.io, self.ttl);
+        self.table.update(&self.summary);
+    }
+
+    fn keys(&self) -> BTreeSet<&Key> {
+        self.reads.keys().chain(self.levels.iter().flat_map(BTreeMap::keys)).collect()
+    }
+
+    /// Returns the latest write of each key over all levels.
+    fn buffered(&self) -> BTreeMap<&Key, &Write> {
+        self.levels.iter().flatten().collect()
+    }
+
+    async fn execute(&mut self, request: &Request, operation: InteractiveOperation) -> Result<Outcome, Failure> {
+        let is_ending = matches!(operation, InteractiveOperation::Abort | InteractiveOperation::Commit { .. });
+        if let Some(exclusive) = self.exclusive.as_ref().filter(|_| !is_ending) {
+            exclusive.confirm(request).await?;
+        }
+        match operation {
+            InteractiveOperation::Apply(key, operation) => {
+                return self.apply(request, key, operation, Condition::Always).await;
+            }
+            InteractiveOperation::Validate => self.run_commit(request, Vec::new(), None).await?,
+            InteractiveOperation::Key(key, Operation::Get) => {
+                return self.apply(request, key, KeyOperation::Get, Condition::Always).await;
+            }
+            InteractiveOperation::Key(key, Operation::Write { content, condition, .. }) => {
+                return self
+                    .apply(request, key, content.map_or(KeyOperation::Delete, KeyOperation::Put), condition)
+                    .await;
+            }
+            InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
+            InteractiveOperation::Begin if self.levels.len() >= MAX_TRANSACTION_DEPTH => {
+                return Err(TransactionError::TooDeep.into());
+            }
+            InteractiveOperation::Begin => self.levels.push(BTreeMap::new()),
+            InteractiveOperation::Rollback => _ = self.levels.pop(),
+            InteractiveOperation::Abort => self.levels.clear(),
+            InteractiveOperation::Commit { writable } => self.commit(request, &writable).await?,
+        }
+        Ok(Outcome::Strong(StrongOutcome::Depth(self.levels.len())))
+    }
+
+    fn list_writes(&self, prefix: &[u8]) -> Result<Outcome, Failure> {
+        if !self.summary.exclusive.as_ref().is_some_and(|exclusive| prefix.starts_with(exclusive.as_bytes())) {
+            return Err(TransactionError::NotExclusive.into());
+        }
+        let matching = self.buffered().into_iter().filter(|(key, _)| key.as_bytes().starts_with(prefix));
+        let writes =
+            matching.map(|(key, write)| (key.clone(), Outcome::Read(read_result(write.version.clone())))).collect();
+        Ok(Outcome::Strong(StrongOutcome::Writes(writes)))
+    }
+
+    async fn apply(
+        &mut self,
+        request: &Request,
+        key: Key,
+        operation: KeyOperation,
+        condition: Condition,
+    ) -> Result<Outcome, Failure> {
+        request.check_strong(key.as_bytes())?;
+        if self.summary.keys >= MAX_TRANSACTION_KEYS && !self.keys().contains(&key) {
+            return Err(TransactionError::TooManyKeys.into());
+        }
+        let replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
+        // An unconditional write reads the key only to report whether it is new, so that read is not validated.
+        let before = match condition {
+            Condition::Always if replaces => self.peek(request, &key).await?,
+            _ => self.read(request, &key).await?,
+        };
+        if let Some(failed) = check_condition(&condition, before.clone()) {
+            return Ok(failed);
+        }
+        let wall = self.io.now().wall;
+        let Some(content) = content_after(&key, &operation, before.as_ref(), wall)? else {
+            return Ok(Outcome::Read(read_result(before)));
+        };
+        self.check_size(&key, content.as_ref().map_or(0, |content| content.value.len()))?;
+        let updates: usize =
+            self.levels.iter().flat_map(BTreeMap::values).map(|write| write.operations.len() - 1).sum();
+        if !replaces && updates >= MAX_UPDATES {
+            return Err(TransactionError::TooManyBytes.into());
+        }
+        // A buffered write has no revision yet. This dot only gives it a distinct entity tag.
+        self.writes += 1;
+        let dot = match (&operation, &before) {
+            (KeyOperation::Touch(_), Some(version)) => Dot { counter: revision_of(Some(version)), ..version.dot },
+            _ => Dot { actor: Actor::UNCOMMITTED, counter: self.writes },
+        };
+        let version = content.clone().map(|content| Version { dot, content });
+        let outcome = if matches!(operation, KeyOperation::Increment { .. }) {
+            Outcome::Read(read_result(version.clone()))
+        } else {
+            let live = if version.is_some() { dot.into() } else { DotSet::EMPTY };
+            Outcome::Written(WriteResult {
+                context: dot.into(),
+                live,
+                ..write_result(before.as_ref(), &KeyChange { revision: 0, content }, wall)
+            })
+        };
+        let earlier = self.buffered().remove(&key).filter(|_| !replaces).map(|write| write.operations.clone());
+        let operations = earlier.into_iter().flatten().chain([operation]).collect();
+        if let Some(level) = self.levels.last_mut() {
+            level.insert(key, Write { operations, version });
+        }
+        Ok(outcome)
+    }
+
+    fn check_size(&self, key: &Key, bytes: usize) -> Result<(), TransactionError> {
+        let replaced = self.levels.last().and_then(|level| level.get(key));
+        let added = bytes.saturating_sub(replaced.map_or(0, Write::bytes));
+        if bytes > MAX_TRANSACTION_VALUE_BYTES {
+            return Err(TransactionError::ValueTooLarge);
+        }
+        if self.summary.bytes + added > MAX_TRANSACTION_BYTES {
+            return Err(TransactionError::TooManyBytes);
+        }
+        if self.table.has_capacity(added) { Ok(()) } else { Err(TransactionError::TooManyOpen) }
+    }
+
+    fn own_write(&self, key: &Key) -> Option<Option<Version>> {
+        let write = self.levels.iter().rev().find_map(|level| level.get(key))?;
+        Some(write.version.clone())
+    }
+
+    /// Returns the value that the transaction sees, without adding the key to the read set.
+    async fn peek(&self, request: &Request, key: &Key) -> Result<Option<Version>, Failure> {
+        match self
+            .own_write(key)
+            .or_else(|| self.reads.get(key)?.cached.clone())
+            .or_else(|| self.snapshot.get(key).cloned())
+        {
+            Some(version) => Ok(version),
+            None => Ok(request.get(key).await?.version),
+        }
+    }
+
+    async fn read(&mut self, request: &Request, key: &Key) -> Result<Option<Version>, Failure> {
+        let version = self.peek(request, key).await?;
+        if self.own_write(key).is_none() {
+            let revision = revision_of(version.as_ref());
+            self.reads
+                .entry(key.clone())
+                .or_insert(Read { revision, cached: is_small(version.as_ref()).then(|| version.clone()) });
+        }
+        Ok(version)
+    }
+
+    /// Commits all levels. The transaction stays open only after a failure that the client may simply retry.
+    async fn commit(&mut self, request: &Request, writable: &[KeyPrefix]) -> Result<(), Failure> {
+        let is_writable = |key: &Key| writable.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
+        if !self.buffered().into_keys().all(is_writable) {
+            self.levels.clear();
+            self.abort_record(request).await;
+            return Err(TransactionError::Forbidden.into());
+        }
+        let operations = |(key, write): (&Key, &Write)| -> Vec<_> {
+            write.operations.iter().map(|operation| (key.clone(), operation.clone())).collect()
+        };
+        let writes = self.buffered().into_iter().flat_map(operations).collect();
+        let result = match self.run_commit(request, writes, self.exclusive.as_ref()).await {
+            Err(Failure::Transaction(TransactionError::Contended | TransactionError::Conflict)) => {
+                Err(TransactionError::Conflict.into())
+            }
+            Err(failure) if failure.nothing_written() && (self.exclusive.is_none() || failure == Failure::DiskFull) => {
+                return Err(failure);
+            }
+            Err(failure) if failure.nothing_written() => Err(TransactionError::Conflict.into()),
+            result => result,
+        };
+        self.levels.clear();
+        result
+    }
+
+    /// Executes `writes` if no read has changed (validation rule).
+    async fn run_commit(
+        &self,
+        request: &Request,
+        writes: Vec<(Key, KeyOperation)>,
+        exclusive: Option<&Exclusive>,
+    ) -> Result<(), Failure> {
+        if writes.is_empty() && exclusive.is_none() && self.reads.keys().all(|key| self.snapshot.contains_key(key)) {
+            return Ok(());
+        }
+        let comparisons = self.reads.iter().map(|(key, read)| (key.clone(), Comparison::Revision(read.revision)));
+        let transaction = Transaction { comparisons: comparisons.collect(), then: writes, otherwise: Vec::new() };
+        let outcome = match exclusive {
+            Some(exclusive) => Coordinator::execute_as(request, exclusive.attempt(), transaction).await?,
+            None => self.coordinator.execute(request, transaction).await?,
+        };
+        if matches!(outcome, StrongOutcome::Executed { succeeded: true, .. }) {
+            Ok(())
+        } else {
+            Err(TransactionError::Conflict.into())
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Transactions on strong keys.
+//!
+//! | File | Responsibility |
+//! |---|---|
+//! | `coordinator` | Chooses how a request is executed |
+//! | `queue` | Combines transactions that share keys into batches |
+//! | `commit`, `snapshot` | Execute a batch with two-phase commit, or without locks if it only reads |
+//! | `interactive`, `open_transactions` | Interactive transactions |
+//! | `exclusive` | The prefix locks of exclusive transactions |
+
+pub(super) mod commit;
+pub(super) mod coordinator;
+pub(super) mod exclusive;
+pub(super) mod interactive;
+pub(super) mod open_transactions;
+mod queue;
+mod snapshot;
