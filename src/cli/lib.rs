@@ -32,7 +32,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 /// Commands that exit with status 3 on a usage error, because their status 2 means "siblings".
-const DATA_COMMANDS: &[&str] = &["put", "get", "delete", "list", "find", "export", "import"];
+const DATA_COMMANDS: &[&str] = &["put", "get", "delete", "increment", "touch", "list", "find", "export", "import"];
 
 /// Shown at the end of `dunlin --help`.
 const FIRST_STEPS: &str = "Quick start: run `dunlin serve` for one durable node or `dunlin dev` for three temporary ones. Then, \
@@ -52,12 +52,16 @@ enum Command {
     Put(kv::PutArgs),
     Get(kv::GetArgs),
     Delete(kv::DeleteArgs),
+    Increment(strong::Increment),
+    Touch(strong::Touch),
     List(data::export::ListArgs),
     Find(data::find::FindArgs),
     Export(data::export::ExportArgs),
     Import(data::import::ImportArgs),
     Shell(strong::Shell),
     Lock(strong::LockCommand),
+    #[command(hide = true)]
+    Supervise(strong::Supervisor),
     Watch(watch::WatchCommand),
     Serve(serve::Serve),
     #[command(subcommand)]
@@ -101,12 +105,18 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Put(args) => return data::put(&args),
         Command::Get(args) => return data::get(&args),
         Command::Delete(args) => return data::delete(&args),
+        Command::Increment(increment) => return increment.run(),
+        Command::Touch(touch) => return touch.run(),
         Command::List(args) => return data::list(&args),
         Command::Find(args) => return data::find(&args),
         Command::Export(args) => return data::export(&args),
         Command::Import(args) => return data::import(&args),
         Command::Shell(shell) => shell.run(),
         Command::Lock(lock) => match lock.run() {
+            Ok(status) => return status,
+            Err(failure) => Err(failure),
+        },
+        Command::Supervise(supervisor) => match supervisor.run() {
             Ok(status) => return status,
             Err(failure) => Err(failure),
         },

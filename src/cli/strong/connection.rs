@@ -8,7 +8,7 @@ use dunlin_client::Cluster;
 
 #[derive(clap::Args)]
 pub(crate) struct ConnectionArgs {
-    /// URL of any node; the other nodes are discovered
+    /// URL of any node, or several separated by commas; the other nodes are discovered
     #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL, value_name = "URL")]
     url: String,
     #[command(flatten)]
@@ -17,7 +17,7 @@ pub(crate) struct ConnectionArgs {
 
 impl ConnectionArgs {
     pub(crate) async fn connect(&self) -> Result<Cluster> {
-        let security = self.login.client([self.url.as_str()]).map_err(usage)?.security().clone();
-        Cluster::connect_with_security([self.url.as_str()], security).await.map_err(usage)
+        let security = self.login.client(self.url.split(',')).map_err(usage)?.security().clone();
+        Cluster::connect_with_security(self.url.split(','), security).await.map_err(usage)
     }
 }

@@ -1,22 +1,28 @@
 //! `dunlin lock`: runs a command while it holds a lock.
 
 use super::connection::ConnectionArgs;
+use super::process_tree::ProcessTree;
+use super::supervisor::{forward_signals, monotonic_ms};
+use super::update::parse_ttl;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::shutdown::Signals;
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use dunlin_client::Lock;
-use dunlin_host::settings::parse_duration;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use dunlin_host::platform::platform;
+use rustix::process::{Pid, kill_process};
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
+use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::pipe;
 use tokio::process::Command;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
 
-/// The shortest TTL. A shorter lease would not survive one slow request.
+/// The shortest TTL.
 const MIN_TTL: Duration = Duration::from_secs(1);
 
 /// The longest TTL. A crashed holder blocks all others for that long.
@@ -25,7 +31,10 @@ const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Run a command while holding a lock
 ///
 /// Waits until KEY, which must be in a strong namespace, has no value. Then holds and renews it until the command exits.
-/// If the lock is lost, the command gets SIGTERM, and SIGKILL after a fifth of the TTL.
+/// Waiters get the lock in the order of their arrival.
+///
+/// When the command exits, the lock is lost or this process is killed, all remaining processes of the command get SIGTERM,
+/// and SIGKILL after a tenth of the TTL.
 ///
 /// The variable DUNLIN_LOCK_REVISION holds a fencing token that is higher than that of every earlier holder.
 ///
@@ -34,7 +43,7 @@ const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 pub(crate) struct LockCommand {
     /// The key of the lock
     key: OsString,
-    /// How long the lock outlives this process, from 1s to 1d
+    /// How long the lock outlives this process, from 1s to 1d; a value below 5s is extended to outlast a node failure
     #[arg(long, default_value = "10s", value_parser = ttl)]
     ttl: Duration,
     #[command(flatten)]
@@ -53,12 +62,15 @@ impl LockCommand {
     async fn hold(&self) -> Result<ExitCode> {
         let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let cluster = self.connection.connect().await?;
-        let lock = tokio::select! {
-            lock = Lock::acquire(&cluster, self.key.as_bytes(), self.ttl) => lock,
-            () = signals.next() => bail!("interrupted while waiting for the lock"),
+        // The path is unavailable after an upgrade has replaced the file, which can happen during a long wait.
+        let dunlin = std::env::current_exe().map_err(|error| anyhow!("cannot find the dunlin binary: {error}"))?;
+        let interrupted = async {
+            signals.next().await;
+            anyhow!("interrupted while waiting for the lock")
         };
+        let lock = Lock::acquire_until(&cluster, self.key.as_bytes(), self.ttl, interrupted).await;
         let lock = lock.map_err(|error| anyhow!("cannot acquire the lock: {error}"))?;
-        let result = self.supervise(&lock, &mut signals).await;
+        let result = self.run_supervisor(&dunlin, &lock, &mut signals).await;
         let result = result.map_err(|error| anyhow!("cannot run the command: {error}"));
         if !matches!(result, Ok(None))
             && let Err(error) = lock.release().await
@@ -68,47 +80,52 @@ impl LockCommand {
         result?.ok_or_else(|| anyhow!("the lock was lost, so the command was terminated"))
     }
 
-    /// Runs the command to its end. Returns `None` if the lock was lost.
-    async fn supervise(&self, lock: &Lock, signals: &mut Signals) -> io::Result<Option<ExitCode>> {
-        let (program, arguments) = self.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-        let mut command = Command::new(program);
-        command.args(arguments).env("DUNLIN_LOCK_REVISION", lock.revision().to_string());
-        // In its own process group the command can be stopped with all its children, but cannot read from a terminal.
-        let has_own_group = !io::stdin().is_terminal();
-        if has_own_group {
-            command.process_group(0);
-        }
-        let mut child = command.spawn()?;
-        let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)).ok_or(io::ErrorKind::NotFound)?;
-        // Installed after the spawn, so that the command still ignores SIGHUP under `nohup`.
-        let (mut hangup, mut quit) = (signal(SignalKind::hangup())?, signal(SignalKind::quit())?);
-        // This fails only if the command has already exited.
-        let send = |signal| _ = if has_own_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
-        loop {
-            tokio::select! {
-                biased;
-                () = lock.lost() => break,
-                status = child.wait() => {
-                    let status = status?;
-                    let code = status.code().or(status.signal().map(|signal| 128 + signal));
-                    return Ok(Some(ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX))));
-                }
-                () = signals.next() => send(Signal::TERM),
-                _ = hangup.recv() => send(Signal::HUP),
-                _ = quit.recv() => send(Signal::QUIT),
-            }
-        }
-        send(Signal::TERM);
-        let has_exited = tokio::time::timeout(lock.grace_period(), child.wait()).await.is_ok();
-        if has_own_group || !has_exited {
-            send(Signal::KILL);
-        }
-        child.wait().await.map(|_| None)
+    /// Runs the command until all its processes have ended. Returns `None` if the lock was lost.
+    async fn run_supervisor(&self, dunlin: &Path, lock: &Lock, signals: &mut Signals) -> io::Result<Option<ExitCode>> {
+        platform().adopt_orphans()?;
+        let (sender, receiver) = pipe::pipe()?;
+        // Unlike the original, the duplicate is inherited.
+        let receiver = rustix::io::dup(receiver)?;
+        // The other half is left for SIGKILL to take effect.
+        let grace_ms = (lock.grace_period() / 2).as_millis().to_string();
+        let mut child = Command::new(dunlin)
+            .args(["supervise", &format!("/dev/fd/{}", receiver.as_raw_fd()), &grace_ms, "--"])
+            .args(&self.command)
+            .env("DUNLIN_LOCK_REVISION", lock.revision().to_string())
+            .spawn()?;
+        let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).ok_or(io::ErrorKind::NotFound)?;
+        // This fails only if the supervisor has already exited.
+        let forward = |signal| _ = kill_process(pid, signal);
+        // Each branch closes the pipe, after which the supervisor ends the command.
+        let result = tokio::select! {
+            result = send_deadlines(lock, sender) => result,
+            result = forward_signals(signals, forward) => result,
+            status = child.wait() => status.map(drop),
+        };
+        let Some(code) = child.wait().await?.code().and_then(|code| u8::try_from(code).ok()) else {
+            ProcessTree { group: None }.end(Duration::ZERO).await;
+            return Err(io::Error::other("its supervisor process was killed"));
+        };
+        let deadline = lock.deadline();
+        let is_held = deadline.has_changed().is_ok() && Instant::now() < *deadline.borrow();
+        result.map(|()| is_held.then_some(code.into()))
     }
 }
 
+/// Sends each deadline of the lock to the supervisor, until the lock is lost.
+async fn send_deadlines(lock: &Lock, mut pipe: pipe::Sender) -> io::Result<()> {
+    let mut deadline = lock.deadline();
+    deadline.mark_changed();
+    while deadline.changed().await.is_ok() {
+        let (now_ms, remaining) = (monotonic_ms(), deadline.borrow().saturating_duration_since(Instant::now()));
+        pipe.write_u64(now_ms + remaining.as_millis() as u64).await?;
+    }
+    Ok(())
+}
+
 fn ttl(text: &str) -> Result<Duration> {
-    let ttl = text.parse().map(Duration::from_secs).ok().or_else(|| parse_duration(text));
-    ttl.filter(|ttl| (MIN_TTL..=MAX_TTL).contains(ttl))
+    parse_ttl(text)
+        .ok()
+        .filter(|ttl| (MIN_TTL..=MAX_TTL).contains(ttl))
         .ok_or_else(|| anyhow!("expected a duration from 1s to 1d, such as 10s"))
 }

@@ -1,10 +1,15 @@
-//! The commands for strong keys: `lock` and `shell`.
+//! The commands for strong keys: `increment`, `touch`, `lock` and `shell`.
 
 mod connection;
 mod lock;
+mod process_tree;
 mod session;
 mod shell;
+mod supervisor;
+mod update;
 
 pub(super) use connection::ConnectionArgs;
 pub(super) use lock::LockCommand;
 pub(super) use shell::Shell;
+pub(super) use supervisor::Supervisor;
+pub(super) use update::{Increment, Touch};

@@ -1,5 +1,6 @@
 //! Executes the commands of `dunlin shell`.
 
+use super::update::parse_ttl;
 use crate::data::find::QueryArgs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -17,6 +18,8 @@ const HELP: &str = "\
 get KEY             print the value of a key
 put KEY VALUE       write a value; quote words that contain spaces
 delete KEY          delete a key
+increment KEY [N]   add N or 1 to a strong key, and print the sum; a TTL after N applies if the key is created
+touch KEY TTL       change only the expiry of a strong key
 list [PREFIX]       print the keys with a prefix
 find VALUE          print the keys with a value; also takes --prefix PREFIX and --where CONDITION, like `dunlin find`
 begin               begin a transaction, or a nested one
@@ -74,6 +77,10 @@ impl Session {
                 self.send(Request::put(key.as_bytes(), (*value).to_owned())).await.map(|_| "ok\n".into())
             }
             ["delete", key] => self.send(Request::delete(key.as_bytes())).await.map(|_| "ok\n".into()),
+            ["increment", key] => self.increment(key, "1", None).await,
+            ["increment", key, by] => self.increment(key, by, None).await,
+            ["increment", key, by, ttl] => self.increment(key, by, Some(ttl)).await,
+            ["touch", key, ttl] => self.touch(key, ttl).await,
             ["list"] => self.list("").await,
             ["list", prefix] => self.list(prefix).await,
             ["find", ..] => self.find(&Find::try_parse_from(words.iter().copied())?.query).await,
@@ -113,6 +120,25 @@ impl Session {
             1 => values,
             count => format!("({count} concurrent values)\n{values}"),
         })
+    }
+
+    async fn increment(&self, key: &str, by: &str, ttl: Option<&str>) -> Result<String, CommandError> {
+        let by = by.parse().map_err(|_| CommandError::Usage("expected a signed 64-bit integer"))?;
+        let ttl = ttl.map(parse_ttl).transpose().map_err(CommandError::Usage)?;
+        let sum = match &self.open {
+            Some((transaction, _)) => transaction.increment(key.as_bytes(), by, ttl).await?,
+            None => self.cluster.increment(key.as_bytes(), by, ttl).await?,
+        };
+        Ok(format!("{sum}\n"))
+    }
+
+    async fn touch(&self, key: &str, ttl: &str) -> Result<String, CommandError> {
+        let ttl = parse_ttl(ttl).map_err(CommandError::Usage)?;
+        match &self.open {
+            Some((transaction, _)) => transaction.touch(key.as_bytes(), ttl).await?,
+            None => self.cluster.touch(key.as_bytes(), ttl).await?,
+        }
+        Ok("ok\n".into())
     }
 
     async fn list(&self, prefix: &str) -> Result<String, CommandError> {

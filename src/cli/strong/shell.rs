@@ -18,7 +18,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 /// The words that the Tab key completes.
-const COMMANDS: &[&str] = &["get", "put", "delete", "list", "find", "begin", "rollback", "commit", "help", "exit"];
+const COMMANDS: &[&str] =
+    &["get", "put", "delete", "increment", "touch", "list", "find", "begin", "rollback", "commit", "help", "exit"];
 
 /// Number of lines that the history keeps.
 const MAX_HISTORY_LINES: usize = 1000;
@@ -28,7 +29,8 @@ type Line = io::Result<Option<String>>;
 
 /// Read and write keys at a prompt, with nested transactions
 ///
-/// The commands are get, put, delete, list, find, begin, rollback, commit, help and exit. Transactions need strong keys.
+/// The commands are get, put, delete, increment, touch, list, find, begin, rollback, commit, help and exit.
+/// Transactions, increment and touch need strong keys.
 ///
 /// If standard input is not a terminal, it is read as a script. The first failed command then ends the script with exit
 /// status 1. So does a transaction that is still open at the end, which is discarded.

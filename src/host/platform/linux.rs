@@ -1,9 +1,10 @@
 //! The calls that only Linux has.
 
-use super::{Platform, Portable, ProcessInfo};
-use procfs::process::Process;
+use super::{Platform, Portable, ProcessIds, ProcessInfo};
+use procfs::process::{Process, all_processes};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::process::{getpid, set_child_subreaper};
 use socket2::Socket;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -32,6 +33,15 @@ impl Platform for Linux {
     fn boot_id(&self) -> u64 {
         let id = procfs::sys::kernel::random::boot_id();
         id.map_or_else(|_| Portable.boot_id(), |id| xxhash_rust::xxh3::xxh3_64(id.as_bytes()))
+    }
+
+    fn process_table(&self) -> Vec<ProcessIds> {
+        let stats = all_processes().into_iter().flatten().filter_map(|process| process.ok()?.stat().ok());
+        stats.map(|stat| ProcessIds { pid: stat.pid, parent: stat.ppid, group: stat.pgrp }).collect()
+    }
+
+    fn adopt_orphans(&self) -> io::Result<()> {
+        Ok(set_child_subreaper(Some(getpid()))?)
     }
 
     fn process(&self, pid: u32) -> Option<ProcessInfo> {

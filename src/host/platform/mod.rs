@@ -50,10 +50,31 @@ pub trait Platform: Sync {
         portable::process(pid)
     }
 
+    /// Lists the processes that this process can inspect.
+    fn process_table(&self) -> Vec<ProcessIds> {
+        portable::process_table().unwrap_or_default()
+    }
+
+    /// Makes this process the parent of each descendant whose own parent exits. The default does nothing.
+    fn adopt_orphans(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns the number of file descriptors that this process has open.
     fn open_descriptors(&self) -> Option<u64> {
         Some(std::fs::read_dir("/dev/fd").ok()?.count() as u64)
     }
+}
+
+/// The position of a process in the process tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProcessIds {
+    /// The id of the process.
+    pub pid: i32,
+    /// The id of its parent.
+    pub parent: i32,
+    /// The id of its process group.
+    pub group: i32,
 }
 
 /// The state and resource usage of a process.

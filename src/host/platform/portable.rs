@@ -1,6 +1,6 @@
 //! The longer of the portable defaults.
 
-use super::ProcessInfo;
+use super::{ProcessIds, ProcessInfo};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -34,6 +34,19 @@ pub(super) fn process(pid: u32) -> Option<ProcessInfo> {
     ps.args(["-ww", "-o", "stat=", "-o", "rss=", "-o", "time=", "-o", "args=", "-p", &pid.to_string()]);
     let output = ps.env("LC_ALL", "C").stdin(Stdio::null()).output().ok()?;
     parse_ps_line(&String::from_utf8_lossy(&output.stdout))
+}
+
+/// Lists all processes by running `ps`, except for zombies and `ps` itself.
+pub(super) fn process_table() -> io::Result<Vec<ProcessIds>> {
+    let columns = ["-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "stat="];
+    let ps = Command::new("ps").args(columns).stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+    let ps_pid = ps.id().cast_signed();
+    let parse = |line: &str| {
+        let mut ids = line.split_whitespace().map_while(|word| word.parse().ok());
+        let process = ProcessIds { pid: ids.next()?, parent: ids.next()?, group: ids.next()? };
+        (process.pid != ps_pid && !line.contains('Z')).then_some(process)
+    };
+    Ok(String::from_utf8_lossy(&ps.wait_with_output()?.stdout).lines().filter_map(parse).collect())
 }
 
 /// Parses `STATE KIB TIME COMMAND`. Returns `None` for a zombie.

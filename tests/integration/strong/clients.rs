@@ -1,23 +1,30 @@
-//! The Rust client's transactions and locks, `dunlin lock` and `dunlin shell`.
+//! The Rust client's transactions, and the commands for strong keys.
 
 use super::fixture::*;
 use crate::support::manual_cluster::Node;
 use crate::support::process::{Process, dunlin, runtime, wait_for};
 use crate::support::requests::expect;
-use dunlin_client::{Cluster, RequestError, RetryPolicy, Transaction, TransactionOptions};
+use dunlin_client::{Cluster, Lock, RequestError, RetryPolicy, Transaction, TransactionOptions};
+use dunlin_host::platform::{PORTABLE_VARIABLE, platform};
+use futures_util::future::try_join_all;
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty;
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
+use tokio::sync::Barrier;
 
 #[test]
 fn clients_and_commands_use_transactions_and_locks() {
     let (_cluster, nodes) = start(&["--consistency", "strong", "--defaults-timeout", "30s"]);
     runtime().block_on(check_reruns(nodes[0].url()));
+    check_updates(&nodes[0]);
     check_lock(&nodes[1]);
+    check_waiter_order(&nodes[1]);
+    check_process_tree(&nodes[1]);
     check_shell(&nodes[2]);
     check_pasted_lines(&nodes[2]);
 }
@@ -45,6 +52,50 @@ async fn check_reruns(url: String) {
     let fail = async |transaction: &Transaction| transaction.delete(b"key").await.and(Err::<(), _>(refused.clone()));
     assert_eq!(Transaction::run(&cluster, &options, fail).await, Err(refused));
     assert_eq!(cluster.get(b"key").await.unwrap().value().unwrap(), "changed!");
+
+    // Each run changes the key that it has read, so only a run with a prefetched key can end.
+    let audit = async |transaction: &Transaction| {
+        let read = transaction.get(b"runs").await?;
+        let runs = cluster.increment(b"runs", 1, None).await?;
+        read.value().map(|_| runs).ok_or(RequestError::OutcomeUnknown("caused by an outdated read".into()))
+    };
+    assert_eq!(Transaction::run(&cluster, &options, audit).await, Ok(2));
+}
+
+#[test]
+fn lock_and_transactions_survive_a_frozen_node() {
+    let (_cluster, nodes) = start(&["--consistency", "strong"]);
+    runtime().block_on(async {
+        let policy = RetryPolicy { retry_for: Duration::from_secs(60), ..RetryPolicy::default() };
+        let cluster = Cluster::connect([nodes[0].url()]).await.unwrap().with_retry_policy(policy);
+        let lock = Lock::acquire(&cluster, b"lock", Duration::from_secs(1)).await.unwrap();
+        // Consecutive transactions begin on different nodes.
+        let (options, begun, runs) = (TransactionOptions::default(), Barrier::new(nodes.len()), Cell::new(0));
+        let count = async |transaction: &Transaction| {
+            if runs.replace(runs.get() + 1) < nodes.len() {
+                begun.wait().await;
+                nodes[0].signal(Signal::STOP);
+            }
+            transaction.increment(b"count", 1, None).await
+        };
+        let sums = try_join_all(nodes.iter().map(|_| Transaction::run(&cluster, &options, &count))).await.unwrap();
+        assert_eq!(sums.iter().max(), Some(&3));
+        assert!(tokio::time::timeout(Duration::from_secs(2), lock.lost()).await.is_err());
+        let key = cluster.send(get("lock")).await.unwrap();
+        assert_eq!(key.header("dunlin-revision"), Some(lock.revision().to_string().as_str()));
+    });
+}
+
+fn check_updates(node: &Node) {
+    let run = |line: &str| {
+        let output = dunlin().args(line.split(' ')).args(["--url", &node.url()]).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+    };
+    assert_eq!(run("touch count --ttl 1h").0, 1);
+    assert_eq!(run("increment count --by -5"), (0, "-5\n".into()));
+    assert_eq!(run("touch count --ttl 1h").0, 0);
+    assert!(node.send(get("count")).header("dunlin-expires-at").is_some());
+    assert_eq!(run("increment key").0, 3);
 }
 
 fn lock(node: &Node, ttl: &str, script: &str) -> Command {
@@ -71,6 +122,37 @@ fn check_lock(node: &Node) {
     assert_eq!(value(node.send(get("lock"))), "another holder");
 }
 
+fn check_waiter_order(node: &Node) {
+    let [first, second, mut cancelled, last] = [1, 2, 3, 4].map(|count| {
+        let waiter = lock(node, "1h", "printf %020d $DUNLIN_LOCK_REVISION").stdout(Stdio::piped()).spawn().unwrap();
+        wait_for("the waiter to join", || (listed_keys(node.send(list("lock#"))).len() > count).then_some(()));
+        waiter
+    });
+    kill_process(Pid::from_child(&cancelled), Signal::TERM).unwrap();
+    assert_eq!(cancelled.wait().unwrap().code(), Some(1));
+    expect(204, node.send(delete("lock")));
+    let revisions = [first, second, last].map(|waiter| waiter.wait_with_output().unwrap().stdout);
+    assert!(revisions.is_sorted_by(|earlier, later| earlier < later));
+    assert!(listed_keys(node.send(list("lock"))).is_empty());
+}
+
+fn check_process_tree(node: &Node) {
+    let detach = if cfg!(target_os = "linux") && std::env::var_os(PORTABLE_VARIABLE).is_none() { "setsid" } else { "" };
+    let script = format!("({detach} sh -c 'trap \"\" TERM; echo $$; exec sleep 120' &); sleep 120");
+    let holders = [Signal::TERM, Signal::KILL, Signal::STOP].map(|signal| {
+        let (key, mut command) = (format!("tree/{}", signal.as_raw()), dunlin());
+        command.args(["lock", &key, "--url", &node.url(), "--ttl", "5s", "--", "sh", "-c", &script]);
+        let holder = Process::start(command);
+        let worker: u32 = wait_for("the worker to start", || holder.log().trim().parse().ok());
+        holder.signal(signal);
+        (key, worker, holder)
+    });
+    for (key, worker, _) in &holders {
+        wait_for("the lock to end", || (node.send(get(key)).status == 404).then_some(()));
+        assert_eq!(platform().process(*worker), None, "{key}");
+    }
+}
+
 fn check_shell(node: &Node) {
     let run = |script: &str| {
         let mut shell = dunlin();
@@ -82,6 +164,8 @@ fn check_shell(node: &Node) {
     };
     let nested = "begin sh/\nput sh/a 'one two'\nbegin\ndelete sh/a\nget sh/a\nrollback\nlist sh/\ncommit\nget sh/a\n";
     assert_eq!(run(nested), (0, "depth 1|ok|depth 2|ok|(not found)|depth 1|sh/a|committed|one two|".into()));
+    let updates = "increment n\nbegin\nincrement n 2\ntouch n 1h\ncommit\nget n\n";
+    assert_eq!(run(updates), (0, "1|depth 1|3|ok|committed|3|".into()));
     assert_eq!(run("begin\ndelete sh/a\nmistake\ncommit\n"), (1, "depth 1|ok|".into()));
     assert_eq!(run("begin\ndelete sh/a\n"), (1, "depth 1|ok|".into()));
     assert_eq!(value(node.send(get("sh/a"))), "one two");

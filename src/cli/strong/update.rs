@@ -1,0 +1,78 @@
+//! `dunlin increment` and `dunlin touch`.
+
+use super::connection::ConnectionArgs;
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::exit::ExitStatus;
+use crate::process::stdout::print;
+use anyhow::Result;
+use dunlin_client::RequestError;
+use dunlin_host::settings::parse_duration;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Add to the decimal value of a strong key, and print the sum
+///
+/// An absent key counts as 0. The exit status is 3 after a failure, for example if the value or the sum is not a signed
+/// 64-bit integer.
+#[derive(clap::Args)]
+pub(crate) struct Increment {
+    /// The key
+    key: OsString,
+    /// The number to add
+    #[arg(long, default_value_t = 1, allow_negative_numbers = true, value_name = "N")]
+    by: i64,
+    /// Time to live if the key is created, e.g. 10m; an existing key keeps its expiry
+    #[arg(long, value_parser = parse_ttl)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// Change only the expiry of a strong key
+///
+/// The exit status is 1 if the key has no value, and 3 after any other failure.
+#[derive(clap::Args)]
+pub(crate) struct Touch {
+    /// The key
+    key: OsString,
+    /// Time to live from now, e.g. 10m, 1h or 7d
+    #[arg(long, value_parser = parse_ttl)]
+    ttl: Duration,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Increment {
+    pub(crate) fn run(self) -> ExitCode {
+        run(async {
+            let sum = self.connection.connect().await?.increment(self.key.as_bytes(), self.by, self.ttl).await?;
+            print(&format!("{sum}\n"))
+        })
+    }
+}
+
+impl Touch {
+    pub(crate) fn run(self) -> ExitCode {
+        run(async { Ok(self.connection.connect().await?.touch(self.key.as_bytes(), self.ttl).await?) })
+    }
+}
+
+/// Runs a command with the exit statuses of `dunlin get`.
+fn run(command: impl Future<Output = Result<()>>) -> ExitCode {
+    let Err(error) = block_on(command).unwrap_or_else(|error| Err(cannot_start(&error))) else {
+        return ExitStatus::OK.into();
+    };
+    eprintln!("dunlin: {error}");
+    match error.downcast_ref() {
+        Some(RequestError::Refused(problem)) if problem.code == "not_found" => ExitStatus::FAILED.into(),
+        _ => ExitStatus::CLIENT_FAILED.into(),
+    }
+}
+
+/// Parses a duration with a unit, or a number of seconds.
+pub(super) fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
+    let ttl = text.parse().map(Duration::from_secs).ok().or_else(|| parse_duration(text));
+    ttl.ok_or("expected a duration, such as 10s")
+}
