@@ -26,8 +26,8 @@ class Cluster:
     def admin_token(self, node: str) -> str:
         return (self._directory / node / "data/admin-token").read_text().strip()
 
-    def kill(self, node: str) -> None:
-        os.kill(int((self._directory / node / "pid").read_text()), signal.SIGKILL)
+    def kill(self, node: str, number: int = signal.SIGKILL) -> None:
+        os.kill(int((self._directory / node / "pid").read_text()), number)
 
     def stop(self, node: str) -> None:
         """Stops a node gracefully, and waits until it has removed its pid file."""

@@ -27,7 +27,6 @@ RULES = {
     r"\bAsync(?=[A-Z])": "",
     r"\ba(close|read|iter_bytes)\b": r"\1",
     r"\b__a(enter|exit)__": r"__\1__",
-    r"\brenewal_task\b": "renewal_thread",
 }
 
 

@@ -121,8 +121,7 @@ def test_ring_is_not_fetched_with_one_url_or_without_the_key_hash(monkeypatch: p
     assert (several.targets("PUT"), several.ring_requests) == (set("ABCD"), 0)
 
 
-def test_write_avoids_a_primary_that_left_an_outcome_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dunlin._delivery.DEPRIORITIZE_SECONDS", 3600)
+def test_write_avoids_a_primary_that_left_an_outcome_unknown() -> None:
     fake = FakeCluster()
     assert fake.targets("PUT") == {"C"}
     fake.unresponsive = "C"
@@ -131,9 +130,15 @@ def test_write_avoids_a_primary_that_left_an_outcome_unknown(monkeypatch: pytest
     assert fake.send("PUT") == "A"
 
 
-def test_node_that_was_down_at_first_is_used_once_it_responds(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dunlin._delivery.DEPRIORITIZE_SECONDS", 0)
+def test_failed_node_is_used_only_after_a_successful_probe(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dunlin._delivery.PROBE_SECONDS", 0)
     fake = FakeCluster(unresponsive="C")
     assert "C" not in fake.targets("GET")
     fake.unresponsive = ""
+    for outcome in (ConnectionFailure(sent=True), Response(503, {}, b""), Response(200, {}, b"")):
+        assert "C" not in fake.targets("PUT")
+        [probe] = fake.nodes.due_probes()
+        assert next(probe).url == "C"
+        with pytest.raises(StopIteration):
+            probe.send(outcome)
     assert fake.targets("PUT") == {"C"}

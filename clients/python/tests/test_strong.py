@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +13,7 @@ from contextlib import suppress
 import pytest
 from dev_cluster import Cluster, wait_until
 
-from dunlin import AsyncClient, Client, Options, errors
+from dunlin import AsyncClient, Client, Get, Increment, Options, Touch, errors
 
 PATIENT = Options(timeout=30.0, retry_for=60.0)
 
@@ -110,3 +112,83 @@ def test_tasks_of_the_asyncio_client_have_separate_transactions(cluster: Cluster
             return (await db.get(key)).text
 
     assert asyncio.run(run()) == "4"
+
+
+def test_error_from_inconsistent_reads_does_not_reach_the_caller(db: Client, other: Client, key: str) -> None:
+    def follow_pointer() -> str:
+        target = db.get(key).text
+        other.put(key, key + "/new")
+        return db.get(target).text
+
+    db.put(key, key + "/old")
+    with pytest.raises(errors.TransactionConflict), db.transaction():
+        follow_pointer()
+    db.put(key, key + "/old")
+    db.put(key + "/new", "value")
+    assert db.transact(follow_pointer) == "value"
+
+
+def test_read_only_transaction_finishes_although_its_keys_always_change(db: Client, other: Client, key: str) -> None:
+    def audit() -> int:
+        db.get(key)
+        db.batch([Get(key + "/batch")])
+        other.increment(key + "/batch")
+        return other.increment(key)
+
+    assert db.transact(audit) == 2
+
+
+def test_increment_and_touch(db: Client, key: str) -> None:
+    with pytest.raises(errors.NotFound):
+        db.touch(key, 60)
+    assert db.increment(key, -5, ttl=600) == -5
+    created = db.head(key).expires_at
+    assert db.batch([Increment(key, 7), Touch(key, 6000)])[0] == 2
+    assert created is not None
+    assert db.head(key).expires_at not in (None, created)
+    assert db.transact(lambda: db.increment(key)) == 3
+    with pytest.raises(errors.NotIncrementable):
+        db.increment(key, 2**63 - 1)
+    assert db.get(key).text == "3"
+
+
+def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster, other: Client, key: str) -> None:
+    order: list[int] = []
+
+    async def wait(db: AsyncClient, number: int) -> None:
+        async with db.lock(key, ttl=60):
+            order.append(number)
+
+    async def run() -> None:
+        tasks: list[asyncio.Task[None]] = []
+        async with AsyncClient(cluster.urls, options=PATIENT, max_connections=1) as db:
+            async with db.lock(key, ttl=1) as lock:
+                for number in range(5):
+                    tasks.append(asyncio.create_task(wait(db, number)))
+                    await asyncio.to_thread(wait_until, lambda: len([*other.list(key + "#")]) > len(tasks))
+                expiry = other.head(key).expires_at
+                await asyncio.to_thread(wait_until, lambda: other.head(key).expires_at != expiry)
+                assert (await db.get(key)).revision == lock.revision
+            await asyncio.gather(wait(db, 5), *tasks)
+
+    asyncio.run(run())
+    assert order == [*range(6)]
+    assert not [*other.list(key)]
+
+
+def test_lock_and_transaction_survive_a_frozen_node(own_cluster: Cluster, key: str) -> None:
+    frozen: list[str] = []
+
+    def freeze_own_node(db: Client) -> int:
+        if not frozen and (transaction := db._operations.transaction.get()):
+            frozen.extend(name for name, url in own_cluster.nodes.items() if url == transaction.url)
+            own_cluster.kill(frozen[0], signal.SIGSTOP)
+        return db.increment(key)
+
+    try:
+        with Client(own_cluster.urls, options=Options(retry_for=60.0)) as db, db.lock(key + "/lock", ttl=1) as lock:
+            lease_end = time.monotonic() + lock._lease
+            assert db.transact(lambda: freeze_own_node(db)) == 1
+            wait_until(lambda: time.monotonic() > lease_end + 1)
+    finally:
+        own_cluster.kill(frozen[0], signal.SIGCONT)

@@ -9,10 +9,24 @@ from . import errors
 from ._async_client import AsyncClient
 from ._client import Client
 from ._delivery import Options
-from ._strong import Lock
+from ._lock import Lock
 from ._watch import Event
 from .errors import DunlinError
-from .values import Condition, Delete, Entry, Get, Head, Listed, Omitted, Put, Sibling, Upload, Written
+from .values import (
+    Condition,
+    Delete,
+    Entry,
+    Get,
+    Head,
+    Increment,
+    Listed,
+    Omitted,
+    Put,
+    Sibling,
+    Touch,
+    Upload,
+    Written,
+)
 
 __all__ = [
     "AsyncClient",
@@ -24,12 +38,14 @@ __all__ = [
     "Event",
     "Get",
     "Head",
+    "Increment",
     "Listed",
     "Lock",
     "Omitted",
     "Options",
     "Put",
     "Sibling",
+    "Touch",
     "Upload",
     "Written",
     "errors",

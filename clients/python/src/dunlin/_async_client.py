@@ -5,16 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO, TypeVar, cast
 
 import httpx
 
-from ._connection import Connection, failure_of, response_of
+from ._concurrency import AsyncScheduler
+from ._connection import LOCK_LIMITS, Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
+from ._lock import Lock
 from ._operations import Page, Where, query_of
-from ._renewal import renewal_task
-from ._strong import Lock, Reruns, Transaction
+from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
 from .values import (
@@ -22,12 +23,14 @@ from .values import (
     Delete,
     Entry,
     Head,
+    Increment,
     Listed,
     Merge,
     Operation,
     Put,
     Result,
     Seen,
+    Touch,
     Ttl,
     Upload,
     Value,
@@ -40,8 +43,10 @@ T = TypeVar("T")
 class AsyncClient(Connection):
     """A cluster client for the tasks of one event loop. Call `close`, or use it in an `async with` block."""
 
-    def _open(self, **settings: Any) -> None:
-        self._http = httpx.AsyncClient(**settings)
+    def _open(self, limits: httpx.Limits, **settings: Any) -> None:
+        self._http = httpx.AsyncClient(limits=limits, **settings)
+        self._lock_http = httpx.AsyncClient(limits=LOCK_LIMITS, **settings)
+        self._scheduler = AsyncScheduler(self._run_unlimited)
 
     async def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
@@ -88,6 +93,19 @@ class AsyncClient(Connection):
     ) -> Written:
         """Deletes a key if it exists. `context` and `only_if` are the same as for `put`."""
         return await self._run(self._operations.delete(Delete(key, context, only_if)))
+
+    async def increment(self, key: str | bytes, by: int = 1, *, ttl: Ttl | None = None) -> int:
+        """Atomically adds to the decimal value of a strong key, and returns the sum. An absent key counts as 0.
+
+        Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
+
+        ttl: the time to live if the key is created. An existing key keeps its expiry.
+        """
+        return cast(int, await self._run(self._operations.apply(Increment(key, by, ttl))))
+
+    async def touch(self, key: str | bytes, ttl: Ttl) -> Written:
+        """Makes a strong key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
+        return cast(Written, await self._run(self._operations.apply(Touch(key, ttl))))
 
     async def put_file(
         self,
@@ -237,57 +255,67 @@ class AsyncClient(Connection):
 
         It includes this client's requests from the current thread or task. New tasks inherit it.
         A transaction can contain 63 nested blocks, not counting those that were discarded.
-        The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`.
+        The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`. That error
+        also replaces an exception of the block, which may then have been caused by inconsistent values.
 
         ttl: how long the transaction survives without a request. The default is 30 seconds.
         exclusive: a key prefix that is read-only for all other clients until the block ends.
         """
-        level = Transaction(self._operations)
-        await self._run(level.begin(ttl, exclusive))
-        try:
-            with level.active():
-                yield self
-        except BaseException:
-            await self._run(level.discard())
-            raise
-        await self._run(level.keep())
+        async with self._level(Transaction(self._operations), ttl, exclusive):
+            yield self
 
     async def transact(
         self, body: Callable[[], Awaitable[T]], *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
     ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 
+        It also runs again if the transaction's node fails before the commit. An exception of `body` reaches the caller
+        only if the values that it has read are consistent. A rerun reads the keys of the earlier runs at one instant,
+        so a `body` that only reads the same keys does not conflict again.
+
         No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
         """
         reruns = Reruns(0.0 if self._operations.transaction.get() else self._operations.options.retry_for)
         while True:
+            level = Transaction(self._operations, reruns.reads)
             try:
-                async with self.transaction(ttl=ttl, exclusive=exclusive):
+                async with self._level(level, ttl, exclusive):
                     return await body()
             except Reruns.ERRORS as error:
+                if level.may_have_committed:
+                    raise
                 await asyncio.sleep(reruns.pause_after(error))
 
     @asynccontextmanager
     async def lock(self, key: str | bytes, *, ttl: Ttl = 10.0, wait: Ttl | None = None) -> AsyncIterator[Lock]:
-        """Holds a lock on a strong key during a block, and renews it in the background.
+        """Holds a lock on a strong key during a block, and renews it in the background. Waiters are served in order.
 
         Raises `LockLost` at the end of the block if another client may have held the lock too. A paused process can
         lose a lock without noticing in time, so pass `Lock.revision` to the protected resource as a fencing token.
 
-        ttl: how long the lock outlives this process.
+        ttl: how long the lock outlives this process. A value below 5 seconds is extended to between 3.4 and 5
+        seconds, so that the lock survives the failure of a node.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit.
         """
         lock = Lock(self._operations, key, ttl, wait)
-        while (pause := await self._run(lock._try_acquire())) is not None:
-            await asyncio.sleep(pause)
         try:
-            async with renewal_task(lock, self._run):
+            async with self._scheduler.waiting(lock):
+                while (pause := await self._run_unlimited(lock._try_acquire())) is not None:
+                    await asyncio.sleep(pause)
+        except BaseException:
+            await self._run_unlimited(lock._waiter.leave(has_lock=False))
+            raise
+        try:
+            async with self._scheduler.renewing(lock):
+                await self._run_unlimited(lock._waiter.leave(has_lock=True))
                 yield lock
         finally:
-            await self._run(lock._release())
+            await self._run_unlimited(lock._release())
 
     async def close(self) -> None:
-        """Closes the connection pool, which clients from `with_options` share."""
+        """Closes the connection pools, which clients from `with_options` share."""
+        await self._scheduler.close()
+        await self._lock_http.aclose()
         await self._http.aclose()
 
     async def __aenter__(self) -> AsyncClient:
@@ -295,6 +323,20 @@ class AsyncClient(Connection):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    @asynccontextmanager
+    async def _level(self, level: Transaction, ttl: Ttl | None, exclusive: str | bytes | None) -> AsyncIterator[None]:
+        await self._run(level.begin(ttl, exclusive))
+        try:
+            with level.active():
+                yield
+        except BaseException as error:
+            try:
+                await self._run(level.validate(error))
+            finally:
+                await self._run(level.discard())
+            raise
+        await self._run(level.keep())
 
     async def _pages(self, prefix: str | bytes, start: str | bytes, *, values: bool) -> AsyncIterator[Page]:
         page = await self._run(self._operations.page(prefix, start, None, values))
@@ -312,19 +354,24 @@ class AsyncClient(Connection):
             if (cursor := page.next) is None:
                 return
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run_unlimited(self, steps: Steps[T]) -> T:
+        return await self._run(steps, self._lock_http)
+
+    async def _run(self, steps: Steps[T], pool: httpx.AsyncClient | None = None) -> T:
+        for probe in self._operations.nodes.due_probes():
+            self._scheduler.start(probe)
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(await self._send(attempt))
+                attempt = steps.send(await self._send(attempt, pool or self._http))
         except StopIteration as done:
             result: T = done.value
             return result
 
-    async def _send(self, attempt: Attempt) -> Outcome:
+    async def _send(self, attempt: Attempt, pool: httpx.AsyncClient) -> Outcome:
         if attempt.after:
             await asyncio.sleep(attempt.after)
         try:
-            return response_of(await self._http.request(**self._request(attempt)))
+            return response_of(await pool.request(**self._request(attempt)), attempt.url)
         except httpx.TransportError as error:
             return failure_of(error)

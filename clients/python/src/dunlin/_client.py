@@ -7,16 +7,17 @@ from __future__ import annotations
 import time
 from collections.abc import Generator, Iterator, Callable, Iterable, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO, TypeVar, cast
 
 import httpx
 
-from ._connection import Connection, failure_of, response_of
+from ._concurrency import Scheduler
+from ._connection import LOCK_LIMITS, Connection, failure_of, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
+from ._lock import Lock
 from ._operations import Page, Where, query_of
-from ._renewal import renewal_thread
-from ._strong import Lock, Reruns, Transaction
+from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
 from .values import (
@@ -24,12 +25,14 @@ from .values import (
     Delete,
     Entry,
     Head,
+    Increment,
     Listed,
     Merge,
     Operation,
     Put,
     Result,
     Seen,
+    Touch,
     Ttl,
     Upload,
     Value,
@@ -42,8 +45,10 @@ T = TypeVar("T")
 class Client(Connection):
     """A thread-safe cluster client. Call `close`, or use it in a `with` block."""
 
-    def _open(self, **settings: Any) -> None:
-        self._http = httpx.Client(**settings)
+    def _open(self, limits: httpx.Limits, **settings: Any) -> None:
+        self._http = httpx.Client(limits=limits, **settings)
+        self._lock_http = httpx.Client(limits=LOCK_LIMITS, **settings)
+        self._scheduler = Scheduler(self._run_unlimited)
 
     def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
@@ -90,6 +95,19 @@ class Client(Connection):
     ) -> Written:
         """Deletes a key if it exists. `context` and `only_if` are the same as for `put`."""
         return self._run(self._operations.delete(Delete(key, context, only_if)))
+
+    def increment(self, key: str | bytes, by: int = 1, *, ttl: Ttl | None = None) -> int:
+        """Atomically adds to the decimal value of a strong key, and returns the sum. An absent key counts as 0.
+
+        Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
+
+        ttl: the time to live if the key is created. An existing key keeps its expiry.
+        """
+        return cast(int, self._run(self._operations.apply(Increment(key, by, ttl))))
+
+    def touch(self, key: str | bytes, ttl: Ttl) -> Written:
+        """Makes a strong key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
+        return cast(Written, self._run(self._operations.apply(Touch(key, ttl))))
 
     def put_file(
         self,
@@ -239,57 +257,67 @@ class Client(Connection):
 
         It includes this client's requests from the current thread or task. New tasks inherit it.
         A transaction can contain 63 nested blocks, not counting those that were discarded.
-        The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`.
+        The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`. That error
+        also replaces an exception of the block, which may then have been caused by inconsistent values.
 
         ttl: how long the transaction survives without a request. The default is 30 seconds.
         exclusive: a key prefix that is read-only for all other clients until the block ends.
         """
-        level = Transaction(self._operations)
-        self._run(level.begin(ttl, exclusive))
-        try:
-            with level.active():
-                yield self
-        except BaseException:
-            self._run(level.discard())
-            raise
-        self._run(level.keep())
+        with self._level(Transaction(self._operations), ttl, exclusive):
+            yield self
 
     def transact(
         self, body: Callable[[], T], *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
     ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 
+        It also runs again if the transaction's node fails before the commit. An exception of `body` reaches the caller
+        only if the values that it has read are consistent. A rerun reads the keys of the earlier runs at one instant,
+        so a `body` that only reads the same keys does not conflict again.
+
         No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
         """
         reruns = Reruns(0.0 if self._operations.transaction.get() else self._operations.options.retry_for)
         while True:
+            level = Transaction(self._operations, reruns.reads)
             try:
-                with self.transaction(ttl=ttl, exclusive=exclusive):
+                with self._level(level, ttl, exclusive):
                     return body()
             except Reruns.ERRORS as error:
+                if level.may_have_committed:
+                    raise
                 time.sleep(reruns.pause_after(error))
 
     @contextmanager
     def lock(self, key: str | bytes, *, ttl: Ttl = 10.0, wait: Ttl | None = None) -> Iterator[Lock]:
-        """Holds a lock on a strong key during a block, and renews it in the background.
+        """Holds a lock on a strong key during a block, and renews it in the background. Waiters are served in order.
 
         Raises `LockLost` at the end of the block if another client may have held the lock too. A paused process can
         lose a lock without noticing in time, so pass `Lock.revision` to the protected resource as a fencing token.
 
-        ttl: how long the lock outlives this process.
+        ttl: how long the lock outlives this process. A value below 5 seconds is extended to between 3.4 and 5
+        seconds, so that the lock survives the failure of a node.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit.
         """
         lock = Lock(self._operations, key, ttl, wait)
-        while (pause := self._run(lock._try_acquire())) is not None:
-            time.sleep(pause)
         try:
-            with renewal_thread(lock, self._run):
+            with self._scheduler.waiting(lock):
+                while (pause := self._run_unlimited(lock._try_acquire())) is not None:
+                    time.sleep(pause)
+        except BaseException:
+            self._run_unlimited(lock._waiter.leave(has_lock=False))
+            raise
+        try:
+            with self._scheduler.renewing(lock):
+                self._run_unlimited(lock._waiter.leave(has_lock=True))
                 yield lock
         finally:
-            self._run(lock._release())
+            self._run_unlimited(lock._release())
 
     def close(self) -> None:
-        """Closes the connection pool, which clients from `with_options` share."""
+        """Closes the connection pools, which clients from `with_options` share."""
+        self._scheduler.close()
+        self._lock_http.close()
         self._http.close()
 
     def __enter__(self) -> Client:
@@ -297,6 +325,20 @@ class Client(Connection):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    @contextmanager
+    def _level(self, level: Transaction, ttl: Ttl | None, exclusive: str | bytes | None) -> Iterator[None]:
+        self._run(level.begin(ttl, exclusive))
+        try:
+            with level.active():
+                yield
+        except BaseException as error:
+            try:
+                self._run(level.validate(error))
+            finally:
+                self._run(level.discard())
+            raise
+        self._run(level.keep())
 
     def _pages(self, prefix: str | bytes, start: str | bytes, *, values: bool) -> Iterator[Page]:
         page = self._run(self._operations.page(prefix, start, None, values))
@@ -314,19 +356,24 @@ class Client(Connection):
             if (cursor := page.next) is None:
                 return
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run_unlimited(self, steps: Steps[T]) -> T:
+        return self._run(steps, self._lock_http)
+
+    def _run(self, steps: Steps[T], pool: httpx.Client | None = None) -> T:
+        for probe in self._operations.nodes.due_probes():
+            self._scheduler.start(probe)
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(self._send(attempt))
+                attempt = steps.send(self._send(attempt, pool or self._http))
         except StopIteration as done:
             result: T = done.value
             return result
 
-    def _send(self, attempt: Attempt) -> Outcome:
+    def _send(self, attempt: Attempt, pool: httpx.Client) -> Outcome:
         if attempt.after:
             time.sleep(attempt.after)
         try:
-            return response_of(self._http.request(**self._request(attempt)))
+            return response_of(pool.request(**self._request(attempt)), attempt.url)
         except httpx.TransportError as error:
             return failure_of(error)

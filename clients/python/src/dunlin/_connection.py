@@ -29,6 +29,9 @@ GRACE_SECONDS = 1.0
 IDLE_SECONDS = 10.0
 """Idle timeout for pooled connections. It must be well below the server's 30 seconds."""
 
+LOCK_LIMITS = httpx.Limits(max_connections=None, keepalive_expiry=IDLE_SECONDS)
+"""The limits of the pool for locks and probes. A renewal must never wait for a connection."""
+
 Path = str | PathLike[str]
 C = TypeVar("C", bound="Connection")
 
@@ -65,7 +68,7 @@ class Connection:
         user: a name and password, instead of a token.
         ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.
         certificate: the PEM files of a client certificate and its key.
-        max_connections: the maximum number of concurrent requests. Further requests wait.
+        max_connections: the maximum number of concurrent requests. Further requests wait. Locks do not count.
         options: request options. `with_options` overrides individual ones.
         """
         if token is not None and user is not None:
@@ -81,8 +84,8 @@ class Connection:
             trust_env=False,
         )
 
-    def _open(self, **settings: Any) -> None:
-        """Creates the connection pool."""
+    def _open(self, limits: httpx.Limits, **settings: Any) -> None:
+        """Creates the connection pools."""
         raise NotImplementedError
 
     def with_options(self: C, **changes: Unpack[OptionChanges]) -> C:
@@ -103,9 +106,9 @@ class Connection:
         }
 
 
-def response_of(response: httpx.Response) -> Response:
-    """Converts an httpx response."""
-    return Response(response.status_code, dict(response.headers), response.content)
+def response_of(response: httpx.Response, url: str) -> Response:
+    """Converts an httpx response from the node at `url`."""
+    return Response(response.status_code, dict(response.headers), response.content, url)
 
 
 def failure_of(error: httpx.TransportError) -> ConnectionFailure:

@@ -9,7 +9,7 @@ import itertools
 import json
 import random
 import time
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias, TypeVar
 
@@ -18,8 +18,8 @@ from ._placement import Placement
 
 T = TypeVar("T")
 
-DEPRIORITIZE_SECONDS = 2.0
-"""How long a failed node is tried last. This is about the time that a restart or failure detection takes."""
+PROBE_SECONDS = 2.0
+"""The time between the probes of a failed node. This is about the time that a restart or failure detection takes."""
 
 INITIAL_BACKOFF_SECONDS = 0.05
 """Initial backoff after all nodes have failed. It doubles each round, and a longer `Retry-After` overrides it."""
@@ -65,6 +65,13 @@ class Request:
     """Whether the request can modify data."""
     key: bytes | None = None
     """The key to route by, for single-key requests."""
+    preferred: str | None = None
+    """The URL of a node that is tried first, even if it has failed."""
+
+    @property
+    def is_in_transaction(self) -> bool:
+        """Whether the request is served by the node that began its transaction."""
+        return "dunlin-transaction" in self.headers or self.path.startswith("/transactions/")
 
 
 @dataclass(frozen=True)
@@ -74,6 +81,8 @@ class Response:
     status: int
     headers: Mapping[str, str]
     body: bytes
+    url: str | None = None
+    """The URL of the node that has responded."""
 
     def json(self) -> dict[str, Any]:
         """Returns the body as a JSON object, or an empty one if it is not an object."""
@@ -107,7 +116,7 @@ Steps: TypeAlias = Generator[Attempt, Outcome, T]
 
 
 class Nodes:
-    """Selects among the user's URLs: a key's primaries first, then round-robin. Nodes that failed recently come last.
+    """Selects among the user's URLs: a key's primaries first, then round-robin. Failed nodes come last.
 
     The `Dunlin-Node` header of each response shows which node a URL leads to, so no other address is ever used.
     """
@@ -117,7 +126,7 @@ class Nodes:
         if not self._urls:
             raise ValueError("a client needs the URL of at least one node")
         self._counter = itertools.count(random.randrange(len(self._urls)))
-        self._failed: dict[str, float] = {}
+        self._probe_at: dict[str, float] = {}
         self._names: dict[str, str] = {}
         self._placement = Placement()
 
@@ -133,16 +142,31 @@ class Nodes:
                 primaries = random.sample(primaries, len(primaries))
             ranks = {name: rank for rank, name in enumerate(primaries)}
             urls.sort(key=lambda url: ranks.get(self._names.get(url, ""), len(ranks)))
-        since = time.monotonic() - DEPRIORITIZE_SECONDS
-        return sorted(urls, key=lambda url: self._failed.get(url, since) > since)
+        preferred = None if request is None else request.preferred
+        return sorted(urls, key=lambda url: (url != preferred, url in self._probe_at))
 
     def responded(self, url: str, response: Response) -> None:
-        """Records which node a URL leads to."""
+        """Records that a URL works, and which node it leads to."""
         self._names[url] = response.headers.get("dunlin-node", "")
+        self._probe_at.pop(url, None)
 
     def failed(self, url: str) -> None:
-        """Moves a node to the end of the order temporarily."""
-        self._failed[url] = time.monotonic()
+        """Moves a node to the end of the order until a probe or a request succeeds there."""
+        if len(self._urls) > 1:
+            self._probe_at[url] = time.monotonic() + PROBE_SECONDS
+
+    def due_probes(self) -> Iterator[Steps[None]]:
+        """Yields the probes of failed nodes that should start now."""
+        for url, probe_at in self._probe_at.copy().items():
+            if time.monotonic() >= probe_at:
+                self.failed(url)
+                yield self._probe(url)
+
+    def _probe(self, url: str) -> Steps[None]:
+        # A node that is cut off from its peers responds, but is not ready.
+        outcome = yield Attempt(url, Request("GET", "/readyz", PROBE_SECONDS / 2), 0.0)
+        if isinstance(outcome, Response) and outcome.status < 500:
+            self._probe_at.pop(url, None)
 
     def refresh_placement(self) -> Steps[None]:
         """Fetches the ring if that is due. A failure is not an error, because any node can serve any request."""
@@ -176,8 +200,10 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
                 return outcome
             failure = _failure(outcome, url)
             in_doubt |= request.writes and isinstance(failure, errors.OutcomeUnknown)
+            # A healthy node responds with an error if the node of the transaction has failed.
+            is_forwarded = isinstance(outcome, Response) and request.is_in_transaction and url != request.preferred
             # A final failure counts too. Otherwise the caller's next write of the key would go to the same node.
-            if isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull):
+            if not is_forwarded and isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull):
                 nodes.failed(url)
             if not _is_retryable(failure, request, options) or time.monotonic() >= last_start:
                 raise _final_error(failure, in_doubt)

@@ -27,7 +27,21 @@ from ._translation import (
     sibling_of_response,
     written,
 )
-from .values import Delete, Entry, Get, Head, Merge, Operation, Put, Result, Written, key_bytes, key_text
+from .values import (
+    Delete,
+    Entry,
+    Get,
+    Head,
+    Increment,
+    Merge,
+    Operation,
+    Put,
+    Result,
+    Touch,
+    Written,
+    key_bytes,
+    key_text,
+)
 
 ENVELOPE = "application/vnd.dunlin.siblings+json"
 
@@ -62,19 +76,40 @@ class Page:
 
 
 @dataclass(frozen=True)
+class OpenTransaction:
+    """The state that the requests of an interactive transaction share."""
+
+    id: str
+    url: str | None
+    """The node that began the transaction."""
+    reads: list[bytes] | None
+    """Collects the keys that are read. `None` unless a failed transaction is run again."""
+
+
+@dataclass(frozen=True)
 class Operations:
     """The operations, bound to a set of nodes and options."""
 
     nodes: Nodes
     options: Options
-    transaction: ContextVar[str | None] = field(default_factory=lambda: ContextVar("dunlin_transaction", default=None))
-    """The id of the transaction that is active in the current thread or task."""
+    transaction: ContextVar[OpenTransaction | None] = field(
+        default_factory=lambda: ContextVar("dunlin_transaction", default=None)
+    )
+    """The transaction that is active in the current thread or task."""
+    preferred: str | None = None
+    """The URL of a node that is tried first."""
     delay: float = 0.0
     """Seconds to wait before each request."""
 
     def with_options(self, **changes: Any) -> Operations:
         """Returns the operations with different options."""
         return replace(self, options=replace(self.options, **changes))
+
+    def at_node_of(self, transaction: OpenTransaction) -> Operations:
+        """Returns the operations for the requests of a transaction."""
+        # A rerun on another node is faster than waiting for this one.
+        operations = self if transaction.reads is None else self.with_options(retry_for=0.0)
+        return replace(operations, preferred=transaction.url)
 
     def get(self, key: str | bytes) -> Steps[Entry]:
         """Reads a key."""
@@ -155,11 +190,39 @@ class Operations:
             response = yield from self.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
             output = response.json()["results"]
             results += [result_of(operation, members) for operation, members in zip(part, output, strict=True)]
+        self._record_reads(key_bytes(result.key) for result in results if isinstance(result, Entry))
         return results
 
-    def page(self, prefix: str | bytes, start: str | bytes, cursor: str | None, values: bool) -> Steps[Page]:
+    def apply(self, operation: Increment | Touch) -> Steps[Result]:
+        """Runs an operation that has no route of its own, and raises its error."""
+        if self.transaction.get() is None:
+            # Unlike a batch, this request fails as a whole, so that it is retried on another node.
+            _, members = yield from self.execute(operation)
+            result = result_of(operation, members)
+        else:
+            [result] = yield from self.batch([operation])
+        if isinstance(result, errors.DunlinError):
+            raise result
+        return result
+
+    def execute(
+        self, operation: Operation, *, if_revision: int | None = None, otherwise: Operation | None = None
+    ) -> Steps[tuple[bool, dict[str, Any]]]:
+        """Runs a one-shot transaction on one key. Returns whether the revision has matched, and the result's fields."""
+        txn = {
+            "if": [] if if_revision is None else [{**bytes_field("key", operation.key), "revision": if_revision}],
+            "then": [batch_item_of(operation)],
+            "else": [] if otherwise is None else [batch_item_of(otherwise)],
+        }
+        operations = self.with_options(r=None, w=None, sloppy=None)
+        outcome = (yield from operations.send("POST", "/txn", body=json.dumps(txn).encode())).json()
+        return outcome["succeeded"], next(iter(outcome["results"]), {})
+
+    def page(
+        self, prefix: str | bytes, start: str | bytes, cursor: str | None, values: bool, limit: int | None = None
+    ) -> Steps[Page]:
         """Fetches one page of a listing."""
-        parameters = {"prefix": key_bytes(prefix), "limit": PAGE_ITEMS, "values": "true" if values else "false"}
+        parameters = {"prefix": key_bytes(prefix), "limit": limit or PAGE_ITEMS, "values": str(values).lower()}
         parameters |= {"start": key_bytes(start)} if cursor is None else {"cursor": cursor}
         response = yield from self.send("GET", "/kv", parameters)
         page = response.json()
@@ -185,8 +248,9 @@ class Operations:
     ) -> Steps[Response]:
         """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
         transaction = None if path.startswith("/transactions") else self.transaction.get()
+        operations = self if transaction is None else self.at_node_of(transaction)
         if transaction is not None:
-            headers = {**(headers or {}), "dunlin-transaction": transaction}
+            headers = {**(headers or {}), "dunlin-transaction": transaction.id}
         query = {**self._query_parameters(listing=(method, path) in LISTINGS), **(parameters or {})}
         for name, text in (headers or {}).items():
             if not re.fullmatch("[ -~]*", text):
@@ -200,12 +264,22 @@ class Operations:
             results=results,
             writes=method not in ("GET", "HEAD") if writes is None else writes,
             key=unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else None,
+            preferred=operations.preferred,
         )
-        response = yield from deliver(request, self.nodes, self.options, self.delay)
-        # The 404 of a key without a value has a context. The response to a HEAD has no error code to check.
-        if transaction is not None and response.status == 404 and not context_of(response):
-            raise errors.TransactionNotFound("the transaction has ended or expired", status=404)
+        response = yield from deliver(request, self.nodes, operations.options, self.delay)
+        if transaction is not None and request.key is not None and not request.writes:
+            # The response to a HEAD has no error code to check. The 404 of a key without a value has a context, and
+            # strong keys have no siblings.
+            if response.status == 404 and not context_of(response):
+                raise errors.TransactionNotFound("the transaction has ended or expired", status=404)
+            if response.status == 409:
+                raise errors.TransactionConflict("the transaction has lost its exclusive prefix", status=409)
+            self._record_reads([request.key])
         return response
+
+    def _record_reads(self, keys: Iterable[bytes]) -> None:
+        if (transaction := self.transaction.get()) and transaction.reads is not None:
+            transaction.reads.extend(keys)
 
     def _query_parameters(self, *, listing: bool) -> dict[str, Any]:
         r, w, sloppy = self.options.r, self.options.w, self.options.sloppy

@@ -16,12 +16,14 @@ from .values import (
     Delete,
     Entry,
     Get,
+    Increment,
     Listed,
     Omitted,
     Operation,
     Put,
     Result,
     Sibling,
+    Touch,
     Ttl,
     Value,
     Written,
@@ -96,6 +98,11 @@ def batch_item_of(operation: Operation) -> dict[str, Any]:
     item: dict[str, Any] = bytes_field("key", operation.key)
     if isinstance(operation, Get):
         return {"op": "get", **item}
+    if isinstance(operation, Touch):
+        return {"op": "touch", **item, "ttl": milliseconds(operation.ttl)}
+    if isinstance(operation, Increment):
+        item |= {} if operation.ttl is None else {"ttl": milliseconds(operation.ttl)}
+        return {"op": "increment", **item, "by": operation.by}
     headers, ttl = put_attributes(operation) if isinstance(operation, Put) else (conditions(operation), {})
     members = {"dunlin-context": "context", "if-match": "if_match", "if-none-match": "if_none_match"}
     item |= {members[name]: text for name, text in headers.items() if name in members}
@@ -171,13 +178,15 @@ def entry_of_item(item: Mapping[str, Any]) -> Entry:
 def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
     """Parses the result of one batch operation."""
     status, problem = members["status"], members.get("problem", {})
-    if isinstance(operation, Get) and status in (200, 404):
+    if isinstance(operation, Get) and status in (200, 404) and "context" in members:
         key = bytes_field("key", operation.key)
         return entry_of({**members, **key, "siblings": [members] if status == 200 else []})
-    if isinstance(operation, Get) and status == 409:
+    if isinstance(operation, Get) and "siblings" in problem:
         return entry_of(problem)
     if status >= 400:
         return errors.from_answer(status, problem)
+    if isinstance(operation, Increment):
+        return int(members["value"])
     names = ["context", "acks", "hinted", "expires_at", "revision"]
     headers = {"dunlin-" + name.replace("_", "-"): str(members[name]) for name in names if name in members}
     return written(operation.key, Response(status, headers, b""))

@@ -82,7 +82,7 @@ class MethodNotAllowed(InvalidRequest, code="method_not_allowed"):
 
 
 class NotStrong(InvalidRequest, code="not_strong"):
-    """A transaction or a lock uses a key outside the strong namespaces."""
+    """A transaction, lock, increment or touch uses a key outside the strong namespaces."""
 
 
 class TransactionTooLarge(InvalidRequest, code="transaction_too_large"):
@@ -107,6 +107,10 @@ class ValueOmitted(DunlinError):
 
 class NamespaceNotEmpty(DunlinError, code="namespace_not_empty"):
     """A prefix that has keys cannot become strong."""
+
+
+class NotIncrementable(DunlinError, code="not_incrementable"):
+    """The value or the sum is not a decimal signed 64-bit integer. Nothing was written."""
 
 
 class TransactionConflict(DunlinError, code="transaction_conflict"):

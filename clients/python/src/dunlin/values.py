@@ -213,11 +213,28 @@ class Delete:
     only_if: Condition | Seen | None = None
 
 
-Operation: TypeAlias = Get | Put | Delete
+@dataclass(frozen=True)
+class Increment:
+    """An increment in a batch. See `Client.increment` for the fields."""
+
+    key: str | bytes
+    by: int = 1
+    ttl: Ttl | None = None
+
+
+@dataclass(frozen=True)
+class Touch:
+    """A change of the expiry in a batch. See `Client.touch` for the fields."""
+
+    key: str | bytes
+    ttl: Ttl
+
+
+Operation: TypeAlias = Get | Put | Delete | Increment | Touch
 """An operation in a batch."""
 
-Result: TypeAlias = Entry | Written | errors.DunlinError
-"""The result of a batch operation: an `Entry` for a get, `Written` for a put or delete, or an error."""
+Result: TypeAlias = Entry | int | Written | errors.DunlinError
+"""The result of a batch operation: an `Entry` for a get, the sum for an increment, else `Written`; or an error."""
 
 
 def key_bytes(key: str | bytes) -> bytes:
