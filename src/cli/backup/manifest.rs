@@ -8,8 +8,10 @@ use dunlin_runtime::service::StoredCredentials;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use std::fmt;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::time::SystemTime;
+use std::{fmt, io};
 
 /// The policies of a cluster at one time.
 #[derive(Debug, Serialize, Deserialize)]
@@ -18,6 +20,9 @@ pub(super) struct Manifest {
     pub(super) created_at: String,
     pub(super) namespaces: Vec<Namespace>,
     pub(super) credentials: StoredCredentials,
+    /// The prefix of all keys, unless the backup is of the whole cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) prefix: Option<KeyPrefix>,
 }
 
 /// A namespace as the API lists it. The settings are not interpreted, so a backup includes all that the cluster has.
@@ -35,6 +40,11 @@ struct Namespaces {
 }
 
 impl Namespace {
+    /// Returns whether all keys with `prefix` are in this namespace.
+    pub(super) fn contains(&self, prefix: &[u8]) -> bool {
+        prefix.starts_with(self.prefix.as_bytes())
+    }
+
     pub(super) fn is_strong(&self) -> bool {
         self.settings.get("consistency").is_some_and(|consistency| consistency == "strong")
     }
@@ -71,12 +81,41 @@ impl Manifest {
             created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
             credentials: fetch_json(session, "/admin/credentials").await?,
             namespaces: fetch_json::<Namespaces>(session, "/admin/namespaces").await?.namespaces,
+            prefix: None,
         })
+    }
+
+    /// With a `prefix`, removes the credentials and the namespaces that apply to none of its keys. Fails if the backup is
+    /// of an unrelated prefix.
+    pub(super) fn limit_to(&mut self, prefix: Option<&OsStr>) -> io::Result<()> {
+        let Some(prefix) = prefix else { return Ok(()) };
+        let Some(prefix) = intersection(self.key_prefix(), prefix.as_bytes()).map(KeyPrefix::new) else {
+            let own = self.key_prefix().escape_ascii();
+            return Err(io::Error::other(format!("the backup has only the keys with the prefix \"{own}\"")));
+        };
+        self.namespaces.retain(|namespace| intersection(namespace.prefix.as_bytes(), prefix.as_bytes()).is_some());
+        (self.credentials, self.prefix) = (StoredCredentials::default(), Some(prefix));
+        Ok(())
+    }
+
+    /// Returns the prefix of all keys, which may be empty.
+    pub(super) fn key_prefix(&self) -> &[u8] {
+        self.prefix.as_ref().map_or(&[], KeyPrefix::as_bytes)
+    }
+
+    /// Returns disjoint prefixes that match exactly the strong keys of the backup.
+    pub(super) fn strong_prefixes(&self) -> Vec<&[u8]> {
+        let strong = self.namespaces.iter().filter(|namespace| namespace.is_strong());
+        let mut prefixes =
+            Vec::from_iter(strong.filter_map(|one| intersection(one.prefix.as_bytes(), self.key_prefix())));
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
+        prefixes
     }
 
     /// Describes a backup with this manifest and `keys` keys.
     pub(super) fn contents(&self, keys: u64) -> Contents {
-        let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens } } = self;
+        let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens }, .. } = self;
         let created_at = created_at.clone();
         Contents { created_at, keys, namespaces: namespaces.len(), users: users.len(), tokens: tokens.len() }
     }
@@ -89,10 +128,33 @@ impl fmt::Display for Contents {
     }
 }
 
+/// Returns the prefix of the keys that have both prefixes, if such keys can exist.
+fn intersection<'a>(one: &'a [u8], other: &'a [u8]) -> Option<&'a [u8]> {
+    if one.starts_with(other) { Some(one) } else { other.starts_with(one).then_some(other) }
+}
+
 /// Sends `GET path` and parses the response.
 pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str) -> Result<T> {
     let response = session.fetch(Request::raw(Method::GET, path)).await.map_err(|error| anyhow!("{path}: {error}"))?;
     response
         .parse()
         .map_err(|_| anyhow!("{path}: unexpected response; check that --url points to a Dunlin node of this version"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn strong_prefixes_are_disjoint_and_within_the_prefix() {
+        let namespaces = ["t/", "s/a/", "s/"].map(|prefix| json!({"prefix": prefix, "consistency": "strong"}));
+        let manifest = json!({"created_at": "", "namespaces": namespaces, "credentials": StoredCredentials::default()});
+        let mut manifest: Manifest = serde_json::from_value(manifest).unwrap();
+        assert_eq!(manifest.strong_prefixes(), [b"s/", b"t/"]);
+        manifest.limit_to(Some("s/b".as_ref())).unwrap();
+        manifest.limit_to(Some("s".as_ref())).unwrap();
+        assert_eq!(manifest.strong_prefixes(), [b"s/b"]);
+        assert!(manifest.limit_to(Some("t/".as_ref())).is_err());
+    }
 }

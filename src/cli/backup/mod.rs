@@ -7,6 +7,7 @@ mod create;
 mod manifest;
 mod node;
 mod restore;
+mod snapshot;
 
 use crate::data::exporter::ReadQuorum;
 use crate::data::session::ClusterArgs;
@@ -20,6 +21,7 @@ use dunlin_runtime::maintenance::restore::{Existing, restore_node, verify_node};
 use dunlin_runtime::storage::encryption::{encryption, key_variable};
 use restore::VerifiedBackup;
 use serde_json::json;
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,7 +35,8 @@ const RESTORE_USAGE: &str = "dunlin restore <FILE> [--url <URL>] [OPTIONS]    (w
 /// Back up the whole cluster to one file, with its users, tokens and namespaces; or back up one node
 ///
 /// A cluster backup runs on any machine and needs the admin role. It contains every key written before the command
-/// started, and `dunlin restore` loads it into a cluster of any size. With a data directory as the argument, the command
+/// started, and all strong keys as of one instant, for which their writers may wait briefly. `dunlin restore` loads it
+/// into a cluster of any size. With a data directory as the argument, the command
 /// copies that directory instead, whether or not its node is running. See docs/guide/backup.md.
 ///
 /// Exit status: 0 success, 1 failure.
@@ -41,7 +44,7 @@ const RESTORE_USAGE: &str = "dunlin restore <FILE> [--url <URL>] [OPTIONS]    (w
 #[command(override_usage = BACKUP_USAGE)]
 pub(super) struct Backup {
     /// Back up only the node with this data directory
-    #[arg(value_name = "DATA_DIR", conflicts_with_all = ["encryption_key_file", "force", "r"])]
+    #[arg(value_name = "DATA_DIR", conflicts_with_all = ["encryption_key_file", "force", "r", "prefix", "no_snapshot"])]
     dir: Option<PathBuf>,
     /// The file to write. For one node, a directory, which must be empty or absent
     #[arg(long, value_name = "PATH")]
@@ -52,6 +55,12 @@ pub(super) struct Backup {
     /// Replace the file if it exists, once the new backup is complete
     #[arg(long)]
     force: bool,
+    /// Back up only the keys with this prefix, taken literally, and their namespaces, without users and tokens
+    #[arg(long)]
+    prefix: Option<OsString>,
+    /// Never pause writers. The backup may then contain a part of a transaction
+    #[arg(long)]
+    no_snapshot: bool,
     #[command(flatten)]
     quorum: ReadQuorum,
     #[command(flatten)]
@@ -82,6 +91,10 @@ pub(super) struct Restore {
     /// is kept. In a data directory, the old files are moved to a subdirectory
     #[arg(long)]
     force: bool,
+    /// Restore only the keys with this prefix, taken literally, and their namespaces. Other keys, users and tokens are
+    /// not changed, and --force is needed only if the prefix has keys
+    #[arg(long, conflicts_with = "to")]
+    prefix: Option<OsString>,
     /// The key of an encrypted backup
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Vec<PathBuf>,
@@ -103,11 +116,11 @@ impl Backup {
         }
         let encryption = load_keys(self.encryption_key_file.as_slice())?;
         let key = encryption.as_ref().and_then(|encryption| encryption.master_keys.first());
-        let (to, existing) = (self.to.display(), if self.force { Existing::Overwrite } else { Existing::Refuse });
+        let to = self.to.display();
         let session = self.cluster.session().map_err(usage)?;
-        let (contents, incomplete) = block_on(create::create(&session, &self.quorum, &self.to, key, existing))
+        let (contents, incomplete) = block_on(create::create(&session, self, key))
             .map_err(|error| cannot_start(&error))?
-            .map_err(|error| anyhow!("cannot back up {} to {to}: {error}", self.cluster.url))?;
+            .map_err(|error| anyhow!("cannot back up {} to {to}: {error:#}", self.cluster.url))?;
         match key {
             Some(_) => eprintln!("the backup is encrypted, and cannot be restored without the key"),
             None => eprintln!(
@@ -134,7 +147,8 @@ impl Restore {
 
     fn restore_cluster(&self, encryption: Option<Encryption>) -> Result<()> {
         let keys = encryption.map(|encryption| encryption.master_keys).unwrap_or_default();
-        let backup = VerifiedBackup::open(&self.backup, &keys).map_err(|error| self.invalid(&error))?;
+        let backup =
+            VerifiedBackup::open(&self.backup, &keys, self.prefix.as_deref()).map_err(|error| self.invalid(&error))?;
         if self.to.is_some() {
             return Err(usage("a cluster backup is restored into a running cluster; use --url, not --to"));
         }
@@ -157,6 +171,9 @@ impl Restore {
     }
 
     fn restore_node(&self, encryption: Option<&Encryption>) -> Result<()> {
+        if self.prefix.is_some() {
+            return Err(usage("--prefix needs a cluster backup, but this is a backup of one node"));
+        }
         OpenFiles::raise();
         verify_node(&self.backup, encryption).map_err(|error| self.invalid(&error))?;
         if self.check {

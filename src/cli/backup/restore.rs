@@ -7,10 +7,12 @@
 //! 4. Import the keys.
 //! 5. Add the users and tokens and remove the id, in one atomic change. This comes last because it can invalidate the
 //!    operator's credentials, and the first user ends anonymous access.
+//!
+//! With a prefix, the steps apply only to its keys and namespaces.
 
 use super::archive::ArchiveReader;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json};
-use crate::data::entry::Line;
+use crate::data::entry::{Line, key_bytes};
 use crate::data::import::{Summary, import_lines};
 use crate::data::pages::{Pages, RangeArgs};
 use crate::data::session::Session;
@@ -24,6 +26,7 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, Seek};
 use std::path::Path;
@@ -43,21 +46,31 @@ pub(super) struct VerifiedBackup {
 }
 
 impl VerifiedBackup {
-    /// Reads and checks the whole file. If it is encrypted, one of `encryption_keys` must be its key.
-    pub(super) fn open(path: &Path, encryption_keys: &[SecretKey]) -> io::Result<VerifiedBackup> {
+    /// Reads and checks the whole file. If it is encrypted, one of `encryption_keys` must be its key. With a
+    /// `prefix`, the result has only those keys and their namespaces.
+    pub(super) fn open(
+        path: &Path,
+        encryption_keys: &[SecretKey],
+        prefix: Option<&OsStr>,
+    ) -> io::Result<VerifiedBackup> {
         let mut file = File::open(path)?;
         if !file.metadata()?.is_file() {
             return Err(io::Error::other("the backup must be a regular file, because it is read twice"));
         }
         let archive = ArchiveReader::new(&file, encryption_keys)?;
-        let (id, mut lines, mut keys) = (archive.id(), archive.split(b'\n'), 0);
-        let manifest = serde_json::from_slice(&lines.next().transpose()?.unwrap_or_default())?;
+        let (mut id, mut lines, mut keys) = (archive.id(), archive.split(b'\n'), 0);
+        let mut manifest: Manifest = serde_json::from_slice(&lines.next().transpose()?.unwrap_or_default())?;
+        manifest.limit_to(prefix)?;
+        // An interrupted restore must not allow a restore of other keys without --force.
+        id.extend(manifest.prefix.iter().map(|prefix| format!("-{:.16}", blake3::hash(prefix.as_bytes()).to_hex())));
         let (mut incomplete, mut line_count) = (Vec::new(), 0);
         for line in lines {
             line_count += 1;
             let line =
                 Line::parse(&line?).map_err(|error| io::Error::other(format!("key number {}: {error}", keys + 1)))?;
-            if let Line::Entry(entry) = line {
+            if let Line::Entry(entry) = line
+                && entry.key.starts_with(manifest.key_prefix())
+            {
                 keys += 1;
                 incomplete.extend(entry.is_incomplete().then_some(entry.key));
             }
@@ -78,28 +91,36 @@ impl VerifiedBackup {
 
     /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept.
     pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary> {
-        let VerifiedBackup { id, manifest, line_count, lines, .. } = self;
+        let VerifiedBackup { id, mut manifest, line_count, lines, .. } = self;
+        let prefix = manifest.key_prefix().to_vec();
         let target = Manifest::fetch(session).await?;
         let RestoreStatus { backup: restoring } = fetch_json(session, "/admin/restore").await?;
-        if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session).await? {
+        if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session, &prefix).await? {
+            if manifest.prefix.is_some() {
+                bail!("the prefix is not empty, so nothing was written. Pass --force to overwrite its keys");
+            }
             bail!(
                 "the cluster is not empty, so nothing was written. Restore into a new cluster, or pass --force \
                         to overwrite the keys, namespaces, users and tokens that are also in the backup"
             );
         }
+        // A recovery affects all strong keys and needs all nodes, so the restore of a prefix avoids it in a cluster in use.
+        let needs_recovery = manifest.namespaces.iter().any(Namespace::is_strong)
+            && (manifest.prefix.is_none() || !has_keys(session, &[]).await?);
+        keep_outer_namespaces(session, &mut manifest.namespaces, &prefix, &target.namespaces).await?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
         send_json(session, Method::PUT, "/admin/restore", &RestoreRequest { backup: id }).await?;
-        let has_strong_keys = manifest.namespaces.iter().any(Namespace::is_strong);
         restore_namespaces(session, manifest.namespaces, &target.namespaces, existing).await.map_err(incomplete)?;
-        if has_strong_keys {
+        if needs_recovery {
             // A recovery loses nothing in a cluster whose quorums are intact.
             let confirmation = RecoveryRequest { accept_data_loss: true };
             send_json(session, Method::POST, "/admin/recover", &confirmation).await.map_err(incomplete)?;
         }
 
         let progress = ProgressBar::new(line_count).with_finish(ProgressFinish::AndClear);
-        let imported = import_lines(session, progress.wrap_iter(lines), &mut io::stderr()).await;
+        let lines = progress.wrap_iter(lines).filter(|line| !line.as_ref().is_ok_and(|line| is_outside(line, &prefix)));
+        let imported = import_lines(session, lines, &mut io::stderr()).await;
         let summary = imported.map_err(|error| incomplete(error.into()))?;
         if !summary.is_complete() {
             return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
@@ -119,8 +140,32 @@ impl VerifiedBackup {
     }
 }
 
-async fn has_keys(session: &Session) -> Result<bool> {
-    let mut pages = Pages::new(session, &RangeArgs::default(), &[("r", "quorum"), ("sloppy", "false")]);
+fn is_outside(line: &[u8], prefix: &[u8]) -> bool {
+    let key = || key_bytes(&serde_json::from_slice(line).ok()?);
+    !prefix.is_empty() && key().is_some_and(|key| !key.starts_with(prefix))
+}
+
+/// Removes the namespaces from `restored` that extend beyond `prefix`, unless they are absent and have no keys in the
+/// cluster. Fails if strong keys would then become eventual.
+async fn keep_outer_namespaces(
+    session: &Session,
+    restored: &mut Vec<Namespace>,
+    prefix: &[u8],
+    present: &[Namespace],
+) -> Result<()> {
+    for namespace in std::mem::take(restored) {
+        let (own, exists) = (&namespace.prefix, present.iter().any(|other| other.prefix == namespace.prefix));
+        if own.as_bytes().starts_with(prefix) || !(exists || has_keys(session, own.as_bytes()).await?) {
+            restored.push(namespace);
+        } else if namespace.is_strong() && !present.iter().any(|other| other.is_strong() && other.contains(prefix)) {
+            bail!("namespace {own:?} is strong in the backup but not here; first make the restored prefix strong");
+        }
+    }
+    Ok(())
+}
+
+async fn has_keys(session: &Session, prefix: &[u8]) -> Result<bool> {
+    let mut pages = Pages::new(session, &RangeArgs::starting_with(prefix), &[("r", "quorum"), ("sloppy", "false")]);
     while let Some(items) = pages.next(1).await? {
         if !items.is_empty() {
             return Ok(true);
@@ -137,8 +182,7 @@ async fn restore_namespaces(
 ) -> Result<()> {
     let ClusterStatus { replicas, .. } = fetch_json(session, "/cluster").await?;
     for mut namespace in namespaces {
-        let contains = |outer: &Namespace| namespace.prefix.as_bytes().starts_with(outer.prefix.as_bytes());
-        if present.iter().any(|outer| outer.is_strong() && contains(outer)) {
+        if present.iter().any(|outer| outer.is_strong() && outer.contains(namespace.prefix.as_bytes())) {
             for name in namespace.make_strong() {
                 eprintln!(
                     "namespace {:?} is strong in this cluster, so its setting {name} is left out",

@@ -183,7 +183,7 @@ fn present<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Value> {
 }
 
 /// Returns the key of a line.
-fn key_bytes(line: &Value) -> Option<Vec<u8>> {
+pub(crate) fn key_bytes(line: &Value) -> Option<Vec<u8>> {
     let text = |name| line.get(name).and_then(Value::as_str);
     bytes_of(text("key"), text("key_b64"))
 }

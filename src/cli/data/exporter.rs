@@ -6,14 +6,17 @@ use super::pages::{Pages, RangeArgs};
 use super::session::Session;
 use anyhow::{Result, anyhow};
 use clap::Args;
-use dunlin_api::{Item, Sibling};
-use dunlin_client::{Download, Request, RequestError, Upload};
+use dunlin_api::{BatchOperation, BatchResult, BatchResults, Item, Sibling, text_or_base64};
+use dunlin_client::{Download, Method, Request, RequestError, Upload};
 use hyper::header::IF_MATCH;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io;
 
 /// Maximum number of times that a key is read if it keeps changing before its large values have been read.
 const MAX_READS_OF_A_KEY: usize = 16;
+
+/// Number of keys that one batch reads.
+const BATCH_KEYS: usize = 128;
 
 /// The read quorum of an export or backup. The node's default does not apply, because it may be too low to see every
 /// acknowledged write.
@@ -71,6 +74,27 @@ impl<'a> Exporter<'a> {
             }
         }
         Ok(self.incomplete)
+    }
+
+    /// Exports those of the strong `keys` that have a value.
+    pub(crate) async fn run_on_keys(mut self, keys: &[Vec<u8>]) -> Result<()> {
+        for keys in keys.chunks(BATCH_KEYS) {
+            let ops =
+                keys.iter().map(|key| text_or_base64(key)).map(|(key, key_b64)| BatchOperation::Get { key, key_b64 });
+            let request = Request::raw(Method::POST, "/batch").json(&json!({"ops": Vec::from_iter(ops)}));
+            let BatchResults { results } = self.session.fetch(self.session.with_timeout(request)).await?.parse()?;
+            for (key, result) in keys.iter().zip(results).filter(|(_, result)| result.status != 404) {
+                // A read fails if the values of the batch are too large together.
+                let item = match item_of(result) {
+                    Some(item) => Some(item),
+                    None => self.list_again(key).await?,
+                };
+                if let Some(item) = item {
+                    self.export_key(item).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn pages(&self, range: &RangeArgs) -> Pages<'a> {
@@ -172,6 +196,28 @@ impl<'a> Exporter<'a> {
         let first = pages.next(1).await?.and_then(|items| items.into_iter().next());
         Ok(first.filter(|item| item.key_bytes().is_some_and(|listed| listed == key)))
     }
+}
+
+/// Converts a read of a strong key into a listing item, in which only a large value has its size. Returns `None` if
+/// the read has failed.
+fn item_of(result: BatchResult) -> Option<Item> {
+    let BatchResult { key, key_b64, revision, context, value, value_b64, truncated, expires_at, metadata, .. } = result;
+    Some(Item {
+        key,
+        key_b64,
+        size: result.size.unwrap_or_default(),
+        content_type: result.content_type?,
+        modified: result.modified?,
+        siblings: 1,
+        revision,
+        context,
+        value,
+        value_b64,
+        truncated,
+        expires_at,
+        metadata,
+        versions: None,
+    })
 }
 
 fn classify(error: &RequestError) -> Result<LargeValue, ExportError> {

@@ -21,7 +21,7 @@ pub(crate) struct RangeArgs {
 
 impl RangeArgs {
     /// Selects the keys that start with `key`.
-    pub(super) fn starting_with(key: &[u8]) -> RangeArgs {
+    pub(crate) fn starting_with(key: &[u8]) -> RangeArgs {
         RangeArgs { prefix: Some(OsStr::from_bytes(key).to_owned()), start: None }
     }
 }

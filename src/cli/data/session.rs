@@ -61,7 +61,7 @@ impl Session {
     }
 
     /// Adds the `timeout` parameter to a request for keys, if one was given.
-    pub(super) fn with_timeout(&self, request: Request) -> Request {
+    pub(crate) fn with_timeout(&self, request: Request) -> Request {
         match &self.timeout {
             Some(timeout) => request.query("timeout", timeout),
             None => request,
@@ -76,7 +76,7 @@ impl Session {
 
     /// Sends the result of `request` until the response is not a transient failure. An error means that other requests
     /// would fail too: the cluster is unavailable, or it rejects the credentials.
-    pub(super) async fn send(&self, mut request: impl FnMut() -> Request) -> Result<Response> {
+    pub(crate) async fn send(&self, mut request: impl FnMut() -> Request) -> Result<Response> {
         let mut attempts = 0;
         loop {
             let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);

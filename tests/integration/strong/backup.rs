@@ -45,3 +45,69 @@ fn restore_keeps_keys_strong_and_revisions_increasing() {
     assert!(report.contains("setting w is left out") && report.contains("only the newest"), "{report}");
     assert_eq!(value(all_strong.send(get("e/key"))), "newer");
 }
+
+#[test]
+fn backup_during_transactions_is_from_one_instant() {
+    const PAIRS: usize = 20;
+    let (cluster, [a, b, c]) = start(&[]);
+    expect(200, make_strong(&a, "s/"));
+    expect(200, make_strong(&a, "t/"));
+    // Each transaction replaces a key in each namespace, so a consistent state has the same numbers in both.
+    let replace = |node: &Node, number: usize| {
+        let ops = ["s/", "t/"].map(|prefix| {
+            let [old, new] = [number, number + PAIRS].map(|number| format!("{prefix}{number}"));
+            [json!({"op": "delete", "key": old}), json!({"op": "put", "key": new, "value": "x"})]
+        });
+        expect(200, node.send(post("/txn", &json!({"then": ops.concat()}))));
+    };
+    (0..PAIRS).for_each(|number| replace(&a, number));
+    // Reading this value separates the two namespaces in time.
+    let large = "x".repeat(3 << 19);
+    expect(201, a.send(put("s/large", &large)));
+    c.stop();
+    let file = cluster.path("backup");
+    let file = file.to_str().unwrap();
+    let mut backup = dunlin().args(["backup", "--to", file, "--url", &a.url()]).spawn().unwrap();
+    (PAIRS..).take_while(|_| backup.try_wait().unwrap().is_none()).for_each(|number| replace(&b, number));
+    assert!(backup.wait().unwrap().success());
+
+    let (_cluster, new) = single_node(&[]);
+    run(&new, &["restore", file]);
+    assert!(value(new.send(get("s/large"))) == large);
+    expect(204, new.send(delete("s/large")));
+    let [s, t] = ["s/", "t/"].map(|prefix| listed_keys(new.send(list(prefix))));
+    assert_eq!((s.len(), s.concat().replace('s', "t")), (PAIRS, t.concat()));
+}
+
+#[test]
+fn prefix_limits_backup_and_restore() {
+    let (cluster, node) = single_node(&[]);
+    expect(200, make_strong(&node, "s/"));
+    expect(200, node.send(set_namespace("e/", &json!({"w": "all"}))));
+    let keys = ["e/1", "s/a/1", "s/a/2", "s/b/1"];
+    let write_all = |text| keys.iter().for_each(|key| assert!(node.send(put(key, text)).status.is_success()));
+    let read_all = || keys.map(|key| value(node.send(get(key))));
+    write_all("old");
+    let [whole, part] = ["whole", "part"].map(|name| cluster.path(name).display().to_string());
+    run(&node, &["backup", "--to", &whole]);
+    run(&node, &["backup", "--to", &part, "--prefix", "s/a/"]);
+    write_all("new");
+    expect(200, node.send(set_namespace("e/", &json!({"w": "one"}))));
+    expect(200, node.send(set_namespace("s/", &json!({"consistency": "strong", "ttl_ms": 9_000_000}))));
+    let namespaces = node.get_json("/admin/namespaces");
+
+    expect(204, node.send(delete("s/a/1")));
+    let refused = dunlin().args(["restore", &whole, "--prefix", "s/a/", "--url", &node.url()]).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("the prefix is not empty"), "{refused:?}");
+    run(&node, &["restore", &whole, "--prefix", "s/a/1"]);
+    assert_eq!(read_all(), ["new", "old", "new", "new"]);
+    run(&node, &["restore", &whole, "--prefix", "s/a/", "--force"]);
+    assert_eq!(read_all(), ["new", "old", "old", "new"]);
+    assert_eq!(node.get_json("/admin/namespaces"), namespaces);
+
+    let (_cluster, new) = single_node(&[]);
+    expect(201, new.send(put("other", "kept")));
+    run(&new, &["restore", &part]);
+    assert_eq!(listed_keys(new.send(list(""))), ["other", "s/a/1", "s/a/2"]);
+    assert!(revision(&new.send(get("s/a/1"))) > 0);
+}
