@@ -37,6 +37,8 @@ struct Prefixes {
     strong: Vec<KeyPrefix>,
     /// The prefixes that all nodes treat as strong (switch rule).
     usable: Vec<KeyPrefix>,
+    /// Whether a forced recovery is in progress. Each partition serves requests as soon as it has recovered.
+    is_recovering: bool,
 }
 
 fn covers(prefixes: &[KeyPrefix], key: &[u8]) -> bool {
@@ -55,8 +57,8 @@ impl ConsistencyMap {
     pub fn update(&self, layouts: &LiveLayouts) {
         let (oldest, newest) = (layouts.oldest(), layouts.newest());
         let is_recovering = oldest.strong_generation() != newest.strong_generation();
-        let usable = if is_recovering { Vec::new() } else { oldest.strong.prefixes.clone() };
-        self.prefixes.store(Arc::new(Prefixes { strong: newest.strong.prefixes.clone(), usable }));
+        let usable = if is_recovering && !layouts.is_settled() { Vec::new() } else { oldest.strong.prefixes.clone() };
+        self.prefixes.store(Arc::new(Prefixes { strong: newest.strong.prefixes.clone(), usable, is_recovering }));
     }
 
     /// Returns the consistency of `key`. For a prefix, it is strong only if all keys with that prefix are.
@@ -69,9 +71,10 @@ impl ConsistencyMap {
         self.prefixes.load().strong.clone()
     }
 
-    /// Returns whether `key` is strong on all nodes.
+    /// Returns whether `key` is strong on all nodes, and no recovery is in progress.
     pub fn is_usable(&self, key: &[u8]) -> bool {
-        covers(&self.prefixes.load().usable, key)
+        let prefixes = self.prefixes.load();
+        covers(&prefixes.usable, key) && !prefixes.is_recovering
     }
 
     /// Waits until none of `keys` is between eventual and strong, and returns what remains of the timeout.
@@ -79,7 +82,8 @@ impl ConsistencyMap {
     /// Nodes learn at slightly different times that a switch has ended. Waiting makes a new namespace usable through
     /// every node as soon as one node reports it.
     pub(super) async fn await_switch(&self, keys: &[&[u8]], timeout_ms: u64) -> Result<u64, Failure> {
-        let is_switching = || keys.iter().any(|key| !self.is_usable(key) && self.of(key) == Consistency::Strong);
+        let is_switching =
+            || keys.iter().any(|key| !covers(&self.prefixes.load().usable, key) && self.of(key) == Consistency::Strong);
         if !is_switching() {
             return Ok(timeout_ms);
         }
