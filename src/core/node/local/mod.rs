@@ -506,7 +506,10 @@ impl LocalStore {
         // the id, and a node that was merely isolated may be the register's only voter (lost-vote rule). Nor is
         // corruption that a running node finds, because the vote is still in memory.
         let (is_stale, replica) = (self.restore_fence.lift(partition), self.replicas.get_or_create(partition));
-        let keeps_vote = ((is_stale && !replica.is_corrupt()) || replica.has_lost_only_data())
+        // A node that regains a partition may already have become a voter again.
+        let is_regained =
+            cx.view.layouts.regained(partition, cx.me.node) && cx.view.store_check == StoreCheck::Confirmed;
+        let keeps_vote = (((is_stale || is_regained) && !replica.is_corrupt()) || replica.has_lost_only_data())
             && replica.pending_vote().voter.is_some();
         let vote = keeps_vote.then(|| replica.pending_vote().clone());
         self.append(cx, partition, Body::Reset { clock: DotSet::EMPTY }, Completion::None);
