@@ -10,7 +10,7 @@ use dunlin_model::base::NodeId;
 use dunlin_model::policy::Quorum;
 use dunlin_model::register::revision_at;
 
-use super::probes::{call, check_progress, command, key};
+use super::probes::{call, check_progress, command, key, list};
 use super::simulation::Simulation;
 use crate::checkers::Property;
 use crate::faults::choose_survivors;
@@ -27,6 +27,10 @@ const MAX_FILLERS: usize = 2_000;
 
 /// The number of refused puts after which the cluster counts as full.
 const REFUSALS: usize = 20;
+
+/// The number of times that the values are deleted, and the time for which hints may arrive after each.
+const MAX_DELETE_PASSES: usize = 8;
+const HANDOFF_TIME: Duration = Duration::from_secs(20);
 
 /// The time within which a repair must take effect.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
@@ -83,13 +87,21 @@ pub(super) fn full_disks(simulation: &mut Simulation) {
     let world = &mut simulation.world;
     world.cx.count(if refusals == REFUSALS { "progress: disks filled" } else { "progress: disks not filled" });
     world.cx.random().pick(&nodes).into_iter().for_each(|node| world.crash(*node));
-    for number in 0..fillers {
-        let is_deleted = |simulation: &mut Simulation| {
-            matches!(call(simulation, &nodes, write(number, None)), Some(Outcome::Written(_)))
-        };
-        if !simulation.wait_until(REPAIR_TIMEOUT, is_deleted) {
-            return simulation.world.cx.fail(Property::Availability, "a delete keeps failing on full disks".into());
+    // A delete misses a sloppy put that exists only as hints, so the client deletes until no key is listed.
+    for _ in 0..MAX_DELETE_PASSES {
+        for number in 0..fillers {
+            let is_deleted = |simulation: &mut Simulation| {
+                matches!(call(simulation, &nodes, write(number, None)), Some(Outcome::Written(_)))
+            };
+            if !simulation.wait_until(REPAIR_TIMEOUT, is_deleted) {
+                return simulation.world.cx.fail(Property::Availability, "a delete keeps failing on full disks".into());
+            }
         }
+        simulation.run_for(HANDOFF_TIME);
+        if matches!(call(simulation, &nodes, list("filler/")), Some(Outcome::Listed(page)) if page.keys.is_empty()) {
+            break;
+        }
+        simulation.world.cx.count("progress: keys left after deletes");
     }
     check_progress(simulation, &nodes, "after deleting the data that filled the disks");
 }

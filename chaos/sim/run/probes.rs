@@ -83,7 +83,7 @@ pub(super) fn command(key: Key, operation: Operation) -> ClientRequest {
 }
 
 /// Returns a listing, which includes the expired keys that are still stored.
-fn list(prefix: &str) -> ClientRequest {
+pub(super) fn list(prefix: &str) -> ClientRequest {
     let query = KeyQuery { prefix: prefix.to_owned().into(), from: Bytes::new(), limit: KEYS, filter: None };
     ClientRequest::List(ListCommand { query, options: Options::default() })
 }
