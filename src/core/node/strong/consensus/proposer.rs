@@ -43,8 +43,8 @@ const MAX_IDLE_REGISTER_BYTES: usize = 64 << 10;
 /// The same in in-memory mode, where the idle registers of all partitions must stay small beside the memory limit.
 const MAX_IDLE_REGISTER_BYTES_IN_MEMORY: usize = 2 << 10;
 
-/// The longest time for which the removal of a record waits for a round. The sweep waits longer.
-const MAX_REMOVAL_DELAY: Duration = Duration::from_millis(600);
+/// The longest time for which a deferred step waits for a round. The sweep waits longer.
+const MAX_DEFERRAL: Duration = Duration::from_millis(600);
 
 /// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
 const MAX_ANCESTRY: usize = 8;
@@ -106,8 +106,8 @@ struct Proposer {
     /// The register that the next round builds on, while this proposer holds a ballot. In round 0 it is not chosen yet.
     register: Option<Arc<Register>>,
     queue: VecDeque<Proposal>,
-    /// The removals of decided records, which wait for a round that is needed anyway, each until the given time.
-    removals: Vec<(Time, Step)>,
+    /// Steps without a caller, which wait for a round that is needed anyway, each until the given time.
+    deferred: Vec<(Time, Step)>,
     /// Steps that were proposed under a stamp which is not known to be chosen, with their results.
     in_doubt: Vec<(Stamp, Proposal, StepResult)>,
     /// The dots of pending writes that are being stored, and of those that a majority has stored.
@@ -152,7 +152,7 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> 
         highest_ballot: RegisterBallot::default(),
         register: None,
         queue: VecDeque::new(),
-        removals: Vec::new(),
+        deferred: Vec::new(),
         in_doubt: Vec::new(),
         storing: DotSet::EMPTY,
         stored: DotSet::EMPTY,
@@ -187,7 +187,7 @@ impl Proposer {
             while self.queue.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
                 let io = self.io.clone();
                 let due =
-                    self.removals.first().map_or(Either::Left(pending()), |(at, _)| Either::Right(io.sleep_until(*at)));
+                    self.deferred.first().map_or(Either::Left(pending()), |(at, _)| Either::Right(io.sleep_until(*at)));
                 match select(self.inputs.next(), pin!(due)).await {
                     Either::Left((Some(input), _)) => self.receive(input),
                     Either::Left((None, _)) => return,
@@ -199,6 +199,9 @@ impl Proposer {
             }
             self.drop_overdue();
             let began = self.io.now().time;
+            if self.open_without_round().await {
+                continue;
+            }
             if let Err(failure) = self.run_round().await {
                 (self.register, self.maintenance) = (None, Maintenance::None);
                 self.responders.clear();
@@ -216,12 +219,12 @@ impl Proposer {
 
     fn receive(&mut self, input: Input) {
         match input {
-            Input::Submit(proposal, _) if self.queue.len() + self.removals.len() >= MAX_QUEUED_STEPS => {
+            Input::Submit(proposal, _) if self.queue.len() + self.deferred.len() >= MAX_QUEUED_STEPS => {
                 self.reply(&proposal, Err(Failure::Overloaded));
             }
             Input::Submit(proposal, _) if matches!(proposal.step, Step::Record(_, RecordStep::Remove)) => {
                 self.reply(&proposal, Ok(StepResult::Record(None)));
-                self.removals.push((self.io.after(MAX_REMOVAL_DELAY), proposal.step));
+                self.deferred.push((self.io.after(MAX_DEFERRAL), proposal.step));
             }
             Input::Submit(proposal, promised) => {
                 self.highest_ballot = self.highest_ballot.max(promised);
@@ -367,13 +370,18 @@ impl Proposer {
         Failure::NotReady
     }
 
-    /// Returns the register to build on, and wins a new ballot first if necessary.
-    async fn current_register(&mut self) -> Result<Arc<Register>, Failure> {
+    /// Returns the register to build on, unless this proposer is known to need a new ballot.
+    fn held_register(&self) -> Option<Arc<Register>> {
         let generation = self.io.view().layouts.newest().strong_generation();
         let is_current =
             |ballot: RegisterBallot| ballot >= self.highest_ballot && Some(ballot.generation) == generation;
-        if let Some(register) = self.register.as_ref().filter(|register| is_current(register.head.stamp.ballot)) {
-            return Ok(Arc::clone(register));
+        self.register.clone().filter(|register| is_current(register.head.stamp.ballot))
+    }
+
+    /// Returns the register to build on, and wins a new ballot first if necessary.
+    async fn current_register(&mut self) -> Result<Arc<Register>, Failure> {
+        if let Some(register) = self.held_register() {
+            return Ok(register);
         }
         let register = Arc::new(self.prepare().await?);
         self.register = Some(Arc::clone(&register));
@@ -381,17 +389,36 @@ impl Proposer {
         Ok(register)
     }
 
+    /// If all waiting steps begin a two-phase commit, applies them only to the register that the next round builds on, and
+    /// returns `true` (speculative-open rule).
+    async fn open_without_round(&mut self) -> bool {
+        let only_opens =
+            self.queue.iter().all(|proposal| matches!(proposal.step, Step::Lock { opens_record: true, .. }));
+        let needs_round = !only_opens || !self.in_doubt.is_empty() || self.maintenance != Maintenance::None;
+        let is_usable = |register: &Arc<Register>| !needs_round && self.check_reachable(register).is_ok();
+        let Some(current) = self.held_register().filter(is_usable) else { return false };
+        let (mut edit, batch) =
+            (Edit::new(Register::clone(&current), &DotSet::EMPTY, self.io.now().wall), self.take_batch(0));
+        for proposal in self.load_values(&current, &mut edit, batch).await {
+            self.reply(&proposal, Ok(edit.apply(proposal.step.clone())));
+        }
+        self.register = Some(Arc::new(edit.finish()));
+        // If a coordinator fails, the sweep must see its record.
+        self.deferred.push((self.io.after(MAX_DEFERRAL), Step::Flush));
+        true
+    }
+
     /// Proposes the waiting steps, and responds to them once they are chosen (round rule).
     async fn run_round(&mut self) -> Result<(), Failure> {
         // If the round fails, the sweep repeats them.
-        let removals = std::mem::take(&mut self.removals);
+        let deferred = std::mem::take(&mut self.deferred);
         let current = self.current_register().await?;
         self.check_reachable(&current)?;
         let mut edit = Edit::new(Register::clone(&current), &self.stored, self.io.now().wall);
-        if !removals.is_empty() {
+        if !deferred.is_empty() {
             self.maintenance = self.maintenance.max(Maintenance::Flush);
         }
-        removals.into_iter().for_each(|(_, step)| _ = edit.apply(step));
+        deferred.into_iter().for_each(|(_, step)| _ = edit.apply(step));
         let batch = self.take_batch(edit.register().bytes());
         if batch.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
             // The register is full. Wait until some of its writes are stored.
