@@ -29,8 +29,9 @@ GRACE_SECONDS = 1.0
 IDLE_SECONDS = 10.0
 """Idle timeout for pooled connections. It must be well below the server's 30 seconds."""
 
-LOCK_LIMITS = httpx.Limits(max_connections=None, keepalive_expiry=IDLE_SECONDS)
-"""The limits of the pool for locks and probes. A renewal must never wait for a connection."""
+LOCK_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=8, keepalive_expiry=IDLE_SECONDS)
+"""The limits of the pool for locks and probes. A renewal must never wait for a connection, and the pool's cost for
+each request grows with the product of its idle and its total connections."""
 
 Path = str | PathLike[str]
 C = TypeVar("C", bound="Connection")
