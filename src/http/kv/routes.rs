@@ -108,8 +108,11 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
                 &[Code::TooManyRequests, Code::TransactionTooLarge],
             ])
             .headers(&[TRANSACTION_LOCATION]),
-        Route::new(TRANSACTIONS, routes!(transactions::list_transactions))
-            .errors(&[&[Code::ParameterInvalid, Code::OutcomeUnknown]]),
+        Route::new(TRANSACTIONS, routes!(transactions::list_transactions)).errors(&[&[
+            Code::TooFewReplicas,
+            Code::ParameterInvalid,
+            Code::OutcomeUnknown,
+        ]]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_nested))
             .errors(&[STEP_ERRORS, &[Code::TransactionTooLarge]]),
         Route::new(TRANSACTIONS, routes!(transactions::roll_back)).errors(&[STEP_ERRORS]),

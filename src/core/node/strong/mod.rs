@@ -81,7 +81,10 @@ impl Strong {
                         .await
                 }
                 StrongOperation::Continue(interactive) => open_transactions::forward(&request, interactive).await,
-                StrongOperation::ListOpen => Ok(open_transactions::list_all(&request).await),
+                StrongOperation::ListOpen => {
+                    interactive::check_reachable(request.io())?;
+                    Ok(open_transactions::list_all(&request).await)
+                }
                 StrongOperation::ListUnstored { prefix } => {
                     read::unstored_keys(request.io(), prefix, request.deadline())
                         .await

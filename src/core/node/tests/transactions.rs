@@ -151,7 +151,7 @@ fn exclusive_transaction_is_unusable_after_its_lease() {
         run(&mut scene, a, within(InteractiveOperation::Begin)),
         Outcome::Failed(TransactionError::Unreachable.into())
     );
-    run_for(&mut scene, 7_000, &[c]);
+    run_for(&mut scene, 5_400, &[c]);
     scene.up(a, c);
     let listing = scene.strong_command(c, within(InteractiveOperation::ListWrites("s/".into())));
     run_for(&mut scene, 2_000, &[]);

@@ -11,7 +11,7 @@ use dunlin_model::register::{
 };
 use std::collections::BTreeMap;
 
-/// Maximum number of exclusive transactions in a cluster. Each adds to every round of every partition.
+/// Maximum number of exclusive transactions of each kind in a cluster. Each adds to every round of every partition.
 const MAX_PREFIX_LOCKS: usize = 64;
 
 /// The next register while a round applies its steps.
@@ -122,7 +122,9 @@ impl Edit {
                     return StepResult::PrefixLocked(*holder, other.clone());
                 }
             }
-            if locks.len() >= MAX_PREFIX_LOCKS {
+            // Pauses have their own limit, so that other transactions cannot prevent a backup.
+            let is_pause = |holder: &Attempt| holder.started == Attempt::PAUSING;
+            if locks.keys().filter(|holder| is_pause(holder) == is_pause(&attempt)).count() >= MAX_PREFIX_LOCKS {
                 return StepResult::Written(Outcome::Failed(TransactionError::TooManyOpen.into()));
             }
         }

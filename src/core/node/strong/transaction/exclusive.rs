@@ -91,9 +91,9 @@ impl Exclusive {
         self.attempt
     }
 
-    /// Returns whether a renewal has found that other clients can write the prefix again.
-    pub(super) fn is_lost(&self) -> bool {
-        *lock(&self.lease) == Lease::Lost
+    /// Returns whether a renewal has found that other clients can write the prefix again, or none has succeeded for long.
+    pub(super) fn is_lost(&self, io: &Io) -> bool {
+        !matches!(*lock(&self.lease), Lease::Renewed(at) if io.now().time < at + 2 * TRANSACTION_LEASE)
     }
 
     /// Fails unless the prefix is still locked. That needs no step while the lease is fresh and no writer may end it.
@@ -103,7 +103,7 @@ impl Exclusive {
         if is_stale || self.attempt.started == Attempt::PAUSING {
             renew(request, self.attempt, &self.lease).await.map_err(as_unwritten)?;
         }
-        if self.is_lost() { Err(TransactionError::Conflict.into()) } else { Ok(()) }
+        if self.is_lost(request.io()) { Err(TransactionError::Conflict.into()) } else { Ok(()) }
     }
 }
 

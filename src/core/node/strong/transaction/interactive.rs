@@ -33,6 +33,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// larger one is read again, and the commit fails if it has changed.
 const MAX_CACHED_READ_BYTES: usize = 16 << 10;
 
+/// Maximum size of the values in a snapshot, in bytes. Larger ones are left to ordinary reads.
+const MAX_SNAPSHOT_BYTES: usize = 2 << 20;
+
 /// Maximum number of buffered increments and touches. The commit repeats them all.
 const MAX_UPDATES: usize = 1000;
 
@@ -59,7 +62,9 @@ struct Interactive {
     reads: BTreeMap<Key, Read>,
     /// The writes of each level, outermost first.
     levels: Vec<BTreeMap<Key, Write>>,
-    /// The small and absent values among the prefetched keys, all from one instant.
+    /// The keys to read together with the first read.
+    prefetch: Vec<Key>,
+    /// Values from one instant.
     snapshot: BTreeMap<Key, Option<Version>>,
     /// Numbers the buffered writes. It starts at a hash of the id, so that entity tags differ between transactions.
     writes: u64,
@@ -89,23 +94,27 @@ pub(crate) async fn begin(
 ) -> Result<Outcome, Failure> {
     let io = request.io().clone();
     check_reachable(&io)?;
+    if prefetch.len() > MAX_TRANSACTION_KEYS {
+        return Err(TransactionError::TooManyKeys.into());
+    }
+    prefetch.iter().try_for_each(|key| request.check_strong(key.as_bytes()))?;
     let exclusive = match &prefix {
         Some((prefix, writers)) => Some(Exclusive::acquire(request, releaser, prefix, *writers).await?),
         None => None,
     };
-    let snapshot = read_snapshot(request, &coordinator, prefetch).await?;
     let (expires_at, prefix) = (expiry(&io, ttl), prefix.map(|(prefix, _)| prefix));
     let (summary, operations) =
         table.add(|id| OpenTransaction { id, user, depth: 1, keys: 0, bytes: 0, exclusive: prefix, expires_at })?;
-    let (id, reads, levels) = (summary.id, BTreeMap::new(), vec![BTreeMap::new()]);
+    let (id, snapshot, reads, levels) = (summary.id, BTreeMap::new(), BTreeMap::new(), vec![BTreeMap::new()]);
     let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
-    let transaction = Interactive { io, coordinator, table, summary, ttl, exclusive, reads, levels, snapshot, writes };
+    let transaction =
+        Interactive { io, coordinator, table, summary, ttl, exclusive, reads, levels, prefetch, snapshot, writes };
     request.io().spawn(transaction.run(operations));
     Ok(Outcome::Strong(StrongOutcome::Begun(id)))
 }
 
-/// Fails if this node reaches no partition's majority, so that the client begins its transaction elsewhere.
-fn check_reachable(io: &Io) -> Result<(), Failure> {
+/// Fails if this node reaches no partition's majority, so that the client tries another node.
+pub(crate) fn check_reachable(io: &Io) -> Result<(), Failure> {
     let view = io.view();
     let (layout, required) = (view.layout(), view.layout().copies() / 2 + 1);
     let mut up = layout
@@ -120,15 +129,12 @@ fn check_reachable(io: &Io) -> Result<(), Failure> {
     }
 }
 
-/// Reads `keys` at one instant. Values that are too large to keep are left to ordinary reads.
+/// Reads `keys` at one instant. Returns nothing if the values exceed the size limit of a transaction.
 async fn read_snapshot(
     request: &Request,
     coordinator: &Coordinator,
     keys: Vec<Key>,
 ) -> Result<BTreeMap<Key, Option<Version>>, Failure> {
-    if keys.is_empty() {
-        return Ok(BTreeMap::new());
-    }
     let then = keys.iter().map(|key| (key.clone(), KeyOperation::Get)).collect();
     let results = match coordinator
         .execute(request, Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() })
@@ -141,7 +147,7 @@ async fn read_snapshot(
         Outcome::Read(mut read) => Some((key, read.state.versions.pop())),
         _ => None,
     });
-    Ok(values.filter(|(_, version)| is_small(version.as_ref())).collect())
+    Ok(values.collect())
 }
 
 fn is_small(version: Option<&Version>) -> bool {
@@ -199,7 +205,7 @@ impl Interactive {
     }
 
     fn has_lost_prefix(&self) -> bool {
-        self.exclusive.as_ref().is_some_and(Exclusive::is_lost)
+        self.exclusive.as_ref().is_some_and(|exclusive| exclusive.is_lost(&self.io))
     }
 
     /// Ends an exclusive transaction's claim before the client gets its response, so that its next write succeeds.
@@ -351,6 +357,9 @@ impl Interactive {
     }
 
     async fn read(&mut self, request: &Request, key: &Key) -> Result<Option<Version>, Failure> {
+        if !self.prefetch.is_empty() && self.is_within_snapshot() && !self.snapshot.contains_key(key) {
+            self.extend_snapshot(request, key).await?;
+        }
         let version = self.peek(request, key).await?;
         if self.own_write(key).is_none() {
             let revision = revision_of(version.as_ref());
@@ -359,6 +368,27 @@ impl Interactive {
                 .or_insert(Read { revision, cached: is_small(version.as_ref()).then(|| version.clone()) });
         }
         Ok(version)
+    }
+
+    fn is_within_snapshot(&self) -> bool {
+        self.reads.keys().all(|key| self.snapshot.contains_key(key))
+    }
+
+    /// Moves the snapshot to the present and adds `key`, unless an earlier read has changed.
+    async fn extend_snapshot(&mut self, request: &Request, key: &Key) -> Result<(), Failure> {
+        let mut keys: BTreeSet<_> = self.reads.keys().chain([key]).collect();
+        for key in &self.prefetch {
+            keys.extend((keys.len() < MAX_TRANSACTION_KEYS).then_some(key));
+        }
+        let snapshot = read_snapshot(request, &self.coordinator, keys.into_iter().cloned().collect()).await?;
+        let is_unchanged = |(key, read): (&Key, &Read)| {
+            snapshot.get(key).is_some_and(|now| revision_of(now.as_ref()) == read.revision)
+        };
+        let bytes: usize = snapshot.values().flatten().map(|version| version.content.bytes()).sum();
+        if bytes <= MAX_SNAPSHOT_BYTES && self.reads.iter().all(is_unchanged) {
+            self.snapshot = snapshot;
+        }
+        Ok(())
     }
 
     /// Commits all levels. The transaction stays open only after a failure that the client may simply retry.
@@ -394,7 +424,7 @@ impl Interactive {
         writes: Vec<(Key, KeyOperation)>,
         exclusive: Option<&Exclusive>,
     ) -> Result<(), Failure> {
-        if writes.is_empty() && exclusive.is_none() && self.reads.keys().all(|key| self.snapshot.contains_key(key)) {
+        if writes.is_empty() && exclusive.is_none() && self.is_within_snapshot() {
             return Ok(());
         }
         let comparisons = self.reads.iter().map(|(key, read)| (key.clone(), Comparison::Revision(read.revision)));
