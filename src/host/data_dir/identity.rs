@@ -2,7 +2,7 @@
 
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, load_layouts};
-use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies, remove_corrupt_policies};
+use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
 use super::runs::RUNS_FILE;
 use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, IN_MEMORY_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
 use crate::process::error::ServeError;
@@ -48,6 +48,8 @@ pub fn is_own_file(name: &FileName) -> bool {
         LAYOUT_FILE,
         LAYOUTS_FILE,
         POLICIES_FILE,
+        "layouts.json.copy",
+        "policies.json.copy",
         NODE_FILE,
         ENDPOINT_SECRET_FILE,
         ADMIN_TOKEN_FILE,
@@ -97,9 +99,6 @@ impl NodeIdentity {
         create_data_dir(directory)?;
         let (initial, first) = layout(settings, directory)?;
         let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
-        if layouts.newest().nodes.len() > 1 {
-            remove_corrupt_policies(directory)?;
-        }
         let SavedPolicies { policies, history: policy_history } = load_policies(directory)?;
         let layout = Layout::clone(layouts.newest());
         check(settings, &layout)?;

@@ -1,12 +1,11 @@
 //! The file `layouts.json`, which holds the live layouts and the Paxos acceptor state for the next one.
 
-use super::checksum::{is_intact, with_checksum};
-use super::identity::{NodeIdentity, PriorMembership, write_durably};
+use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
+use super::identity::{NodeIdentity, PriorMembership};
 use crate::process::error::ServeError;
 use dunlin_core::control::{DiskLoss, LayoutState};
 use dunlin_core::store::{OpenOutcome, Recovered};
 use serde::{Deserialize, Serialize};
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,9 +17,6 @@ pub(crate) const LAYOUTS_FILE: &str = "layouts.json";
 /// The file's format version. Other formats are rejected, because they may hold Paxos promises that this version would
 /// ignore.
 const FORMAT: u32 = 1;
-
-const REMEDY: &str =
-    "If the file is corrupt and the cluster has other nodes, remove it, and this node resynchronizes from them";
 
 /// Interval between attempts to save while the disk is full.
 const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
@@ -44,8 +40,8 @@ struct FormatHeader {
 /// Loads the layout state, or returns `None` if the file does not exist.
 pub fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
     let path = directory.join(LAYOUTS_FILE);
-    let text = match fs::read(&path) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+    let text = match read_or_copy(&path) {
+        Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
@@ -112,7 +108,8 @@ pub(super) async fn retry_while_full(
 /// Atomically replaces the saved layout state.
 fn save_layouts(directory: &Path, layouts: &LayoutState) -> Result<(), ServeError> {
     let text = serialize(layouts).map_err(|error| ServeError::Failed(error.to_string()))?;
-    write_durably(directory, LAYOUTS_FILE, with_checksum(&text).as_bytes())
+    write_with_copy(directory, LAYOUTS_FILE, &text)
+        .map_err(|error| ServeError::from_io(&directory.join(LAYOUTS_FILE), &error))
 }
 
 fn serialize(layouts: &LayoutState) -> serde_json::Result<String> {

@@ -1,14 +1,12 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
-use super::checksum::{is_intact, with_checksum};
-use super::identity::replace_file;
+use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
 use crate::process::error::{ServeError, kind_of};
 use crate::process::log_throttle::LogThrottle;
 use dunlin_core::control::PolicyInput;
 use dunlin_core::store::DiskErrorKind;
 use dunlin_model::policy::Policies;
 use serde::{Deserialize, Serialize};
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -161,27 +159,14 @@ impl PolicyWriter {
 /// Loads the policies. A missing file counts as empty and never synchronized.
 pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     let path = directory.join(POLICIES_FILE);
-    let text = match fs::read(&path) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+    let text = match read_or_copy(&path) {
+        Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Ok(SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized });
         }
         Err(error) => return Err(ServeError::from_io(&path, &error)),
     };
-    parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}", path.display())))
-}
-
-/// Moves the file aside if it is corrupt. The node then waits for the policies of a peer, so it must have one.
-pub(super) fn remove_corrupt_policies(directory: &Path) -> Result<(), ServeError> {
-    let path = directory.join(POLICIES_FILE);
-    match fs::read(&path).map(|bytes| parse(&String::from_utf8_lossy(&bytes))) {
-        Ok(Err(error @ (ParseError::Json(_) | ParseError::Checksum))) => {
-            tracing::error!(%error, "{POLICIES_FILE} is corrupt; fetching users, tokens and namespaces from the peers");
-            fs::rename(&path, path.with_extension("corrupt")).map_err(|error| ServeError::from_io(&path, &error))
-        }
-        // Loading the file reports any other error.
-        _ => Ok(()),
-    }
+    parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display())))
 }
 
 /// Atomically replaces the saved policies with a complete copy of the cluster's.
@@ -191,7 +176,7 @@ pub fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeE
 }
 
 fn write(directory: &Path, policies: &Policies, history: PolicyHistory) -> io::Result<()> {
-    replace_file(directory, POLICIES_FILE, with_checksum(&serialize(policies, history)?).as_bytes())
+    write_with_copy(directory, POLICIES_FILE, &serialize(policies, history)?)
 }
 
 fn serialize(policies: &Policies, history: PolicyHistory) -> serde_json::Result<String> {
@@ -255,7 +240,7 @@ mod tests {
         assert_eq!(load(), SavedPolicies { history: PolicyHistory::NeverSynchronized, ..golden.clone() });
         writer.mark_synchronized().unwrap();
         assert_eq!(load(), golden);
-        let mode = fs::metadata(directory.path().join(POLICIES_FILE)).unwrap().permissions().mode();
+        let mode = std::fs::metadata(directory.path().join(POLICIES_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 }
