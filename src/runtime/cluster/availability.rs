@@ -37,7 +37,8 @@ fn without_quorum(view: &View, node: &NodeStatus) -> Option<Unavailable> {
         let is_usable = |owner: &&NodeId| {
             view.is_up(**owner) && (**owner != view.me || node.bootstrapping.binary_search(partition).is_err())
         };
-        2 * layout.primaries(*partition).iter().filter(is_usable).count() <= layout.copies()
+        let owners = layout.primaries(*partition);
+        owners.iter().filter(is_usable).count() < view.layouts.surviving_quorum(owners, owners.len() / 2 + 1).max(1)
     };
     let partitions: Vec<u32> = layout.partitioning.all().filter(lacks_quorum).map(|partition| partition.0).collect();
     let names = down.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");

@@ -41,7 +41,7 @@ pub enum TransferError {
     #[error("the source is down")]
     Down,
     /// This node has only its reserve left.
-    #[error("this node has no space for the data; delete keys, add space, or run `dunlin cluster revert`")]
+    #[error("this node has no space for the data; delete keys or add space")]
     NoSpace,
     /// This node failed to read or store an object.
     #[error("the local store could not apply the data")]

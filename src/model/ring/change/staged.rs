@@ -145,7 +145,7 @@ pub enum ChangeError {
     #[error("node {0:?} is missing an address; each node needs a peer address and a membership address")]
     NoAddress(String),
     /// The change would remove the last node.
-    #[error("node {0:?} is the last node; add another one first")]
+    #[error("node {0:?} is the last node; add another one first with `dunlin cluster join NODE`")]
     LastNode(String),
     /// The change contradicts the static shards, which determine the nodes, their shares and the replication factor.
     #[error(
