@@ -69,6 +69,12 @@ impl ReportExchange {
         reports
     }
 
+    /// Like [`Self::collect`], but reuses no report from before this call.
+    pub async fn collect_fresh(&self) -> Arc<NodeReports> {
+        *self.last.lock().await = None;
+        self.collect().await
+    }
+
     /// Handles a message from a peer.
     pub(crate) fn on_message(&self, from: NodeId, message: ReportMessage) {
         match message {

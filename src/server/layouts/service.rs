@@ -212,7 +212,7 @@ impl LayoutService {
     /// Commits a layout that undoes the change in progress, and returns its version.
     pub(crate) async fn revert(&self, force: Force) -> Result<u64, LayoutServiceError> {
         // The failure detector needs seconds to notice a node that has just failed.
-        let reports = self.reports.collect().await;
+        let reports = self.reports.collect_fresh().await;
         self.propose(self.members().view.layouts.reverted(|node| reports.of(node).is_none())?, force).await
     }
 

@@ -84,7 +84,6 @@ fn change_is_reverted_after_its_new_node_fails() {
     wait_for("the change", || cluster_command(&nodes[0], "apply --add d").ok());
     drop(joiner);
     wait_for("the revert", || cluster_command(&nodes[0], "revert").ok());
-    wait_for("its end", || cluster_command(&nodes[0], "revert").err());
     let finished = cluster_command(&nodes[0], "apply --wait --timeout 100s").unwrap();
     assert!(finished.contains("nodes: a, b, c;"), "{finished}");
     check_keys(&nodes[1]);
