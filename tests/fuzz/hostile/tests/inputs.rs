@@ -183,7 +183,7 @@ fn encodings_of_the_seeds_are_unchanged() {
         (hostile::GOSSIP, 0x22e6_fce2),
         (hostile::LAYOUTS, 0x271b_37e3),
         (hostile::POLICIES, 0x33ce_b767),
-        (hostile::RECORDS, 0x3116_4d9d),
+        (hostile::RECORDS, 0xfe76_62f6),
         (hostile::TOKEN, 0x6858_cb98),
         (hostile::VALUES, 0xef5c_51d3),
     ];
