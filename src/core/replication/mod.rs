@@ -39,7 +39,7 @@ pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;
 pub use run_message::{DiskPosition, Run, RunReport};
 pub use strong_message::{
-    KeyReport, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse, VoteReport,
+    KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse, VoteReport,
 };
 pub use time_message::TimeMessage;
 pub use transaction::{

@@ -140,8 +140,8 @@ pub enum Step {
         attempt: Attempt,
         /// The number of revisions to reserve.
         writes: u16,
-        /// Whether the step also creates the record of the attempt, which belongs to this partition.
-        opens_record: bool,
+        /// Set if the step also creates the record of the attempt, which belongs to this partition.
+        opens_record: Option<Opening>,
     },
     /// Removes this attempt's lock on the key, and applies its committed change if it has one.
     Release(Key, Attempt, Option<KeyChange>),
@@ -155,6 +155,15 @@ pub enum Step {
     Flush,
     /// Like `Flush`, but the proposer also moves the voters toward the newest owners.
     Enroll,
+}
+
+/// When the proposer responds to the step that opens an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Opening {
+    /// Once it is chosen. If the proposer then fails, the record tells the coordinator whether it has committed.
+    Chosen,
+    /// Possibly without a round (speculative-open rule).
+    Speculative,
 }
 
 /// An operation on the record of an attempt.
@@ -220,7 +229,7 @@ impl Step {
             self,
             Step::Write { .. }
                 | Step::Execute(_)
-                | Step::Lock { opens_record: true, .. }
+                | Step::Lock { opens_record: Some(_), .. }
                 | Step::Record(_, RecordStep::Open | RecordStep::Decide(_))
         )
     }

@@ -25,7 +25,7 @@ fn decision_that_was_not_chosen_does_not_commit() {
         unreachable!()
     };
     let attempt = Attempt { started: 1, id: 1 };
-    let lock = Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: false };
+    let lock = Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: None };
     let change = KeyChange { revision: 1, content: Some(content.stamp(Default::default(), Default::default()).into()) };
     for step in [Step::Record(attempt, RecordStep::Open), lock] {
         propose(&mut scene, a, step);
@@ -128,7 +128,7 @@ fn delayed_lock_does_not_apply_a_change_again() {
     let (key, attempt) = (Key::new("s/key").unwrap(), Attempt { started: 1, id: 1 });
     let delete = Some(KeyChange { revision: 1, content: None });
     let (lock, release) = (
-        Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: false },
+        Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: None },
         Step::Release(key.clone(), attempt, delete.clone()),
     );
     let [open, decide] =

@@ -53,7 +53,7 @@ impl Edit {
             Step::Write { key, content, condition } => self.write(key, content, &condition),
             Step::Execute(transaction) => self.execute(&transaction),
             Step::Lock { key, attempt, writes, opens_record } => {
-                if opens_record {
+                if opens_record.is_some() {
                     self.update_record(attempt, RecordStep::Open);
                 }
                 self.lock(key, attempt, writes)

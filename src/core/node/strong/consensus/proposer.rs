@@ -9,7 +9,7 @@ use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, n
 use super::{read, replicate};
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{LocalStore, StrongCaller};
-use crate::replication::{Failure, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
+use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
 use crate::store::Durability;
 use dunlin_model::base::Time;
 use dunlin_model::causal::DotSet;
@@ -392,8 +392,10 @@ impl Proposer {
     /// If all waiting steps begin a two-phase commit, applies them only to the register that the next round builds on, and
     /// returns `true` (speculative-open rule).
     async fn open_without_round(&mut self) -> bool {
-        let only_opens =
-            self.queue.iter().all(|proposal| matches!(proposal.step, Step::Lock { opens_record: true, .. }));
+        let only_opens = self
+            .queue
+            .iter()
+            .all(|proposal| matches!(proposal.step, Step::Lock { opens_record: Some(Opening::Speculative), .. }));
         let needs_round = !only_opens || !self.in_doubt.is_empty() || self.maintenance != Maintenance::None;
         let is_usable = |register: &Arc<Register>| !needs_round && self.check_reachable(register).is_ok();
         let Some(current) = self.held_register().filter(is_usable) else { return false };

@@ -12,7 +12,7 @@ use crate::node::context::NodeEvent;
 use crate::node::strong::consensus::evaluate::{Values, evaluate};
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
-use crate::replication::{Failure, RecordStep, Step, StepResult, TransactionError};
+use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, TransactionError};
 use dunlin_model::base::Key;
 use dunlin_model::register::{Attempt, Decision, TransactionRecord};
 use futures_util::future::{Either, join_all};
@@ -39,11 +39,16 @@ pub(super) struct Locked {
 
 /// Creates the record of a new attempt. It must exist before any lock, or that lock would count as abandoned (record
 /// rule). With a key and its number of writes, the record is in that key's partition, and the same step tries to lock it.
-pub(super) async fn open(request: &Request, first: Option<(&Key, u16)>) -> Result<(Attempt, StepResult), Failure> {
+pub(super) async fn open(
+    request: &Request,
+    first: Option<(&Key, u16)>,
+    opening: Opening,
+) -> Result<(Attempt, StepResult), Failure> {
     let mut retry = 0;
     loop {
         let attempt = request.new_attempt(first.map(|(key, _)| key));
-        let lock = |(key, writes): (&Key, u16)| Step::Lock { key: key.clone(), attempt, writes, opens_record: true };
+        let lock =
+            |(key, writes): (&Key, u16)| Step::Lock { key: key.clone(), attempt, writes, opens_record: Some(opening) };
         let step = first.map_or(Step::Record(attempt, RecordStep::Open), lock);
         match request.with_half_the_time().step(request.record_partition(attempt), step).await {
             Ok(result) => return Ok((attempt, result)),
@@ -57,10 +62,12 @@ pub(super) async fn open(request: &Request, first: Option<(&Key, u16)>) -> Resul
 
 /// Opens an attempt, and runs it.
 pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_conflict: OnConflict) {
+    // A queued batch is worth the round that keeps its outcome known if the proposer fails.
+    let opening = if on_conflict == OnConflict::Fail { Opening::Speculative } else { Opening::Chosen };
     while let Some(first) = members.first().map(Member::transaction) {
         let key = first.written_keys().pop_first().or(first.keys().pop_first()).cloned();
         let writes = key.as_ref().and_then(|key| count_writes(&members).remove(key));
-        match open(&request, key.as_ref().zip(writes)).await {
+        match open(&request, key.as_ref().zip(writes), opening).await {
             Ok((attempt, result)) => {
                 let mut locked = Locked::default();
                 if let Some(key) = key.filter(|_| matches!(result, StepResult::Key { .. })) {
@@ -157,7 +164,7 @@ impl Locked {
         let mut writes = count_writes(members);
         writes.retain(|key, _| !self.revisions.contains_key(*key));
         let lock = |(&key, &writes)| {
-            let step = Step::Lock { key: Key::clone(key), attempt, writes, opens_record: false };
+            let step = Step::Lock { key: Key::clone(key), attempt, writes, opens_record: None };
             match on_conflict {
                 OnConflict::Fail => Either::Left(request.step(request.partition_of(key), step)),
                 OnConflict::WoundOrWait => Either::Right(request.step_past_locks(key, step)),

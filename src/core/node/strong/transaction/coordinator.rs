@@ -115,6 +115,16 @@ impl Coordinator {
         result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted)).map_err(as_write_failure)
     }
 
+    /// Like [`Self::execute`], but this node coordinates any write itself. It can then find out the outcome after another
+    /// node has failed, which the client of an interactive transaction needs for its retries.
+    pub(super) async fn execute_here(&self, request: &Request, transaction: Transaction) -> Executed {
+        if transaction.written_keys().is_empty() {
+            return self.execute(request, transaction).await;
+        }
+        let result = self.execute_queued(request, &Arc::new(transaction)).await;
+        result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted)).map_err(as_write_failure)
+    }
+
     /// Executes a transaction as the attempt of an exclusive transaction, which ends with it.
     pub(super) async fn execute_as(request: &Request, attempt: Attempt, transaction: Transaction) -> Executed {
         check(request, &transaction)?;

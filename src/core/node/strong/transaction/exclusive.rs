@@ -3,7 +3,7 @@
 use super::commit;
 use crate::node::strong::consensus::executor::{Io, lock};
 use crate::node::strong::consensus::request::{Request, as_unwritten};
-use crate::replication::{Failure, OtherWriters, RecordStep, Step, TransactionError};
+use crate::replication::{Failure, Opening, OtherWriters, RecordStep, Step, TransactionError};
 use dunlin_model::base::limits::TRANSACTION_LEASE;
 use dunlin_model::base::{KeyPrefix, Time};
 use dunlin_model::register::{Attempt, PrefixLock};
@@ -70,7 +70,7 @@ impl Exclusive {
         };
         request.check_strong(strong.as_bytes())?;
         let lease = Arc::new(Mutex::new(Lease::Renewed(io.now().time)));
-        let (attempt, _) = commit::open(&request.with_priority(started), None).await?;
+        let (attempt, _) = commit::open(&request.with_priority(started), None, Opening::Chosen).await?;
         let first = Step::LockPrefix(attempt, PrefixLock::Full(prefix.clone()));
         if let Err(failure) = request.step_past_prefixes(PartitionId(0), first).await {
             commit::end_record(io, attempt, RecordStep::Abort);

@@ -431,7 +431,7 @@ impl Interactive {
         let transaction = Transaction { comparisons: comparisons.collect(), then: writes, otherwise: Vec::new() };
         let outcome = match exclusive {
             Some(exclusive) => Coordinator::execute_as(request, exclusive.attempt(), transaction).await?,
-            None => self.coordinator.execute(request, transaction).await?,
+            None => self.coordinator.execute_here(request, transaction).await?,
         };
         if matches!(outcome, StrongOutcome::Executed { succeeded: true, .. }) {
             Ok(())

@@ -208,7 +208,7 @@ fn strong_requests() -> Vec<StrongRequest> {
     let steps = [
         Step::Get(key.clone()),
         Step::Write { key: key.clone(), content: Some(content), condition: Condition::Exists },
-        Step::Lock { key: key.clone(), attempt: ATTEMPT, writes: 2, opens_record: false },
+        Step::Lock { key: key.clone(), attempt: ATTEMPT, writes: 2, opens_record: None },
         Step::Execute(transaction.clone().into()),
         Step::Release(key.clone(), ATTEMPT, Some(KeyChange { revision: 4, content: None })),
         Step::LockPrefix(ATTEMPT, PrefixLock::Full(KeyPrefix::new(STRONG_PREFIX))),
