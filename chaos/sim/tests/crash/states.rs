@@ -4,7 +4,7 @@ use crate::sweep;
 use dunlin_sim::crash::enumerate;
 
 /// Enough to reach every step and file. A long run is `chaos crash --states 300000`.
-const STATES: u64 = 6000;
+const STATES: u64 = 14_000;
 
 #[test]
 fn no_crash_state_loses_or_resurrects_data() {
