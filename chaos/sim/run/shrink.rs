@@ -67,15 +67,16 @@ impl Search<'_> {
     /// Tries every restriction once. Returns whether the run became smaller.
     fn shrink_once(&mut self) -> bool {
         let mut smaller = false;
-        for size in SIZES {
-            while self.cut(size) {
-                smaller = true;
-            }
-        }
+        // Parts go first, because a run with one client may fail only with a fault that two clients do not need.
         for part in Part::all() {
             let mut candidate = self.best.reduction.clone();
             candidate.without.push(part);
             smaller |= self.config(&candidate) != self.config(&self.best.reduction) && self.attempt(&candidate);
+        }
+        for size in SIZES {
+            while self.cut(size) {
+                smaller = true;
+            }
         }
         smaller
     }
