@@ -500,6 +500,10 @@ impl Process for DunlinProcess {
         self.node.status().bootstrapping.is_empty() && self.has_all_votes()
     }
 
+    fn is_disk_stalled(&mut self) -> bool {
+        self.node.status().is_disk_stalled
+    }
+
     fn has_all_votes(&self) -> bool {
         self.node.missing_votes() == 0
     }

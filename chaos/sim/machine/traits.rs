@@ -206,6 +206,11 @@ pub trait Process {
     fn clock(&self, _partition: PartitionId) -> DotSet {
         DotSet::EMPTY
     }
+    /// Returns whether the node considers its disk stalled.
+    fn is_disk_stalled(&mut self) -> bool {
+        false
+    }
+
     /// Returns whether the node votes on the strong keys of all its partitions.
     fn has_all_votes(&self) -> bool {
         true

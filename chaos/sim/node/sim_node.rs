@@ -354,6 +354,10 @@ impl SimNode {
             && self.driver_mut().is_some_and(|driver| driver.process_mut().is_complete())
     }
 
+    pub(crate) fn is_disk_stalled(&mut self) -> bool {
+        self.driver_mut().is_some_and(|driver| driver.process_mut().is_disk_stalled())
+    }
+
     /// Returns the number of scrub rounds that the current process has completed.
     pub(crate) fn scrub_rounds(&self) -> Option<u64> {
         self.process().map(Process::scrub_rounds)

@@ -276,6 +276,10 @@ impl Simulation {
                 let detail = "the strong namespace was not created, or its recovery has not started".into();
                 violations.push(Violation::new(Property::SafeMembershipChanges, detail));
             }
+            // An operation that began on a slow disk can outlast the fault.
+            if self.world.nodes.iter_mut().any(SimNode::is_disk_stalled) {
+                violations.push(Violation::new(Property::Availability, "a disk is still stalled".into()));
+            }
             // A node executes a late write even if its client has given up.
             let is_quiet = self.world.transport.last_late_write() + LATE_WRITE_TIME < self.now();
             if violations.is_empty() && self.world.clients.is_idle() && is_quiet {
