@@ -91,10 +91,10 @@ pub(crate) fn on_vote_durable(
         VotePhase::Prepare => {
             let mut stored = DotSet::EMPTY;
             replica.table().clock.of(Actor::STRONG).inspect(|revisions| stored.insert_all(Actor::STRONG, revisions));
-            StrongResponse::Promised {
-                vote: vote.clone(),
-                stored: (replica.is_healthy() || cannot_complete).then_some(stored),
-            }
+            // An abandoned copy never completes, and its revisions are about to be dropped.
+            let abandoned = cx.view.layouts.is_abandoned(partition, cx.me.node).then_some(DotSet::EMPTY);
+            let stored = (replica.is_healthy() || cannot_complete).then_some(stored).or(abandoned);
+            StrongResponse::Promised { vote: vote.clone(), stored }
         }
     };
     respond(cx, caller, response);
