@@ -160,6 +160,17 @@ fn exclusive_transaction_is_unusable_after_its_lease() {
 }
 
 #[test]
+fn writer_with_a_short_timeout_aborts_a_pause_at_once() {
+    let (mut scene, [a, b, _]) = strong_scene(4);
+    let _within = begin(&mut scene, a, OtherWriters::Wait);
+    let mut command = put("s/key", "1");
+    command.options.timeout_ms = 100;
+    let write = scene.command(b, command);
+    run_for(&mut scene, 20, &[]);
+    assert!(matches!(scene.outcome(write), Some(Outcome::Written(_))));
+}
+
+#[test]
 fn paused_writer_waits_and_aborts_the_pause_before_its_timeout() {
     for (pause_ms, is_committed) in [(500, true), (1_500, false)] {
         let (mut scene, [a, b, _]) = strong_scene(4);

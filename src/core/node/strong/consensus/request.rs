@@ -18,6 +18,12 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// No step is sent if less than this remains of the timeout. It would turn a clear failure into an unknown outcome.
 const MIN_STEP_TIME: Duration = Duration::from_millis(2);
 
+/// The remaining time is not halved below this. A healthy proposer with a slow disk would miss both halves.
+const MIN_HALF_TIME: Duration = Duration::from_millis(250);
+
+/// A paused writer keeps the time for this many steps. It needs four to abort the pause and write, and their duration varies.
+const STEPS_AFTER_PAUSE: u32 = 8;
+
 /// The deadline and the lock priority of one request.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
@@ -59,7 +65,11 @@ impl Request {
 
     /// Returns the request with half of its remaining time, which leaves time to react to a timeout.
     pub(crate) fn with_half_the_time(&self) -> Request {
-        Request { deadline: self.io.after(self.remaining() / 2), ..self.clone() }
+        Request { deadline: self.io.after(self.half_the_time()), ..self.clone() }
+    }
+
+    fn half_the_time(&self) -> Duration {
+        (self.remaining() / 2).max(self.remaining().min(MIN_HALF_TIME))
     }
 
     pub(crate) fn io(&self) -> &Io {
@@ -124,7 +134,7 @@ impl Request {
             if !self.io.view().is_up(owner) || self.remaining() < MIN_STEP_TIME {
                 continue;
             }
-            let timeout = if step.is_repeatable() { self.remaining() / 2 } else { self.remaining() };
+            let timeout = if step.is_repeatable() { self.half_the_time() } else { self.remaining() };
             let request =
                 StrongRequest::Propose { partition, step: step.clone(), timeout_ms: timeout.as_millis() as u64 };
             let response = self.io.call(&[owner], request, self.io.after(timeout)).next().await;
@@ -162,18 +172,33 @@ impl Request {
     /// Like [`Self::step`], but resolves or waits for prefix locks. Fails if an exclusive transaction refuses the step.
     pub(crate) async fn step_past_prefixes(&self, partition: PartitionId, step: Step) -> Result<StepResult, Failure> {
         loop {
-            let (holder, prefix) = match self.step(partition, step.clone()).await? {
-                StepResult::PrefixLocked(holder, prefix) => (holder, prefix),
+            let sent_at = self.io.now().time;
+            match self.step(partition, step.clone()).await? {
+                StepResult::PrefixLocked(holder, prefix) => {
+                    self.resolve_prefix(partition, holder, prefix, sent_at).await?
+                }
                 StepResult::Written(Outcome::Failed(failure)) => return Err(failure),
                 result => return Ok(result),
-            };
-            if holder.started == Attempt::PAUSING {
-                self.await_end(holder, self.waits_until).await?;
-            } else if let Some(TransactionRecord::Open { .. }) = self.record(holder, RecordStep::Get).await? {
-                return Err(TransactionError::Locked(prefix).into());
             }
-            self.step(partition, Step::ReleasePrefixes([holder].into())).await?;
         }
+    }
+
+    /// Removes the prefix lock that has refused a step which was sent at `sent_at`, once its holder has ended.
+    pub(crate) async fn resolve_prefix(
+        &self,
+        partition: PartitionId,
+        holder: Attempt,
+        prefix: KeyPrefix,
+        sent_at: Time,
+    ) -> Result<(), Failure> {
+        if holder.started == Attempt::PAUSING {
+            let reserve = MAX_RETRY_PAUSE + self.io.now().time.since(sent_at) * STEPS_AFTER_PAUSE;
+            self.await_end(holder, self.waits_until.min(self.io.after(self.remaining().saturating_sub(reserve))))
+                .await?;
+        } else if let Some(TransactionRecord::Open { .. }) = self.record(holder, RecordStep::Get).await? {
+            return Err(TransactionError::Locked(prefix).into());
+        }
+        self.step(partition, Step::ReleasePrefixes([holder].into())).await.map(drop)
     }
 
     /// Like [`Self::step_past_prefixes`], but also resolves or waits for the lock on `key` (wound-wait rule).

@@ -217,11 +217,17 @@ impl Locked {
 /// Commits if the record is still open. This also proves that all locks were held until now (decision rule).
 async fn decide(request: &Request, attempt: Attempt, decision: Decision) -> Result<(), Failure> {
     let (partition, step) = (request.record_partition(attempt), Step::Record(attempt, RecordStep::Decide(decision)));
-    let unknown = match request.with_half_the_time().step_past_prefixes(partition, step).await {
-        Ok(StepResult::Record(Some(TransactionRecord::Open { .. }))) => return Ok(()),
-        Ok(_) => return Err(TransactionError::Contended.into()),
-        Err(failure) if failure.nothing_written() => return Err(as_unwritten(failure)),
-        Err(unknown) => unknown,
+    let unknown = loop {
+        let sent_at = request.io().now().time;
+        match request.with_half_the_time().step(partition, step.clone()).await {
+            Ok(StepResult::PrefixLocked(holder, prefix)) => {
+                request.resolve_prefix(partition, holder, prefix, sent_at).await.map_err(as_unwritten)?
+            }
+            Ok(StepResult::Record(Some(TransactionRecord::Open { .. }))) => return Ok(()),
+            Ok(_) => return Err(TransactionError::Contended.into()),
+            Err(failure) if failure.nothing_written() => return Err(as_unwritten(failure)),
+            Err(unknown) => break unknown,
+        }
     };
     match request.record(attempt, RecordStep::Abort).await {
         Ok(Some(TransactionRecord::Decided(_))) => Ok(()),

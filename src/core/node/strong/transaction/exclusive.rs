@@ -9,17 +9,19 @@ use dunlin_model::base::{KeyPrefix, Time};
 use dunlin_model::register::{Attempt, PrefixLock};
 use dunlin_model::ring::PartitionId;
 use futures_channel::oneshot;
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::{Either, join_all, maybe_done, select};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Number of partitions in which a prefix is locked concurrently, and in which a shard releases prefixes concurrently.
-const LOCK_CONCURRENCY: usize = 256;
-const RELEASE_CONCURRENCY: usize = 64;
+/// Number of partitions in which a shard starts to lock or release prefixes at once. More would delay other requests.
+const PARTITIONS_PER_GROUP: usize = 64;
 
-/// Time limit for aborting a record, and for releasing prefixes in one partition.
+/// The next group starts after this long at the latest, so that distant replicas do not multiply the total time.
+const GROUP_INTERVAL: Duration = Duration::from_millis(15);
+
+/// Time limit for aborting a record, and for releasing prefixes.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A locked prefix. Dropping it ends the renewals and releases the prefix.
@@ -80,10 +82,7 @@ impl Exclusive {
         io.spawn(hold(io.clone(), attempt, Arc::clone(&lease), released, releaser));
         let others: Vec<_> = view.layout().partitioning.all().skip(1).collect();
         let step = Step::LockPrefix(attempt, PrefixLock::hashed(attempt, prefix.as_bytes()));
-        for chunk in others.chunks(LOCK_CONCURRENCY) {
-            let locks: Vec<_> = chunk.iter().map(|partition| request.step(*partition, step.clone())).collect();
-            join_all(locks).await.into_iter().try_for_each(|result| result.map(drop)).map_err(as_unwritten)?;
-        }
+        step_each(request, &others, |_| step.clone()).await.map_err(as_unwritten)?;
         Ok(Exclusive { attempt, lease, _release: release })
     }
 
@@ -105,6 +104,23 @@ impl Exclusive {
         }
         if self.is_lost(request.io()) { Err(TransactionError::Conflict.into()) } else { Ok(()) }
     }
+}
+
+/// Runs a step in each of `partitions`, in groups. Returns the first failure after all have ended.
+async fn step_each(
+    request: &Request,
+    partitions: &[PartitionId],
+    step: impl Fn(PartitionId) -> Step,
+) -> Result<(), Failure> {
+    let (io, mut groups) = (request.io(), Vec::new());
+    for group in partitions.chunks(PARTITIONS_PER_GROUP) {
+        let steps: Vec<_> = group.iter().map(|partition| request.step(*partition, step(*partition))).collect();
+        let mut steps = Box::pin(maybe_done(join_all(steps)));
+        select(&mut steps, pin!(io.sleep_until(io.after(GROUP_INTERVAL)))).await;
+        groups.push(steps);
+    }
+    join_all(groups.iter_mut().collect::<Vec<_>>()).await;
+    groups.iter_mut().filter_map(|steps| steps.as_mut().take_output()).flatten().try_for_each(|result| result.map(drop))
 }
 
 async fn renew(request: &Request, attempt: Attempt, lease: &Mutex<Lease>) -> Result<(), Failure> {
@@ -151,13 +167,9 @@ impl PrefixReleaser {
                 lock(&self.0).is_running = false;
                 return;
             }
-            for chunk in partitions.chunks(RELEASE_CONCURRENCY) {
-                let request = Request::new(&io, RELEASE_TIMEOUT);
-                let take =
-                    |partition| Step::ReleasePrefixes(lock(&self.0).waiting.remove(&partition).unwrap_or_default());
-                let steps: Vec<_> = chunk.iter().map(|partition| request.step(*partition, take(*partition))).collect();
-                join_all(steps).await;
-            }
+            let take = |partition| Step::ReleasePrefixes(lock(&self.0).waiting.remove(&partition).unwrap_or_default());
+            // The sweep releases any lock that remains.
+            let _ = step_each(&Request::new(&io, RELEASE_TIMEOUT), &partitions, take).await;
         }
     }
 }

@@ -410,7 +410,10 @@ impl Interactive {
             Err(failure) if failure.nothing_written() && (self.exclusive.is_none() || failure == Failure::DiskFull) => {
                 return Err(failure);
             }
-            Err(failure) if failure.nothing_written() => Err(TransactionError::Conflict.into()),
+            // Without writes, an unknown outcome is as good as an abort.
+            Err(failure) if failure.nothing_written() || self.buffered().is_empty() => {
+                Err(TransactionError::Conflict.into())
+            }
             result => result,
         };
         self.levels.clear();
