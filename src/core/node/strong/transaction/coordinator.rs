@@ -22,8 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// For this long after a conflict, transactions on the same keys go to the queue without trying on their own.
-const CONTENDED_TIME: Duration = Duration::from_secs(1);
+/// After a conflict, transactions on the same keys go to the queue without trying on their own, until there has been none
+/// for this long. Their attempts would otherwise keep colliding with the batches.
+const CONTENDED_TIME: Duration = Duration::from_millis(1500);
 
 /// Maximum number of keys that are remembered as contended. At the limit all are forgotten.
 const MAX_CONTENDED_KEYS: usize = 4096;
@@ -153,7 +154,11 @@ impl Coordinator {
             };
         }
         let now = io.now().time;
-        if keys.iter().any(|key| lock(&self.contended).get(&key.hash64()).is_some_and(|until| *until > now)) {
+        let renew = |key: &Key| {
+            let mut contended = lock(&self.contended);
+            contended.get_mut(&key.hash64()).filter(|until| **until > now).map(|until| *until = now + CONTENDED_TIME)
+        };
+        if keys.iter().filter_map(|key| renew(key)).count() > 0 {
             return CONTENDED;
         }
         let run = |member| io.spawn(commit::run_batch(request.clone(), vec![member], OnConflict::Fail));
@@ -199,7 +204,9 @@ impl Coordinator {
         let mut retry = 0;
         loop {
             let result = self.commits.execute(request, transaction).await;
-            if result != CONTENDED || !request.pause_for_retry(retry).await {
+            // A proposer refuses steps as overloaded while it waits for a frozen acceptor.
+            let may_retry = result == CONTENDED || result == Err(Failure::Overloaded);
+            if !may_retry || !request.pause_for_retry(retry).await {
                 return result;
             }
             retry += 1;
