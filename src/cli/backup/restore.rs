@@ -75,6 +75,9 @@ impl VerifiedBackup {
                 incomplete.extend(entry.is_incomplete().then_some(entry.key));
             }
         }
+        if prefix.is_some() && keys == 0 {
+            return Err(io::Error::other("the backup has no keys with this prefix, so nothing was restored"));
+        }
         file.rewind()?;
         let mut lines = ArchiveReader::new(file, encryption_keys)?.split(b'\n');
         lines.next().transpose()?;
