@@ -5,6 +5,10 @@
 //!
 //! To add a command, define a clap struct with a `run` method and add a variant to `Command`.
 
+// Declared first, so that its `eprintln!` applies to all other modules.
+#[macro_use]
+mod process;
+
 mod access;
 mod backup;
 mod bench;
@@ -14,7 +18,6 @@ mod completion;
 mod data;
 mod dev;
 mod inspect;
-mod process;
 mod remote;
 mod serve;
 mod strong;
@@ -28,7 +31,6 @@ use clap::{Parser, Subcommand};
 use dunlin_host::process::wall_clock::{WallClock, system_wall_clock};
 use process::exit::ExitStatus;
 use std::ffi::OsString;
-use std::io::Write;
 use std::process::ExitCode;
 
 /// Commands that exit with status 3 on a usage error, because their status 2 means "siblings".
@@ -131,7 +133,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Ok(()) => ExitStatus::OK.into(),
         Err(failure) => {
             // If standard error is closed, the exit status still reports the failure.
-            let _ = writeln!(std::io::stderr(), "dunlin: {failure}");
+            eprintln!("dunlin: {failure}");
             ExitStatus::of(&failure).into()
         }
     }

@@ -3,6 +3,7 @@
 use super::process::block_on::{block_on, cannot_start};
 use super::process::shutdown::Signals;
 use super::strong::ConnectionArgs;
+use crate::process::escape::{self, Escaped};
 use anyhow::{Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -61,7 +62,7 @@ impl WatchCommand {
         loop {
             let event = watch.next().await.map_err(failed)?;
             let line = if self.json { json_of(event).to_string() } else { self.text_of(&event) };
-            match writeln!(io::stdout(), "{line}") {
+            match writeln!(Escaped(io::stdout()), "{line}") {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
                 Err(error) => bail!("cannot write to standard output: {error}"),
@@ -70,10 +71,10 @@ impl WatchCommand {
     }
 
     fn text_of(&self, event: &WatchEvent) -> String {
-        let word = |key: &[u8]| printable(key).replace(' ', "\\x20");
+        let word = |key: &[u8]| escape::field(key).replace(' ', "\\x20");
         match event {
             WatchEvent::Put { key, .. } if self.keys_only => format!("put {}", word(key)),
-            WatchEvent::Put { key, value: Some(value), .. } => format!("put {} {}", word(key), printable(value)),
+            WatchEvent::Put { key, value: Some(value), .. } => format!("put {} {}", word(key), escape::field(value)),
             WatchEvent::Put { key, value: None, item } => match item.siblings {
                 1 => format!("put {} ({} bytes)", word(key), item.size),
                 siblings => format!("put {} ({siblings} siblings)", word(key)),
@@ -101,21 +102,4 @@ fn json_of(event: WatchEvent) -> Value {
         WatchEvent::Synced => json!({"event": "synced"}),
         WatchEvent::Reset => json!({"event": "reset"}),
     }
-}
-
-/// Escapes backslashes, control characters and invalid UTF-8, so that stored bytes cannot forge a line or control the
-/// terminal.
-fn printable(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            if character.is_control() || character == '\\' {
-                text.extend(character.escape_default());
-            } else {
-                text.push(character);
-            }
-        }
-        text.push_str(&chunk.invalid().escape_ascii().to_string());
-    }
-    text
 }

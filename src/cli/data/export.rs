@@ -4,6 +4,7 @@ use super::exporter::{ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
 use super::pages::{Pages, RangeArgs};
 use super::session::ClusterArgs;
+use crate::process::escape;
 use clap::Args;
 use dunlin_api::Item;
 use serde_json::{Value, json};
@@ -75,11 +76,11 @@ pub(super) enum ItemFormat {
 /// Prints an item of a listing as one line.
 pub(super) fn print_item(output: &mut Output<'_>, item: &Item, format: ItemFormat) -> io::Result<()> {
     let line = if format == ItemFormat::Json {
-        json!(item).to_string().into_bytes()
+        json!(item).to_string()
     } else {
-        item.key_bytes().unwrap_or_default()
+        escape::field(&item.key_bytes().unwrap_or_default())
     };
-    output.stdout.write_all(&[line.as_slice(), b"\n"].concat())
+    writeln!(output.stdout, "{line}")
 }
 
 /// Prints the keys in the range with their values. Returns `Err` only if writing the output fails.
@@ -101,6 +102,6 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
 
 /// Prints an error and returns the exit status for it.
 pub(super) fn failed(output: &mut Output<'_>, error: impl std::fmt::Display) -> io::Result<Exit> {
-    writeln!(output.stderr, "dunlin: {error}")?;
+    writeln!(output.stderr, "dunlin: {}", escape::line(error.to_string()))?;
     Ok(Exit::Failed)
 }

@@ -6,6 +6,7 @@ use super::kv::{Exit, Output};
 use super::parts::{KeyParts, missing_part};
 use super::replace::{ReplaceError, Replaced, replace};
 use super::session::{ClusterArgs, Session};
+use crate::process::escape;
 use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -207,6 +208,7 @@ impl Importer<'_> {
 
     fn report(&mut self, problem: fmt::Arguments<'_>) -> io::Result<()> {
         self.problems += 1;
+        let problem = escape::line(problem.to_string());
         match self.problems {
             ..MAX_REPORTED_PROBLEMS => writeln!(self.stderr, "dunlin: {problem}"),
             MAX_REPORTED_PROBLEMS => writeln!(self.stderr, "dunlin: {problem}\ndunlin: further problems are not shown"),

@@ -1,6 +1,7 @@
 //! `dunlin put`, `get` and `delete`.
 
 use super::files::{self, Sender, TransferError};
+use crate::process::escape;
 use crate::remote::DEFAULT_URL;
 use crate::remote::login::LoginArgs;
 use base64::Engine;
@@ -339,10 +340,10 @@ fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Re
         return Ok(Exit::Done);
     }
     let ProblemDetails { title, detail, siblings, .. } = response.problem().unwrap_or_default();
-    let _ = writeln!(stderr, "dunlin: {}: {title}: {detail}", response.status.as_u16());
+    let _ = writeln!(stderr, "dunlin: {}: {title}: {}", response.status.as_u16(), escape::line(detail));
     if response.status == StatusCode::CONFLICT {
         for sibling in siblings.iter().flatten() {
-            let _ = writeln!(stderr, "{}", summary(sibling));
+            let _ = writeln!(stderr, "{}", escape::line(summary(sibling)));
         }
         let _ = writeln!(stderr, "context {}", response.context().unwrap_or("unknown"));
     }

@@ -15,54 +15,58 @@ mod replace;
 pub(super) mod session;
 
 use crate::process::block_on::block_on;
+use crate::process::escape::{self, Escaped};
 use crate::process::exit::ExitStatus;
 use export::{ExportArgs, ListArgs};
 use import::ImportArgs;
 use kv::{DeleteArgs, Exit, GetArgs, Output, PutArgs};
 use std::fs::File;
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufReader, IsTerminal, Write};
 use std::process::ExitCode;
 
 /// Runs `dunlin put`.
 pub(super) fn put(args: &PutArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
+    let (mut stdout, mut stderr) = streams();
     let output = Output { stdout: &mut stdout, stderr: &mut stderr };
     run(async { kv::put(args, &mut io::stdin(), output).await })
 }
 
 /// Runs `dunlin get`.
 pub(super) fn get(args: &GetArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
-    run(kv::get(args, Output { stdout: &mut stdout, stderr: &mut stderr }))
+    let (mut escaped, mut stderr) = streams();
+    // A pipe or file receives the exact value.
+    let stdout: &mut dyn Write =
+        if args.target.json || escaped.0.is_terminal() { &mut escaped } else { &mut escaped.0 };
+    run(kv::get(args, Output { stdout, stderr: &mut stderr }))
 }
 
 /// Runs `dunlin delete`.
 pub(super) fn delete(args: &DeleteArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
+    let (mut stdout, mut stderr) = streams();
     run(kv::delete(args, Output { stdout: &mut stdout, stderr: &mut stderr }))
 }
 
 /// Runs `dunlin list`.
 pub(super) fn list(args: &ListArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
+    let (mut stdout, mut stderr) = streams();
     run(async { ignore_broken_pipe(export::list(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
 /// Runs `dunlin find`.
 pub(super) fn find(args: &find::FindArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
+    let (mut stdout, mut stderr) = streams();
     run(async { ignore_broken_pipe(find::find(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
 /// Runs `dunlin export`.
 pub(super) fn export(args: &ExportArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
+    let (mut stdout, mut stderr) = streams();
     run(async { ignore_broken_pipe(export::export(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
 }
 
 /// Runs `dunlin import`.
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = (io::stdout(), io::stderr());
+    let (mut stdout, mut stderr) = streams();
     let output = Output { stdout: &mut stdout, stderr: &mut stderr };
     run(async {
         if args.file == "-" {
@@ -85,8 +89,12 @@ fn run(command: impl Future<Output = io::Result<Exit>>) -> ExitCode {
     match block_on(command).and_then(|exit| exit) {
         Ok(exit) => ExitCode::from(exit.code()),
         Err(error) => {
-            let _ = writeln!(io::stderr(), "dunlin: {error}");
+            eprintln!("dunlin: {}", escape::line(error.to_string()));
             ExitStatus::CLIENT_FAILED.into()
         }
     }
+}
+
+fn streams() -> (Escaped<io::Stdout>, Escaped<io::Stderr>) {
+    (Escaped(io::stdout()), Escaped(io::stderr()))
 }

@@ -1,5 +1,8 @@
 //! The interface between a command and its process: exit statuses, standard streams, signals and the async runtime.
 
+#[macro_use]
+pub(super) mod escape;
+
 pub(super) mod block_on;
 pub(super) mod consistency;
 pub(super) mod exit;

@@ -4,6 +4,8 @@ use anyhow::{Result, anyhow};
 use serde::Serialize;
 use std::io::{self, ErrorKind, Write};
 
+use super::escape::Escaped;
+
 /// The `--json` option.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct OutputFormat {
@@ -25,7 +27,7 @@ impl OutputFormat {
 
 /// Writes to standard output. A closed pipe (`| head`) is not an error.
 pub(crate) fn print(text: &str) -> Result<()> {
-    let mut stdout = io::stdout().lock();
+    let mut stdout = Escaped(io::stdout().lock());
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(anyhow!("cannot write to standard output: {error}")),
         _ => Ok(()),

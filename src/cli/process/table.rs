@@ -3,10 +3,12 @@
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 
+use super::escape;
+
 /// Formats rows as aligned columns without borders or wrapping, so that the output works with `grep` and `awk`.
 pub(crate) fn columns(rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
-    table.load_style(NOTHING).add_rows(rows);
+    table.load_style(NOTHING).add_rows(rows.iter().map(|row| row.iter().map(escape::line)));
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }

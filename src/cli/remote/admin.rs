@@ -3,6 +3,7 @@
 use super::DEFAULT_URL;
 use super::login::LoginArgs;
 use crate::process::block_on::{block_on, cannot_start};
+use crate::process::escape;
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
 use dunlin_api::{ClusterStatus, MemberStatus, Ready};
@@ -90,7 +91,7 @@ impl AdminArgs {
             let detail = response.problem().map(|problem| problem.detail).filter(|detail| !detail.is_empty());
             let body = detail.or_else(|| serde_json::to_string(&response.parse::<Ready>().ok()?.reasons).ok());
             let body = body.unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned());
-            return Err(failed(format!("{}: {body}", response.status)));
+            return Err(failed(format!("{}: {}", response.status, escape::line(body))));
         }
         let body = if response.status == StatusCode::NO_CONTENT { &b"null"[..] } else { &response.body };
         serde_json::from_slice(body).map_err(|error| failed(format!("invalid response: {error}")))

@@ -2,9 +2,13 @@
 
 use dunlin_host::settings::{Log, LogFormat, LogLevel};
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::debug_fn;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+
+use crate::process::escape::{self, Escaped};
 
 /// Sends logs to standard error. Dependencies are limited to `warn`, because their lower levels log every packet.
 pub(super) fn start(settings: &Log) {
@@ -22,9 +26,14 @@ pub(super) fn start(settings: &Log) {
     let registry = tracing_subscriber::registry().with(targets);
     let started = match settings.format {
         LogFormat::Text => {
+            let fields = debug_fn(|writer, field, value| match (field.name(), escape::line(format!("{value:?}"))) {
+                ("message", text) => writer.write_str(&text),
+                (name, text) => write!(writer, "{name}={text}"),
+            });
+            let lines = lines.fmt_fields(fields.delimited(" "));
             registry.with(lines.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))).try_init()
         }
-        LogFormat::Json => registry.with(lines.json()).try_init(),
+        LogFormat::Json => registry.with(lines.json().with_writer(|| Escaped(std::io::stderr()))).try_init(),
     };
     // This only fails if a subscriber is already installed, which then stays in use.
     drop(started);

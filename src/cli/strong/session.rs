@@ -2,6 +2,7 @@
 
 use super::update::parse_ttl;
 use crate::data::find::QueryArgs;
+use crate::process::escape;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
@@ -113,8 +114,7 @@ impl Session {
 
     async fn get(&self, key: &str) -> Result<String, CommandError> {
         let read = ReadResult::parse(&self.send(Request::get(key.as_bytes())).await?)?;
-        let values: String =
-            read.siblings.iter().map(|one| format!("{}\n", String::from_utf8_lossy(&one.value))).collect();
+        let values: String = read.siblings.iter().map(|one| format!("{}\n", escape::line(&one.value))).collect();
         Ok(match read.siblings.len() + read.omitted.len() {
             0 => "(not found)\n".into(),
             1 => values,
@@ -149,7 +149,7 @@ impl Session {
             let page: Page = response.parse()?;
             for item in page.items {
                 let binary = || format!("(base64) {}", item.key_b64.unwrap_or_default());
-                keys.extend([item.key.unwrap_or_else(binary), "\n".into()]);
+                keys.extend([item.key.map_or_else(binary, |key| escape::field(key.as_bytes())), "\n".into()]);
             }
             cursor = page.next;
         }
@@ -163,7 +163,7 @@ impl Session {
             None => self.cluster.find(&args.query(b"")).await?,
         };
         let line = |key: &[u8]| match std::str::from_utf8(key) {
-            Ok(text) => format!("{text}\n"),
+            Ok(_) => escape::field(key) + "\n",
             Err(_) => format!("(base64) {}\n", STANDARD.encode(key)),
         };
         Ok(found.iter().map(|found| line(&found.key)).collect())
