@@ -1,8 +1,8 @@
 //! Evaluates a filter.
 
 use super::json::{compare_numbers, equal};
+use super::pattern::Pattern;
 use super::{Filter, Operator, ValueCondition};
-use regex::bytes::{Regex, RegexBuilder};
 use regex_syntax::ast::Span;
 use regex_syntax::hir::{Hir, HirKind};
 use serde_json::Value;
@@ -10,19 +10,22 @@ use std::cmp::Ordering;
 use std::mem::discriminant;
 use std::sync::Arc;
 
-/// Maximum size of a compiled regular expression. A Unicode class such as `\w` takes about 50 KiB per repetition.
-const MAX_COMPILED_PATTERN_BYTES: usize = 4 << 20;
+/// A condition without a regular expression is evaluated on a value up to this size without a check of the time.
+const MAX_UNCHECKED_BYTES: usize = 16 << 10;
 
 /// Maximum length of all regular expressions of a filter with their repetitions written out. The worst-case time to
 /// match is proportional to this length times the size of the value.
 const MAX_EXPANDED_LENGTH: usize = 1000;
+
+/// An expression counts as at least one element for this many bytes of its text, because parsing cannot be interrupted.
+const BYTES_PER_ELEMENT: usize = 4;
 
 /// A filter with its regular expressions compiled.
 #[derive(Debug)]
 pub struct Matcher {
     filter: Arc<Filter>,
     /// One entry per condition.
-    patterns: Vec<Option<Regex>>,
+    patterns: Vec<Option<Pattern>>,
 }
 
 /// A regular expression is malformed or too large.
@@ -67,16 +70,37 @@ impl Matcher {
         Ok(Matcher { filter, patterns })
     }
 
-    /// Returns whether `value` satisfies all conditions. The time is linear in the size of the value.
-    pub fn matches(&self, value: &[u8]) -> bool {
-        let mut conditions = self.filter.conditions.iter().zip(&self.patterns);
-        self.filter.value.as_ref().is_none_or(|expected| expected == value)
-            && conditions.all(|(condition, pattern)| holds(condition, pattern.as_ref(), value))
+    /// Returns whether `value` satisfies all conditions. The time is linear in the size of the value, but can be seconds.
+    /// `is_due` is therefore called every few milliseconds, and the result is `None` once it returns true.
+    pub fn matches(&self, value: &[u8], is_due: &dyn Fn() -> bool) -> Option<bool> {
+        if self.filter.value.as_ref().is_some_and(|expected| expected != value) {
+            return Some(false);
+        }
+        for (condition, pattern) in self.filter.conditions.iter().zip(&self.patterns) {
+            if value.len() > MAX_UNCHECKED_BYTES && is_due() {
+                return None;
+            }
+            let is_true = match (pattern, condition.field.as_ref()) {
+                (None, _) => holds(condition, value),
+                (Some(pattern), None) => pattern.is_match(value, is_due)?,
+                (Some(pattern), Some(field)) => {
+                    matches!(field.select(value), Ok(Some(Value::String(text))) if pattern.is_match(text.as_bytes(), is_due)?)
+                }
+            };
+            if !is_true {
+                return Some(false);
+            }
+        }
+        Some(true)
     }
 }
 
 /// Compiles `pattern`, and subtracts its expanded length from `remaining`.
-fn compile(pattern: &str, remaining: &mut usize) -> Result<Regex, PatternErrorKind> {
+fn compile(pattern: &str, remaining: &mut usize) -> Result<Pattern, PatternErrorKind> {
+    let min_length = pattern.len() / BYTES_PER_ELEMENT;
+    if min_length > *remaining {
+        return Err(PatternErrorKind::TooLong);
+    }
     let syntax = |message, span: &Span| PatternErrorKind::Syntax { message, offset: span.start.offset };
     let parsed = regex_syntax::ParserBuilder::new().utf8(false).build().parse(pattern);
     let parsed = parsed.map_err(|error| match error {
@@ -84,11 +108,8 @@ fn compile(pattern: &str, remaining: &mut usize) -> Result<Regex, PatternErrorKi
         regex_syntax::Error::Translate(error) => syntax(error.kind().to_string(), error.span()),
         error => PatternErrorKind::Compile(error.to_string()),
     })?;
-    *remaining = remaining.checked_sub(expanded_length(&parsed)).ok_or(PatternErrorKind::TooLong)?;
-    RegexBuilder::new(pattern)
-        .size_limit(MAX_COMPILED_PATTERN_BYTES)
-        .build()
-        .map_err(|error| PatternErrorKind::Compile(error.to_string()))
+    *remaining = remaining.checked_sub(expanded_length(&parsed).max(min_length)).ok_or(PatternErrorKind::TooLong)?;
+    Pattern::new(&parsed).map_err(|error| PatternErrorKind::Compile(error.to_string()))
 }
 
 /// The parser limits the nesting depth, and therefore this recursion.
@@ -106,14 +127,14 @@ fn expanded_length(pattern: &Hir) -> usize {
     }
 }
 
-fn holds(condition: &ValueCondition, pattern: Option<&Regex>, value: &[u8]) -> bool {
+fn holds(condition: &ValueCondition, value: &[u8]) -> bool {
     let ValueCondition { field, operator, operand } = condition;
-    let Some(field) = field else { return holds_for_text(condition, pattern, value) };
+    let Some(field) = field else { return holds_for_text(condition, value) };
     let Ok(found) = field.select(value) else { return false };
     match (found, operator) {
         (found, Operator::Exists) => operand.as_bool() == Some(found.is_some()),
         (None, _) => false,
-        (Some(Value::String(text)), _) => holds_for_text(condition, pattern, text.as_bytes()),
+        (Some(Value::String(text)), _) => holds_for_text(condition, text.as_bytes()),
         (Some(found), Operator::Eq) => equal(&found, operand),
         (Some(found), Operator::Ne) => discriminant(&found) == discriminant(operand) && !equal(&found, operand),
         (Some(Value::Array(items)), Operator::Contains) => items.iter().any(|item| equal(item, operand)),
@@ -125,10 +146,9 @@ fn holds(condition: &ValueCondition, pattern: Option<&Regex>, value: &[u8]) -> b
     }
 }
 
-fn holds_for_text(condition: &ValueCondition, pattern: Option<&Regex>, text: &[u8]) -> bool {
+fn holds_for_text(condition: &ValueCondition, text: &[u8]) -> bool {
     match (condition.operator, &condition.operand) {
         (Operator::Exists, operand) => operand.as_bool() == Some(true),
-        (Operator::Matches, _) => pattern.is_some_and(|pattern| pattern.is_match(text)),
         (Operator::StartsWith, Value::String(prefix)) => text.starts_with(prefix.as_bytes()),
         // A match is valid UTF-8, so it lies within one valid part of the text.
         (Operator::Contains, Value::String(part)) => {

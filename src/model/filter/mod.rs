@@ -6,6 +6,7 @@
 mod condition;
 mod json;
 mod matcher;
+mod pattern;
 mod pointer;
 mod term;
 #[cfg(test)]

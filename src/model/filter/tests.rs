@@ -13,7 +13,7 @@ fn filter(field: Option<&str>, operator: &str, operand: Value) -> Filter {
 }
 
 fn matches(filter: Filter, value: &[u8]) -> bool {
-    Matcher::new(Arc::new(filter)).unwrap().matches(value)
+    Matcher::new(Arc::new(filter)).unwrap().matches(value, &|| false).unwrap()
 }
 
 #[test]
