@@ -13,6 +13,7 @@
 pub mod auth;
 pub mod cluster;
 pub mod executor;
+pub mod fairness;
 pub mod large;
 pub mod maintenance;
 pub mod memory;
@@ -21,4 +22,5 @@ pub mod shard;
 pub mod storage;
 pub mod telemetry;
 pub mod transport;
+pub mod usage;
 pub mod watch;

@@ -12,7 +12,7 @@ use crate::replication::{
     AntiEntropyMessage, Failure, Message, Outcome, ReadReply, StrongMessage, StrongRequest, StrongResponse,
 };
 use crate::store::{RecordLocation, RecordOwner, Recovered};
-use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
+use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,6 +166,12 @@ impl Node {
     /// effects.
     pub fn prefetch(&self, inputs: &[Input]) {
         self.shards.iter().for_each(|shard| shard.prefetch(inputs));
+    }
+
+    /// Returns about how many bytes a read of `key` loads from this store. Zero if these shards do not store the key.
+    pub fn record_bytes(&self, key: &Key) -> usize {
+        let partition = self.view.layout().partitioning.of(key);
+        self.store_of(partition).map_or(0, |store| store.record_bytes(partition, key))
     }
 
     /// Handles one input and pushes the resulting effects onto `effects`. Never blocks or fails.

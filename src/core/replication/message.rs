@@ -5,10 +5,11 @@ use super::{
     WatchMessage,
 };
 use crate::store::{KeyPage, KeyQuery};
-use dunlin_model::base::{Key, NodeId};
+use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A message between two nodes. A response echoes the `request` id of its request.
 ///
@@ -102,7 +103,7 @@ impl Message {
     }
 }
 
-/// A request for a node's status report, or the response. Reports are only displayed, and no protocol depends on them.
+/// A request for a node's status or usage, or the response. The runtime handles these, and replication does not use them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReportMessage {
     /// Requests the receiver's report.
@@ -116,6 +117,20 @@ pub enum ReportMessage {
         request: u64,
         /// The report, in the format of the HTTP API.
         json: String,
+    },
+    /// Requests the size of the receiver's data under a prefix. It is repeated until the response arrives.
+    UsageRequest {
+        /// A random id for the request.
+        request: u64,
+        /// The prefix of a namespace.
+        prefix: KeyPrefix,
+    },
+    /// The response to [`ReportMessage::UsageRequest`].
+    UsageResponse {
+        /// The id from the request.
+        request: u64,
+        /// The uncompressed bytes in each partition that has any.
+        bytes: BTreeMap<PartitionId, u64>,
     },
 }
 

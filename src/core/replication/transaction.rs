@@ -34,6 +34,8 @@ pub enum StrongOperation {
     Begin {
         /// The only user who may use the transaction.
         user: String,
+        /// See [`OpenTransaction::credential`].
+        credential: String,
         /// The transaction is aborted if it is not used for this many milliseconds.
         ttl_ms: u64,
         /// The keys that other clients cannot write until the transaction ends.
@@ -45,6 +47,8 @@ pub enum StrongOperation {
     Continue(InteractiveRequest),
     /// Lists the open interactive transactions of all reachable nodes. The outcome is [`StrongOutcome::Open`].
     ListOpen,
+    /// Like `ListOpen`, for this node only.
+    ListLocal,
     /// Finds the keys whose latest write may not be stored yet. The outcome is [`StrongOutcome::Keys`].
     ///
     /// These keys, together with a listing from a majority that starts afterwards, include every strong key that
@@ -157,6 +161,8 @@ pub enum InteractiveOperation {
     },
     /// Discards all levels. The outcome is [`StrongOutcome::Depth`] 0.
     Abort,
+    /// Returns the sizes of the values that a commit would store, as [`StrongOutcome::Sizes`].
+    ListSizes,
 }
 
 /// The result of a successful [`StrongCommand`].
@@ -179,6 +185,8 @@ pub enum StrongOutcome {
     Keys(Vec<Key>),
     /// The keys that a transaction has written in ascending order, each with the outcome of reading it.
     Writes(Vec<(Key, Outcome)>),
+    /// Keys, each with the size of its value and metadata in bytes.
+    Sizes(Vec<(Key, usize)>),
 }
 
 /// A summary of an open interactive transaction.
@@ -188,6 +196,8 @@ pub struct OpenTransaction {
     pub id: TransactionId,
     /// The user who started it.
     pub user: String,
+    /// Identifies the credential that started it, so that the driver can abort it after a revocation.
+    pub credential: String,
     /// The number of open levels.
     pub depth: usize,
     /// The number of keys read or written.
@@ -239,7 +249,7 @@ pub enum TransactionError {
     /// The transaction exceeds [`MAX_TRANSACTION_DEPTH`].
     #[error("the transaction is nested too deeply")]
     TooDeep,
-    /// The node has reached its limit on the number or the total size of open transactions.
+    /// The user has reached its share of the limit on the number or the total size of open transactions.
     #[error("too many transactions are open")]
     TooManyOpen,
     /// At the commit, the user no longer has write access to a key that the transaction has written.

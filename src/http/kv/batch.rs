@@ -13,6 +13,7 @@ use crate::routing::ApiRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, MAX_BATCH_OPERATIONS, TimeToLive};
+use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_runtime::service::{
     GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, Ttl, Update,
     ValueAttributes, WriteRequest,
@@ -20,7 +21,6 @@ use dunlin_runtime::service::{
 use hyper::StatusCode;
 use serde_json::json;
 use std::sync::{Mutex, PoisonError};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Maximum total size of the values in a batch response, in bytes. The response is built in memory.
 pub const MAX_BATCH_VALUE_BYTES: usize = 16 << 20;
@@ -35,9 +35,9 @@ const UNSHARED_VALUE_BYTES: usize = 64 << 10;
 
 /// The memory for the values in one batch response.
 struct ValueBudget<'a> {
-    shared: &'a Semaphore,
+    shared: &'a FairSemaphore,
     /// The bytes used so far, and the permits that they hold.
-    used: Mutex<(usize, Vec<SemaphorePermit<'a>>)>,
+    used: Mutex<(usize, Vec<Permit>)>,
 }
 
 impl ValueBudget<'_> {
@@ -50,7 +50,7 @@ impl ValueBudget<'_> {
             return Err(Problem::new(Code::Overloaded, detail).retryable().limit(max));
         }
         if total > UNSHARED_VALUE_BYTES && bytes > 0 {
-            let permit = u32::try_from(bytes).ok().and_then(|bytes| self.shared.try_acquire_many(bytes).ok());
+            let permit = self.shared.try_acquire(bytes);
             let detail = "the node has no memory left for the values of batches; read this key separately";
             permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail).retryable())?);
         }

@@ -9,7 +9,8 @@ use utoipa_axum::routes;
 const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, Code::PreconditionFailed];
 pub(crate) const QUORUM_ERRORS: &[Code] =
     &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
-pub(crate) const WRITE_ERRORS: &[Code] = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked];
+pub(crate) const WRITE_ERRORS: &[Code] =
+    &[Code::PreconditionRequired, Code::DiskFull, Code::QuotaExceeded, Code::Locked];
 const TRANSACTION_ERRORS: &[Code] = &[
     Code::TransactionConflict,
     Code::NotStrong,
@@ -90,7 +91,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 pub(crate) fn transaction_routes() -> Vec<Route> {
-    let refusals = &[Code::ParameterInvalid, Code::NotStrong, Code::Locked, Code::DiskFull];
+    let refusals = &[Code::ParameterInvalid, Code::NotStrong, Code::Locked, Code::DiskFull, Code::QuotaExceeded];
     vec![
         Route::new(TXN, routes!(txn::run_txn)).errors(&[
             KEY_ERRORS,

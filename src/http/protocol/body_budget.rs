@@ -1,35 +1,46 @@
-//! A memory budget for request bodies. When it is exhausted, stalled uploads are evicted in favor of active ones.
+//! A memory budget for request bodies. When it is exhausted, a tenant's stalled uploads are evicted for its active ones.
 
 use super::problem::Problem;
 use dunlin_api::Code;
 use dunlin_core::replication::Failure;
+use dunlin_model::base::Tenant;
+use dunlin_runtime::fairness::{FairSemaphore, Permit, current_tenant};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// If other bodies take the bytes that an eviction has freed, more are evicted after this long, until the body timeout.
+const EVICTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Limits the total size of the buffered request bodies over all connections. Bytes are counted as they arrive, so a
 /// large `Content-Length` alone reserves nothing.
 #[derive(Debug)]
 pub struct BodyBudget {
-    available: Semaphore,
+    available: FairSemaphore,
     parts: Mutex<PartialBodies>,
 }
 
-/// The incomplete bodies, ordered by when they last received data. The first has been stalled the longest.
+/// A tenant and a sequence number.
+type Arrival = (Tenant, u64);
+
 #[derive(Debug, Default)]
 struct PartialBodies {
     arrivals: u64,
-    by_arrival: BTreeMap<u64, PartialBody>,
+    /// The incomplete bodies. The first of a tenant has been stalled the longest.
+    by_arrival: BTreeMap<Arrival, PartialBody>,
     /// The sizes of the bodies that have been evicted but have not released their bytes yet.
-    evicting: BTreeMap<u64, usize>,
-    /// The total bytes that callers are waiting for.
-    awaited: usize,
+    evicting: BTreeMap<Arrival, usize>,
+    /// The bytes that callers are waiting for.
+    awaited: BTreeMap<Arrival, usize>,
 }
 
-/// Counts `bytes` in [`PartialBodies::awaited`] until it is dropped.
-struct WaitGuard<'a> {
+/// Removes an entry of [`PartialBodies`] when it is dropped.
+#[derive(Debug)]
+struct Registration<'a> {
     budget: &'a BodyBudget,
-    bytes: usize,
+    arrival: Arrival,
 }
 
 #[derive(Debug)]
@@ -41,46 +52,47 @@ struct PartialBody {
 /// Registers an incomplete body as a candidate for eviction until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PartialBodyGuard<'a> {
-    budget: &'a BodyBudget,
-    arrival: u64,
+    entry: Registration<'a>,
     evicted: Arc<Notify>,
 }
 
 impl BodyBudget {
     /// Creates a budget of `bytes` bytes.
     pub fn new(bytes: usize) -> BodyBudget {
-        BodyBudget { available: Semaphore::new(bytes.min(Semaphore::MAX_PERMITS)), parts: Mutex::default() }
+        BodyBudget { available: FairSemaphore::new(bytes), parts: Mutex::default() }
     }
 
-    /// Reserves `bytes` that have arrived, evicting the longest-stalled bodies if necessary. Fails with 503 if evicting
-    /// all of them would not free enough.
-    pub(crate) async fn acquire(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
-        let overloaded = || Problem::from(Failure::Overloaded);
-        let count = u32::try_from(bytes).map_err(|_| overloaded())?;
-        if let Ok(permit) = self.available.try_acquire_many(count) {
-            return Ok(permit);
+    /// Reserves `bytes` that have arrived, evicting the tenant's longest-stalled bodies if necessary. Fails with 503 if
+    /// evicting all of them would not free enough.
+    pub(crate) async fn acquire(&self, bytes: usize) -> Result<Permit, Problem> {
+        loop {
+            if let Some(permit) = self.available.try_acquire(bytes) {
+                return Ok(permit);
+            }
+            let _awaited = self.wait_for(bytes).ok_or(Failure::Overloaded)?;
+            // Boxed so that it does not enlarge the future of every write.
+            if let Ok(permit) = Box::pin(tokio::time::timeout(EVICTION_TIMEOUT, self.available.acquire(bytes))).await {
+                return Ok(permit);
+            }
         }
-        let _awaited = self.wait_for(bytes).ok_or_else(overloaded)?;
-        self.available.acquire_many(count).await.map_err(|_| overloaded())
     }
 
     /// Registers an incomplete body of which `bytes` have arrived.
     pub(crate) fn track(&self, bytes: usize) -> PartialBodyGuard<'_> {
         let evicted = Arc::new(Notify::new());
         let arrival = self.parts().push(PartialBody { bytes, evicted: Arc::clone(&evicted) });
-        PartialBodyGuard { budget: self, arrival, evicted }
+        PartialBodyGuard { entry: Registration { budget: self, arrival }, evicted }
     }
 
     /// Evicts enough bodies to make `bytes` available. Returns `None` if that is impossible.
-    fn wait_for(&self, bytes: usize) -> Option<WaitGuard<'_>> {
+    fn wait_for(&self, bytes: usize) -> Option<Registration<'_>> {
         let mut parts = self.parts();
-        // Permits that the semaphore has already assigned to a waiter are not counted, so at worst one body too many is
-        // evicted.
-        let expected = self.available.available_permits() + parts.evicting.values().sum::<usize>();
-        let shortfall = (parts.awaited + bytes).saturating_sub(expected);
+        let own = |sizes: &BTreeMap<Arrival, usize>| sizes.range(own_arrivals()).map(|(_, bytes)| bytes).sum::<usize>();
+        let shortfall = self.available.shortfall(own(&parts.awaited) + bytes).saturating_sub(own(&parts.evicting));
         parts.reclaim(shortfall).then(|| {
-            parts.awaited += bytes;
-            WaitGuard { budget: self, bytes }
+            let arrival = parts.next_arrival();
+            parts.awaited.insert(arrival, bytes);
+            Registration { budget: self, arrival }
         })
     }
 
@@ -89,50 +101,54 @@ impl BodyBudget {
     }
 }
 
+fn own_arrivals() -> RangeInclusive<Arrival> {
+    (current_tenant(), 0)..=(current_tenant(), u64::MAX)
+}
+
 impl PartialBodies {
-    /// Adds a body as the most recently active one, and returns its sequence number.
-    fn push(&mut self, part: PartialBody) -> u64 {
+    fn next_arrival(&mut self) -> Arrival {
         self.arrivals += 1;
-        self.by_arrival.insert(self.arrivals, part);
-        self.arrivals
+        (current_tenant(), self.arrivals)
     }
 
-    /// Evicts the longest-stalled bodies that together hold at least `bytes`. If all of them hold less, evicts none and
-    /// returns false.
+    /// Adds a body as the most recently active one.
+    fn push(&mut self, part: PartialBody) -> Arrival {
+        let arrival = self.next_arrival();
+        self.by_arrival.insert(arrival, part);
+        arrival
+    }
+
+    /// Evicts the tenant's longest-stalled bodies that together hold at least `bytes`. If all of them hold less, evicts
+    /// none and returns false.
     fn reclaim(&mut self, bytes: usize) -> bool {
-        let (mut reclaimed, mut count) = (0, 0);
-        for part in self.by_arrival.values() {
+        let (mut reclaimed, mut chosen) = (0, Vec::new());
+        for (arrival, part) in self.by_arrival.range(own_arrivals()) {
             if reclaimed >= bytes {
                 break;
             }
             reclaimed += part.bytes;
-            count += 1;
+            chosen.push(*arrival);
         }
         if reclaimed < bytes {
             return false;
         }
-        for (arrival, part) in std::iter::from_fn(|| self.by_arrival.pop_first()).take(count) {
+        for (arrival, part) in chosen.iter().filter_map(|arrival| self.by_arrival.remove_entry(arrival)) {
             self.evicting.insert(arrival, part.bytes);
             part.evicted.notify_one();
         }
         true
     }
-
-    fn remove(&mut self, arrival: u64) {
-        self.by_arrival.remove(&arrival);
-        self.evicting.remove(&arrival);
-    }
 }
 
-impl<'a> PartialBodyGuard<'a> {
+impl PartialBodyGuard<'_> {
     /// Reserves `bytes` more for this body and marks it as active. This body is not a candidate for the resulting
     /// evictions.
-    pub(crate) async fn grow(&mut self, bytes: usize) -> Result<SemaphorePermit<'a>, Problem> {
-        let part = self.budget.parts().by_arrival.remove(&self.arrival);
-        let permit = self.budget.acquire(bytes).await?;
+    pub(crate) async fn grow(&mut self, bytes: usize) -> Result<Permit, Problem> {
+        let part = self.entry.budget.parts().by_arrival.remove(&self.entry.arrival);
+        let permit = self.entry.budget.acquire(bytes).await?;
         // A body that was already evicted is not registered again.
         if let Some(part) = part {
-            self.arrival = self.budget.parts().push(PartialBody { bytes: part.bytes + bytes, ..part });
+            self.entry.arrival = self.entry.budget.parts().push(PartialBody { bytes: part.bytes + bytes, ..part });
         }
         Ok(permit)
     }
@@ -149,15 +165,12 @@ impl<'a> PartialBodyGuard<'a> {
     }
 }
 
-impl Drop for PartialBodyGuard<'_> {
+impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.budget.parts().remove(self.arrival);
-    }
-}
-
-impl Drop for WaitGuard<'_> {
-    fn drop(&mut self) {
-        self.budget.parts().awaited -= self.bytes;
+        let mut parts = self.budget.parts();
+        parts.by_arrival.remove(&self.arrival);
+        parts.evicting.remove(&self.arrival);
+        parts.awaited.remove(&self.arrival);
     }
 }
 
@@ -174,7 +187,7 @@ mod tests {
 
     #[test]
     fn longest_stalled_body_is_evicted_first() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
             let reserved = budget.acquire(300).await.unwrap();
@@ -186,7 +199,7 @@ mod tests {
             let others = async {
                 let _second = budget.track(300);
                 // This body was the longest stalled until it grew.
-                assert_eq!(active.grow(400).await.unwrap().num_permits(), 400);
+                active.grow(400).await.unwrap();
                 assert_eq!(budget.parts().by_arrival.len(), 2, "the growing body should still be registered");
             };
             tokio::join!(first, others);
@@ -197,7 +210,7 @@ mod tests {
 
     #[test]
     fn nothing_is_evicted_if_that_would_not_free_enough() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
             let _whole = budget.acquire(800).await.unwrap();
@@ -210,7 +223,7 @@ mod tests {
 
     #[test]
     fn concurrent_small_bodies_evict_no_more_than_necessary() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let budget = BodyBudget::new(1_000);
             let small = async {
@@ -229,7 +242,7 @@ mod tests {
                 () = small => {}
             }
             let parts = budget.parts();
-            assert_eq!((parts.awaited, parts.evicting.len()), (0, 0));
+            assert_eq!((parts.awaited.len(), parts.evicting.len()), (0, 0));
         });
     }
 }

@@ -34,6 +34,9 @@ pub const MAX_UPLOAD_PARTS: u16 = 10_000;
 /// Maximum number of siblings that a client write may leave. Every read transfers all of them.
 pub const MAX_SIBLINGS: usize = 64;
 
+/// Maximum total size in bytes of the siblings that a client write may leave. A larger key would fill the queues of peers.
+pub const MAX_SIBLING_BYTES: usize = 8 * (MAX_INLINE_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES);
+
 /// Longest timeout that a client may request, in milliseconds. Also bounds how long write acknowledgements are counted.
 pub const MAX_TIMEOUT_MS: u64 = 60_000;
 
@@ -59,12 +62,9 @@ pub const MAX_TRANSACTION_VALUE_BYTES: usize = 1 << 20;
 pub const MAX_TRANSACTION_DEPTH: usize = 64;
 
 /// Maximum number of open interactive transactions that one node holds.
-pub const MAX_OPEN_TRANSACTIONS: usize = 1024;
+pub const MAX_OPEN_TRANSACTIONS: usize = 768;
 
-/// The part of [`MAX_OPEN_TRANSACTIONS`] that one user may hold, so that one user cannot block all others.
-pub const MAX_OPEN_TRANSACTIONS_PER_USER: usize = 768;
-
-/// Maximum total size in bytes of the writes that the interactive transactions on one node buffer.
+/// Maximum memory in bytes for the reads and writes that the interactive transactions on one node buffer.
 pub const MAX_OPEN_TRANSACTION_BYTES: usize = 256 << 20;
 
 /// How long the locks of a transaction outlive its coordinator.

@@ -8,6 +8,7 @@ pub mod limits;
 mod node_map;
 mod prefix;
 mod random;
+mod tenant;
 mod time;
 pub mod varint;
 
@@ -16,4 +17,5 @@ pub use key::{Key, KeyError, Keyspace};
 pub use node_map::{NodeMap, Nodes};
 pub use prefix::{KeyPrefix, PrefixError, PrefixMap};
 pub use random::Random;
+pub use tenant::{Shares, Tenant};
 pub use time::{HybridTime, Now, Time, WallTime};

@@ -98,6 +98,13 @@ impl<T> PrefixMap<T> {
         self.entries.get(self.index_of(key)?).map(|(_, value, _)| value)
     }
 
+    /// Returns the entries of all prefixes of `key`, longest first.
+    pub fn matches(&self, key: &[u8]) -> impl Iterator<Item = (&KeyPrefix, &T)> {
+        let longest = self.index_of(key).and_then(|index| self.entries.get(index));
+        std::iter::successors(longest, |(_, _, parent)| self.entries.get((*parent)?))
+            .map(|(prefix, value, _)| (prefix, value))
+    }
+
     /// Returns all entries, sorted by prefix.
     pub fn iter(&self) -> impl Iterator<Item = (&KeyPrefix, &T)> {
         self.entries.iter().map(|(prefix, value, _)| (prefix, value))

@@ -1,7 +1,7 @@
 //! The locks and records of two-phase commit.
 
 use super::{KeyChange, revision_dot};
-use crate::base::{Key, KeyPrefix};
+use crate::base::{Key, KeyPrefix, Tenant};
 use crate::causal::Dot;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub struct KeyLock {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PrefixLock {
     /// The form in the first partition, which detects overlapping prefixes.
-    Full(KeyPrefix),
+    Full(KeyPrefix, Tenant),
     /// The form in all other partitions. Every round logs it, so its size must not depend on the prefix.
     Hashed {
         /// The length of the prefix in bytes.
@@ -86,7 +86,7 @@ impl PrefixLock {
     /// Returns the locked prefix, if `key` starts with it.
     pub fn matching(&self, holder: Attempt, key: &[u8]) -> Option<KeyPrefix> {
         match self {
-            PrefixLock::Full(prefix) => key.starts_with(prefix.as_bytes()).then(|| prefix.clone()),
+            PrefixLock::Full(prefix, _) => key.starts_with(prefix.as_bytes()).then(|| prefix.clone()),
             PrefixLock::Hashed { length, .. } => {
                 key.get(..*length).filter(|prefix| Self::hashed(holder, prefix) == *self).map(KeyPrefix::new)
             }

@@ -1,11 +1,13 @@
 //! The channel between the request handlers and the shard drivers.
 
 use super::consistency::ConsistencyMap;
+use crate::fairness::current_tenant;
 use dunlin_api::ClusterStatus;
 use dunlin_core::node::{Input, Sharding};
 use dunlin_core::replication::{
     ChangesCommand, Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
 };
+use dunlin_model::base::Tenant;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,8 +35,8 @@ pub enum ClientRequest {
     Changes(Box<ChangesCommand>),
 }
 
-/// A request and the channel for its outcome.
-pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>);
+/// A request, the channel for its outcome, and the tenant to which it is charged.
+pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>, Tenant);
 
 /// Submits requests to the shards and provides the cluster status. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -89,7 +91,8 @@ impl CoreHandle {
     }
 
     /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
-    pub async fn list(&self, command: ListCommand) -> Outcome {
+    pub async fn list(&self, mut command: ListCommand) -> Outcome {
+        command.query.tenant = current_tenant();
         self.submit(0, command.options, ClientRequest::List(command), Self::read_lost).await
     }
 
@@ -103,9 +106,10 @@ impl CoreHandle {
     pub async fn execute_strong(&self, command: StrongCommand) -> Outcome {
         let lost = match command.operation {
             StrongOperation::Execute(_) | StrongOperation::Continue(_) => Self::write_lost,
-            StrongOperation::Begin { .. } | StrongOperation::ListOpen | StrongOperation::ListUnstored { .. } => {
-                Self::read_lost
-            }
+            StrongOperation::Begin { .. }
+            | StrongOperation::ListOpen
+            | StrongOperation::ListLocal
+            | StrongOperation::ListUnstored { .. } => Self::read_lost,
         };
         let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
         self.submit(0, options, ClientRequest::Strong(command.into()), lost).await
@@ -138,7 +142,7 @@ impl CoreHandle {
         let timeout = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
         let (sender, receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
-        match commands.try_send((request, sender)) {
+        match commands.try_send((request, sender, current_tenant())) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return Outcome::Failed(Failure::Overloaded),
             Err(TrySendError::Closed(_)) => return Outcome::Failed(Failure::NotReady),
@@ -212,7 +216,9 @@ mod tests {
     fn full_queue_is_overloaded_and_closed_queue_is_not_ready() {
         run(async {
             let (core, mut requests) = handle();
-            core.commands[0].try_send((ClientRequest::Command(delete()), oneshot::channel().0)).unwrap();
+            core.commands[0]
+                .try_send((ClientRequest::Command(delete()), oneshot::channel().0, Tenant::SYSTEM))
+                .unwrap();
             assert_eq!(core.execute(delete()).await, Outcome::Failed(Failure::Overloaded));
             requests.close();
             assert_eq!(core.execute(delete()).await, Outcome::Failed(Failure::NotReady));

@@ -7,6 +7,7 @@ use super::key_view::{KeyView, Sibling};
 use super::request::{ListDetail, ListRequest};
 use crate::auth::Authenticator;
 use crate::cluster::clock::ClusterClock;
+use crate::fairness::{FairSemaphore, Permit, current_tenant};
 use bytes::Bytes;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Quorum, ReadRepair};
@@ -18,7 +19,7 @@ use futures_util::future::join_all;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::oneshot;
 
 /// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
 const READ_CONCURRENCY: usize = 32;
@@ -28,6 +29,9 @@ const MAX_PAGE_BYTES: usize = 8 << 20;
 
 /// While all permits are in use, a page ends after this long, so that long timeouts do not delay other listings.
 const CONTENDED_PAGE_TIME: Duration = Duration::from_millis(500);
+
+/// Maximum number of threads that compile or evaluate regular expressions for the listings that a node coordinates.
+const MAX_PATTERN_THREADS: usize = 2;
 
 /// Attempts per page of a streamed listing. Together with [`RETRY_DELAY`] this is long enough for a node to restart.
 const MAX_ATTEMPTS: u32 = 5;
@@ -51,7 +55,7 @@ pub struct Listing {
     /// The compiled filter. Set by the first page.
     matcher: Option<Arc<Matcher>>,
     /// Shared by all listings. A permit is never held while waiting for a client.
-    permits: Arc<Semaphore>,
+    permits: ListingPermits,
 }
 
 /// How the replicas find the keys that match a filter.
@@ -63,8 +67,18 @@ pub enum Plan {
     Scan,
 }
 
-/// A listing's share of `max_listings`.
-type Permit = Arc<OwnedSemaphorePermit>;
+/// The limits that all listings of a node share.
+#[derive(Debug, Clone)]
+pub(super) struct ListingPermits {
+    pages: FairSemaphore,
+    patterns: FairSemaphore,
+}
+
+impl ListingPermits {
+    pub(super) fn new(max_listings: usize) -> Self {
+        Self { pages: FairSemaphore::new(max_listings), patterns: FairSemaphore::new(MAX_PATTERN_THREADS) }
+    }
+}
 
 /// One page of a listing.
 #[derive(Debug)]
@@ -112,26 +126,13 @@ pub fn successor(key: &Key) -> Bytes {
     [key.as_bytes(), &[0]].concat().into()
 }
 
-/// Runs `work` outside the threads that serve requests. The permit is held until it ends, even if the client is gone.
-async fn offload<T: Send + 'static>(
-    permit: &Permit,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ServiceError> {
-    let permit = Arc::clone(permit);
-    let result = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        work()
-    });
-    result.await.map_err(|_| ServiceError::ShuttingDown)
-}
-
 /// Returns whether one of the values that a read of the key shows satisfies the filter.
-fn shows_match(view: &KeyView, matcher: &Matcher) -> bool {
+fn shows_match(view: &KeyView, matcher: &Matcher, is_due: &dyn Fn() -> bool) -> bool {
     let shown = if view.newest_wins { 1 } else { view.values.len() };
     view.values
         .iter()
         .take(shown)
-        .any(|sibling| sibling.content.inline_value().is_some_and(|value| matcher.matches(value)))
+        .any(|sibling| sibling.content.inline_value().is_some_and(|value| matcher.matches(value, is_due) == Some(true)))
 }
 
 impl Plan {
@@ -152,7 +153,7 @@ impl Listing {
         request: ListRequest,
         strong: StrongCandidates,
         defaults: Options,
-        permits: Arc<Semaphore>,
+        permits: ListingPermits,
     ) -> Listing {
         let ListRequest { prefix, start, options, detail, filter } = request;
         Listing {
@@ -183,11 +184,11 @@ impl Listing {
     /// The page ends early on a timeout, on a failure, or when its values reach 8 MiB, so it may be empty without being the
     /// last. Returns an error only if the listing made no progress; the call can then be retried.
     pub async fn next_page(&mut self, limit: usize) -> Result<ListPage, ServiceError> {
-        let permit = Arc::clone(&self.permits).acquire_owned();
+        let permit = self.permits.pages.acquire(1);
         let permit = tokio::time::timeout(Duration::from_millis(self.options.timeout_ms), permit).await;
-        let permit = Arc::new(permit.ok().and_then(Result::ok).ok_or(ServiceError::TooManyListings)?);
+        let permit = Arc::new(permit.map_err(|_| ServiceError::TooManyListings)?);
         if let (Some(filter), None) = (self.filter.clone(), &self.matcher) {
-            self.matcher = Some(Arc::new(offload(&permit, || Matcher::new(filter)).await??));
+            self.matcher = Some(Arc::new(self.offload(&permit, |_| Matcher::new(filter)).await??));
         }
         let mut page = ListPage { items: Vec::new(), continue_after: None };
         let from = self.from.clone();
@@ -224,7 +225,7 @@ impl Listing {
         }
     }
 
-    async fn fill(&mut self, page: &mut ListPage, limit: usize, permit: &Permit) -> Result<(), ServiceError> {
+    async fn fill(&mut self, page: &mut ListPage, limit: usize, permit: &Arc<Permit>) -> Result<(), ServiceError> {
         let (started, timeout) = (Instant::now(), Duration::from_millis(self.options.timeout_ms));
         let mut bytes = 0;
         loop {
@@ -234,8 +235,11 @@ impl Listing {
                 let mut views = self.read(keys, &agreed).await?;
                 // A stale replica may have listed the key for a value that was overwritten since.
                 if let Some(matcher) = self.matcher.clone() {
-                    let confirm = move || views.into_iter().filter(|(_, view)| shows_match(view, &matcher)).collect();
-                    views = offload(permit, confirm).await?;
+                    views = self
+                        .offload(permit, move |is_due| {
+                            views.into_iter().filter(|(_, view)| shows_match(view, &matcher, is_due)).collect()
+                        })
+                        .await?;
                 }
                 let items: Vec<ListItem> = views.into_iter().filter_map(|(key, view)| self.item(key, view)).collect();
                 let siblings = items.iter().flat_map(|item| &item.values).flat_map(|values| &values.siblings);
@@ -251,11 +255,34 @@ impl Listing {
                 return Ok(());
             };
             self.advance(page, Some(last));
-            let is_contended = self.permits.available_permits() == 0 && started.elapsed() >= CONTENDED_PAGE_TIME;
+            let is_contended = self.permits.pages.shortfall(1) > 0 && started.elapsed() >= CONTENDED_PAGE_TIME;
             if page.items.len() >= limit || started.elapsed() >= timeout || is_contended {
                 return Ok(());
             }
         }
+    }
+
+    /// Runs `work` outside the threads that serve requests, within the timeout. Its argument returns true once the result is
+    /// no longer awaited. The permit is held until it ends.
+    async fn offload<T: Send + 'static>(
+        &self,
+        permit: &Arc<Permit>,
+        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        let run = async {
+            let has_pattern = self.filter.as_ref().is_some_and(|filter| filter.has_pattern());
+            let permits =
+                (Arc::clone(permit), if has_pattern { Some(self.permits.patterns.acquire(1).await) } else { None });
+            let (sender, result) = oneshot::channel();
+            tokio::task::spawn_blocking(move || {
+                let result = work(&|| sender.is_closed());
+                drop((permits, sender.send(result)));
+            });
+            result.await.map_err(|_| ServiceError::ShuttingDown)
+        };
+        tokio::time::timeout(Duration::from_millis(self.options.timeout_ms), run)
+            .await
+            .map_err(|_| ServiceError::FilterTimeout)?
     }
 
     fn advance(&mut self, page: &mut ListPage, last: Option<Key>) {
@@ -266,7 +293,7 @@ impl Listing {
     /// Returns the next keys that any replica has. Some of them may be deleted or expired.
     async fn candidates(&mut self, limit: usize) -> Result<KeyPage, ServiceError> {
         let (prefix, from, filter) = (self.prefix.clone(), self.from.clone(), self.filter.clone());
-        let query = KeyQuery { prefix, from, limit: limit.min(MAX_PAGE_KEYS), filter };
+        let query = KeyQuery { prefix, from, limit: limit.min(MAX_PAGE_KEYS), filter, tenant: current_tenant() };
         self.strong.list(&self.core, ListCommand { query, options: self.options }).await
     }
 

@@ -1,13 +1,13 @@
 //! Admission control: queues or sheds client requests while a shard is at its concurrency limit.
 
-use super::concurrency_limiter::ConcurrencyLimiter;
+use super::concurrency_limiter::{Claim, ConcurrencyLimiter};
 use crate::service::CoreRequest;
 use dunlin_core::replication::{Failure, Outcome};
-use dunlin_model::base::Time;
+use dunlin_model::base::{Tenant, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum queue length, chosen above the usual number of client connections. Further requests are shed.
+/// Maximum length of a tenant's queue, above the usual number of client connections. Further requests are shed.
 const MAX_WAITING: usize = 16_384;
 
 /// How long a shard counts as overloaded after a request has expired in the queue. This is several times the time
@@ -21,7 +21,8 @@ pub(super) struct AdmissionQueue {
     /// A request needs the shard's thread about ten times, and waits behind all runnable work each time. More than a
     /// few hundred concurrent requests only increase latency.
     limiter: ConcurrencyLimiter,
-    waiting: BTreeMap<(Time, u64), QueuedRequest>,
+    /// The queues that are not empty.
+    waiting: BTreeMap<Tenant, BTreeMap<(Time, u64), QueuedRequest>>,
     arrivals: u64,
     overloaded_until: Time,
     /// If set, no request starts before this time.
@@ -53,32 +54,41 @@ impl AdmissionQueue {
     /// requests.
     pub(super) fn admit(&mut self, mut request: CoreRequest, now: Time) -> Option<CoreRequest> {
         let timeout = Duration::from_millis(*request.0.timeout_ms_mut());
-        let is_overloaded = now < self.overloaded_until && self.limiter.is_busy();
-        if self.waiting.len() >= MAX_WAITING || (is_overloaded && timeout < self.limiter.min_timeout()) {
+        let (tenant, waiting) = (request.2, self.waiting.get(&request.2).map_or(0, BTreeMap::len));
+        let is_overloaded = now < self.overloaded_until && self.limiter.is_busy(tenant);
+        if waiting >= MAX_WAITING || (is_overloaded && timeout < self.limiter.min_timeout()) {
             shed(request);
             return None;
         }
-        if self.waiting.is_empty() && self.can_start() {
+        if waiting == 0 && self.can_start(tenant) {
             return Some(request);
         }
         let max_wait = timeout.saturating_sub(self.limiter.min_timeout()).min(timeout / 2);
         self.arrivals += 1;
-        self.waiting.insert((now + max_wait, self.arrivals), QueuedRequest { request, since: now });
+        self.waiting
+            .entry(tenant)
+            .or_default()
+            .insert((now + max_wait, self.arrivals), QueuedRequest { request, since: now });
         None
     }
 
     /// Returns the next request that can start, with the queueing time deducted from its timeout. Skips canceled
     /// requests.
     pub(super) fn next(&mut self, now: Time) -> Option<CoreRequest> {
-        if !self.can_start() {
-            return None;
+        loop {
+            let ready = self.waiting.iter().filter(|(tenant, _)| self.can_start(**tenant));
+            let (&tenant, _) = ready.min_by_key(|(_, queue)| queue.keys().next())?;
+            let queue = self.waiting.get_mut(&tenant)?;
+            let (_, QueuedRequest { mut request, since }) = queue.pop_first()?;
+            if queue.is_empty() {
+                self.waiting.remove(&tenant);
+            }
+            if !request.1.is_closed() {
+                let timeout_ms = request.0.timeout_ms_mut();
+                *timeout_ms = timeout_ms.saturating_sub(now.since(since).as_millis() as u64);
+                return Some(request);
+            }
         }
-        let mut in_order = std::iter::from_fn(|| self.waiting.pop_first());
-        let (_, QueuedRequest { request: (mut operation, client_tx), since }) =
-            in_order.find(|(_, queued)| !queued.request.1.is_closed())?;
-        let timeout_ms = operation.timeout_ms_mut();
-        *timeout_ms = timeout_ms.saturating_sub(now.since(since).as_millis() as u64);
-        Some((operation, client_tx))
     }
 
     /// Queues all requests until `until`, as if no slot were free.
@@ -86,13 +96,13 @@ impl AdmissionQueue {
         self.paused_until = Some(until);
     }
 
-    fn can_start(&self) -> bool {
-        self.paused_until.is_none() && self.limiter.has_capacity()
+    fn can_start(&self, tenant: Tenant) -> bool {
+        self.paused_until.is_none() && self.limiter.has_capacity(tenant)
     }
 
     /// Records that a request has started. Request numbers must increase.
-    pub(super) fn on_start(&mut self, number: u64, now: Time) {
-        self.limiter.acquire(number, now);
+    pub(super) fn on_start(&mut self, number: u64, claim: Claim, now: Time) {
+        self.limiter.acquire(number, claim, now);
     }
 
     /// Records that a request has finished.
@@ -104,41 +114,49 @@ impl AdmissionQueue {
     pub(super) fn advance(&mut self, now: Time) {
         self.paused_until = self.paused_until.filter(|until| now < *until);
         self.limiter.release_stalled(now);
-        while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= now) {
-            shed(first.remove().request);
-            self.overloaded_until = now + OVERLOADED_FOR;
-        }
+        self.waiting.retain(|_, queue| {
+            while let Some(first) = queue.first_entry().filter(|first| first.key().0 <= now) {
+                shed(first.remove().request);
+                self.overloaded_until = now + OVERLOADED_FOR;
+            }
+            !queue.is_empty()
+        });
     }
 
     /// Drops queued requests whose clients have disconnected, because their values no longer count toward any memory
     /// limit.
     pub(super) fn remove_cancelled(&mut self) {
-        self.waiting.retain(|_, queued| !queued.request.1.is_closed());
+        self.waiting.retain(|_, queue| {
+            queue.retain(|_, queued| !queued.request.1.is_closed());
+            !queue.is_empty()
+        });
     }
 
     /// Returns whether a queued request can start now.
     pub(super) fn is_ready(&self) -> bool {
-        !self.waiting.is_empty() && self.can_start()
+        self.waiting.keys().any(|tenant| self.can_start(*tenant))
     }
 
     /// Returns the latest time at which to call [`Self::advance`].
     pub(super) fn deadline(&self) -> Time {
-        let Some(((shed_at, _), _)) = self.waiting.first_key_value() else { return Time::NEVER };
+        let Some((shed_at, _)) = self.waiting.values().filter_map(|queue| queue.keys().next()).min() else {
+            return Time::NEVER;
+        };
         self.paused_until.into_iter().chain(self.limiter.next_release()).fold(*shed_at, Time::min)
     }
 
     /// Returns the numbers of requests in flight and in the queue.
     pub(super) fn counts(&self) -> (usize, usize) {
-        (self.limiter.taken(), self.waiting.len())
+        (self.limiter.taken(), self.waiting.values().map(BTreeMap::len).sum())
     }
 
     /// Removes and returns all queued requests.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = CoreRequest> {
-        std::mem::take(&mut self.waiting).into_values().map(|queued| queued.request)
+        std::mem::take(&mut self.waiting).into_values().flat_map(BTreeMap::into_values).map(|queued| queued.request)
     }
 }
 
-fn shed((_, client_tx): CoreRequest) {
+fn shed((_, client_tx, _): CoreRequest) {
     // The client may have disconnected.
     let _ = client_tx.send(Outcome::Failed(Failure::Overloaded));
 }
@@ -151,6 +169,7 @@ mod tests {
     use dunlin_model::base::Key;
     use tokio::sync::oneshot;
 
+    const ONE: Claim = Claim { tenant: Tenant::SYSTEM, slots: 1 };
     const NOW: Time = Time(5_000_000);
 
     fn after(ms: u64) -> Time {
@@ -162,7 +181,7 @@ mod tests {
         let options = Options { timeout_ms, ..Options::default() };
         let command = Command { key: Key::new(key).unwrap(), operation: Operation::Get, options };
         let (client_tx, outcome) = oneshot::channel();
-        ((ClientRequest::Command(command), client_tx), outcome)
+        ((ClientRequest::Command(command), client_tx, Tenant::SYSTEM), outcome)
     }
 
     fn started(request: Option<CoreRequest>) -> Option<(String, u64)> {
@@ -177,7 +196,7 @@ mod tests {
         let mut queue = AdmissionQueue::new(1);
         let (request, _outcome) = client("first", 2_000);
         assert!(queue.admit(request, NOW).is_some(), "a request starts immediately if a slot is free");
-        queue.on_start(1, NOW);
+        queue.on_start(1, ONE, NOW);
         queue
     }
 
@@ -195,6 +214,14 @@ mod tests {
         let order: Vec<_> = std::iter::from_fn(|| started(queue.next(after(50)))).collect();
         assert_eq!(order, [("short".into(), 950), ("a".into(), 1_950), ("b".into(), 1_950)]);
         assert_eq!((queue.is_ready(), queue.deadline()), (false, Time::NEVER));
+    }
+
+    #[test]
+    fn other_tenant_passes_a_full_queue() {
+        let mut queue = full();
+        (0..MAX_WAITING).for_each(|_| assert!(queue.admit(client("k", 1_000).0, NOW).is_none()));
+        let ((request, client, _), _outcome) = client("k", 1_000);
+        assert!(queue.admit((request, client, Tenant::named("bob")), NOW).is_some());
     }
 
     #[test]
@@ -217,12 +244,12 @@ mod tests {
             |queue: &mut AdmissionQueue, timeout_ms, now| queue.admit(client("k", timeout_ms).0, now).is_some();
         let mut queue = AdmissionQueue::new(8);
         for number in 0..400 {
-            queue.on_start(number, NOW);
+            queue.on_start(number, ONE, NOW);
             queue.on_finish(number, after(300));
         }
         for number in 400..408 {
             assert!(begins(&mut queue, 500, NOW), "high latency alone does not cause shedding");
-            queue.on_start(number, NOW);
+            queue.on_start(number, ONE, NOW);
         }
         assert!(!begins(&mut queue, 500, NOW));
         queue.advance(NOW);

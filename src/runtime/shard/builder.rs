@@ -24,6 +24,7 @@ use crate::storage::record_cache::CacheBudget;
 use crate::storage::space_monitor::SpaceMonitor;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::{Received, Transport};
+use crate::usage::Scanner;
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
@@ -93,17 +94,17 @@ impl Drivers {
         let storage =
             StorageHandle::start(&finder, log, &reader, shards, cache.records_bytes, memory.clone(), &metrics);
         let (storage, flusher) = storage.map_err(cannot_start)?;
+        let scanner = Scanner::start(&finder, &flusher).map_err(cannot_start)?;
 
         let durability = settings.storage.durability;
         let config = NodeConfig { durability, cached_versions: cache.versions, ..settings.repair.timings() };
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
         let options = NodeOptions { node: view.me, boot_id, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
-        let started = parts.clock.started();
 
         let (space_sender, space) = watch::channel(DiskSpace::Available);
         let (activity, space) = (node.client_activity(), memory.as_ref().map_or(space, |memory| memory.space()));
-        let reserve = reserve_of(settings);
+        let (reserve, started) = (reserve_of(settings), parts.clock.started());
         let load = NodeLoad {
             activity,
             disk: Arc::clone(&disk),
@@ -132,7 +133,7 @@ impl Drivers {
             space,
             memory: memory.map(MemoryMeter::new),
             statuses: StatusAggregator::new(shards),
-            reports: Arc::new(ReportExchange::new(&transport, status.clone(), &metrics, reserve.bytes())),
+            reports: Arc::new(ReportExchange::new(&transport, scanner, status.clone(), &metrics, reserve.bytes())),
             metrics,
             loopback,
             consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),

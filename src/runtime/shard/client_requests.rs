@@ -1,11 +1,12 @@
 //! Tracks a shard's client requests from arrival to response.
 
 use super::admission::AdmissionQueue;
+use super::request_cost::{RecordSizes, RequestCosts};
 use crate::service::{ClientRequest, CoreRequest};
 use crate::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
 use dunlin_core::node::Input;
 use dunlin_core::replication::{Failure, Outcome};
-use dunlin_model::base::Time;
+use dunlin_model::base::{Tenant, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -19,7 +20,8 @@ pub(super) struct ClientRequests {
     incoming: mpsc::Receiver<CoreRequest>,
     queue: AdmissionQueue,
     /// The response channels of the started requests, by request number.
-    in_flight: BTreeMap<u64, oneshot::Sender<Outcome>>,
+    in_flight: BTreeMap<u64, (oneshot::Sender<Outcome>, Tenant)>,
+    costs: RequestCosts,
     last_number: u64,
     /// When the shard last ran.
     awake_at: Option<Time>,
@@ -28,7 +30,14 @@ pub(super) struct ClientRequests {
 impl ClientRequests {
     pub(super) fn new(incoming: mpsc::Receiver<CoreRequest>, max_in_flight: usize) -> Self {
         let queue = AdmissionQueue::new(max_in_flight);
-        Self { incoming, queue, in_flight: BTreeMap::new(), last_number: 0, awake_at: None }
+        Self {
+            incoming,
+            queue,
+            in_flight: BTreeMap::new(),
+            costs: RequestCosts::default(),
+            last_number: 0,
+            awake_at: None,
+        }
     }
 
     /// Waits for the next request, which must then be passed to [`Self::admit`]. Cancel-safe.
@@ -37,27 +46,33 @@ impl ClientRequests {
     }
 
     /// Starts a request by adding it to `inputs`, or queues or sheds it.
-    pub(super) fn admit(&mut self, request: CoreRequest, now: Time, inputs: &mut Vec<Input>) {
+    pub(super) fn admit(&mut self, request: CoreRequest, now: Time, sizes: RecordSizes<'_>, inputs: &mut Vec<Input>) {
         self.hold_after_suspension(now);
         // A watch spends its time waiting. It must not occupy a slot or count toward the typical latency.
         if matches!(request.0, ClientRequest::Changes(_)) {
             self.submit(request, inputs);
         } else if let Some(request) = self.queue.admit(request, now) {
-            self.start(request, now, inputs);
+            self.start(request, now, sizes, inputs);
         }
     }
 
     /// Starts up to `max_queued` queued requests, then admits all newly arrived ones.
-    pub(super) fn admit_ready(&mut self, max_queued: usize, now: Time, inputs: &mut Vec<Input>) {
+    pub(super) fn admit_ready(
+        &mut self,
+        max_queued: usize,
+        now: Time,
+        sizes: RecordSizes<'_>,
+        inputs: &mut Vec<Input>,
+    ) {
         self.hold_after_suspension(now);
         self.queue.advance(now);
         for _ in 0..max_queued {
             let Some(request) = self.queue.next(now) else { break };
-            self.start(request, now, inputs);
+            self.start(request, now, sizes, inputs);
         }
         // Empty the channel, so that a burst within one turn does not overflow it and get refused.
         while let Ok(request) = self.incoming.try_recv() {
-            self.admit(request, now, inputs);
+            self.admit(request, now, sizes, inputs);
         }
     }
 
@@ -75,21 +90,23 @@ impl ClientRequests {
         self.queue.deadline().min(self.awake_at.map_or(Time::NEVER, |awake_at| awake_at + KEEP_ALIVE))
     }
 
-    fn start(&mut self, request: CoreRequest, now: Time, inputs: &mut Vec<Input>) {
+    fn start(&mut self, request: CoreRequest, now: Time, sizes: RecordSizes<'_>, inputs: &mut Vec<Input>) {
+        let claim = self.costs.claim(&request.0, request.2, now, sizes);
         self.submit(request, inputs);
-        self.queue.on_start(self.last_number, now);
+        self.queue.on_start(self.last_number, claim, now);
     }
 
-    fn submit(&mut self, (request, client): CoreRequest, inputs: &mut Vec<Input>) {
+    fn submit(&mut self, (request, client, tenant): CoreRequest, inputs: &mut Vec<Input>) {
         self.last_number += 1;
-        self.in_flight.insert(self.last_number, client);
+        self.in_flight.insert(self.last_number, (client, tenant));
         inputs.push(request.into_input(self.last_number));
     }
 
     /// Sends the outcome of a request to its client.
     pub(super) fn respond(&mut self, number: u64, outcome: Outcome, now: Time) {
         self.queue.on_finish(number, now);
-        if let Some(client) = self.in_flight.remove(&number) {
+        if let Some((client, tenant)) = self.in_flight.remove(&number) {
+            self.costs.observe(&outcome, tenant);
             // The client may have disconnected.
             let _ = client.send(outcome);
         }
@@ -109,7 +126,7 @@ impl ClientRequests {
     pub(super) fn close(&mut self) {
         self.incoming.close();
         let arrived = std::iter::from_fn(|| self.incoming.try_recv().ok());
-        for (_, client) in arrived.chain(self.queue.take_all()) {
+        for (_, client, _) in arrived.chain(self.queue.take_all()) {
             // The client may have disconnected.
             let _ = client.send(Outcome::Failed(Failure::NotReady));
         }
@@ -126,7 +143,7 @@ mod tests {
     fn get() -> (CoreRequest, oneshot::Receiver<Outcome>) {
         let command = Command { key: Key::new("k").unwrap(), operation: Operation::Get, options: Options::default() };
         let (client, outcome) = oneshot::channel();
-        ((ClientRequest::Command(command), client), outcome)
+        ((ClientRequest::Command(command), client, Tenant::SYSTEM), outcome)
     }
 
     #[test]
@@ -134,18 +151,18 @@ mod tests {
         let (mut clients, mut inputs) = (ClientRequests::new(mpsc::channel(1).1, 8), Vec::new());
         let mut now = Time(0);
         while now.since(Time(0)) < 3 * IDLE_TIMEOUT {
-            clients.admit_ready(8, now, &mut inputs);
+            clients.admit_ready(8, now, &|_| 0, &mut inputs);
             now = clients.deadline();
         }
-        clients.admit(get().0, now, &mut inputs);
+        clients.admit(get().0, now, &|_| 0, &mut inputs);
         assert_eq!(inputs.len(), 1);
 
         let (resumed, (request, _outcome)) = (now + IDLE_TIMEOUT, get());
-        clients.admit(request, resumed, &mut inputs);
-        clients.admit_ready(8, resumed, &mut inputs);
+        clients.admit(request, resumed, &|_| 0, &mut inputs);
+        clients.admit_ready(8, resumed, &|_| 0, &mut inputs);
         assert_eq!((inputs.len(), clients.queue().is_ready()), (1, false));
         assert_eq!(clients.deadline(), resumed + RECONNECT_TIME);
-        clients.admit_ready(8, resumed + RECONNECT_TIME, &mut inputs);
+        clients.admit_ready(8, resumed + RECONNECT_TIME, &|_| 0, &mut inputs);
         assert_eq!(inputs.len(), 2);
     }
 }

@@ -1,6 +1,7 @@
 //! Limits the number of requests that a shard works on concurrently.
 
-use dunlin_model::base::Time;
+use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
+use dunlin_model::base::{Shares, Tenant, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,15 +15,29 @@ const MIN_STALL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Each sample moves the median estimate by one part in this many, so it adapts within about a hundred responses.
 const MEDIAN_STEP_DIVISOR: u32 = 16;
 
-/// The shard is not busy until more than one in this many slots is taken. Requests with any timeout are admitted below
+/// A tenant is not busy until it has more than one in this many slots. Requests with any timeout are admitted below
 /// that, so the latency estimate can recover.
 const BUSY_DIVISOR: usize = 4;
+
+/// The limit on the slots of stalled requests, well below the number of requests that the core accepts.
+const MAX_STALLED_SLOTS: usize = MAX_OPEN_COMMANDS / 4;
+
+/// The slots that a request needs, and the tenant to which they are charged.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Claim {
+    pub(super) tenant: Tenant,
+    pub(super) slots: usize,
+}
 
 /// A fixed number of slots, keyed by the numbers of the requests that hold them.
 #[derive(Debug)]
 pub(super) struct ConcurrencyLimiter {
     limit: usize,
-    taken: BTreeMap<u64, Time>,
+    taken: BTreeMap<u64, (Time, Claim)>,
+    slots: Shares,
+    /// The requests that have lost their slots. They have a higher limit, so that one tenant cannot fill the core with them.
+    stalled: BTreeMap<u64, Claim>,
+    stalled_slots: Shares,
     /// Running estimate of the median latency.
     median_latency: Duration,
 }
@@ -30,15 +45,23 @@ pub(super) struct ConcurrencyLimiter {
 impl ConcurrencyLimiter {
     /// Creates a limiter with `limit` slots.
     pub(super) fn new(limit: usize) -> Self {
-        Self { limit, taken: BTreeMap::new(), median_latency: Duration::ZERO }
+        Self {
+            limit,
+            taken: BTreeMap::new(),
+            slots: Shares::new(limit),
+            stalled: BTreeMap::new(),
+            stalled_slots: Shares::new(MAX_STALLED_SLOTS),
+            median_latency: Duration::ZERO,
+        }
     }
 
-    pub(super) fn has_capacity(&self) -> bool {
-        self.taken.len() < self.limit
+    /// Returns whether `tenant` may start a request. One free slot suffices, so that small requests do not starve large ones.
+    pub(super) fn has_capacity(&self, tenant: Tenant) -> bool {
+        self.slots.shortfall(tenant, 1) == 0 && self.stalled_slots.shortfall(tenant, 1) == 0
     }
 
-    pub(super) fn is_busy(&self) -> bool {
-        self.taken.len() > self.limit / BUSY_DIVISOR
+    pub(super) fn is_busy(&self, tenant: Tenant) -> bool {
+        self.slots.held(tenant) > self.limit / BUSY_DIVISOR
     }
 
     pub(super) fn taken(&self) -> usize {
@@ -50,30 +73,43 @@ impl ConcurrencyLimiter {
         self.median_latency * 4
     }
 
-    /// Takes a slot for a request. Request numbers must increase.
-    pub(super) fn acquire(&mut self, number: u64, now: Time) {
-        self.taken.insert(number, now);
+    /// Takes the slots of a request. Request numbers must increase.
+    pub(super) fn acquire(&mut self, number: u64, claim: Claim, now: Time) {
+        self.slots.add(claim.tenant, self.capped(claim));
+        self.taken.insert(number, (now, claim));
     }
 
     /// Releases a finished request's slot and records its latency.
     pub(super) fn release(&mut self, number: u64, now: Time) {
-        if let Some(since) = self.taken.remove(&number) {
+        if let Some((since, claim)) = self.taken.remove(&number) {
+            self.slots.remove(claim.tenant, self.capped(claim));
             self.record_latency(now.since(since));
+        } else if let Some(claim) = self.stalled.remove(&number) {
+            self.stalled_slots.remove(claim.tenant, claim.slots);
         }
     }
 
     /// Releases the slots of stalled requests.
     pub(super) fn release_stalled(&mut self, now: Time) {
         while self.next_release().is_some_and(|due| due <= now)
-            && let Some((_, since)) = self.taken.pop_first()
+            && let Some((number, (since, mut claim))) = self.taken.pop_first()
         {
+            self.slots.remove(claim.tenant, self.capped(claim));
+            claim.slots = claim.slots.min(MAX_STALLED_SLOTS / 4);
+            self.stalled_slots.add(claim.tenant, claim.slots);
+            self.stalled.insert(number, claim);
             self.record_latency(now.since(since));
         }
     }
 
     /// Returns when the oldest request will count as stalled.
     pub(super) fn next_release(&self) -> Option<Time> {
-        self.taken.first_key_value().map(|(_, since)| *since + self.stall_timeout())
+        self.taken.first_key_value().map(|(_, (since, _))| *since + self.stall_timeout())
+    }
+
+    /// No request takes more than half of the slots, so that the total stays within what [`Shares`] overcommits.
+    fn capped(&self, claim: Claim) -> usize {
+        claim.slots.min(self.limit.div_ceil(2))
     }
 
     fn stall_timeout(&self) -> Duration {
@@ -94,12 +130,13 @@ impl ConcurrencyLimiter {
 mod tests {
     use super::*;
 
+    const ONE: Claim = Claim { tenant: Tenant::SYSTEM, slots: 1 };
     const MS: u64 = 1_000;
 
     /// Runs `count` requests of `took_ms` each in sequence. Returns the next request number and the time.
     fn run(limiter: &mut ConcurrencyLimiter, from: u64, count: u64, took_ms: u64) -> (u64, Time) {
         for number in from..from + count {
-            limiter.acquire(number, Time(number * 1_000 * MS));
+            limiter.acquire(number, ONE, Time(number * 1_000 * MS));
             limiter.release(number, Time((number * 1_000 + took_ms) * MS));
         }
         (from + count, Time((from + count) * 1_000 * MS))
@@ -109,12 +146,12 @@ mod tests {
     fn stalled_request_loses_its_slot() {
         let mut limiter = ConcurrencyLimiter::new(1);
         let (next, now) = run(&mut limiter, 0, 100, 2);
-        limiter.acquire(next, now);
+        limiter.acquire(next, ONE, now);
         limiter.release_stalled(now + Duration::from_millis(99));
-        assert!(!limiter.has_capacity());
+        assert!(!limiter.has_capacity(ONE.tenant));
         assert_eq!(limiter.next_release(), Some(now + Duration::from_millis(100)));
         limiter.release_stalled(now + Duration::from_millis(100));
-        assert!(limiter.has_capacity());
+        assert!(limiter.has_capacity(ONE.tenant));
         limiter.release(next, now + Duration::from_secs(2));
     }
 
@@ -122,20 +159,20 @@ mod tests {
     fn stall_timeout_adapts_to_the_median_latency() {
         let mut limiter = ConcurrencyLimiter::new(1);
         let (next, now) = run(&mut limiter, 0, 400, 90);
-        limiter.acquire(next, now);
+        limiter.acquire(next, ONE, now);
         limiter.release_stalled(now + Duration::from_millis(500));
         assert!(
-            !limiter.has_capacity() && limiter.min_timeout() > Duration::from_millis(300),
+            !limiter.has_capacity(ONE.tenant) && limiter.min_timeout() > Duration::from_millis(300),
             "{:?}",
             limiter.median_latency
         );
         // If all requests slow down at once, the estimate also learns from those that lose their slots.
         for number in next + 1..next + 400 {
-            limiter.acquire(number, now);
+            limiter.acquire(number, ONE, now);
             limiter.release_stalled(now + Duration::from_secs(2));
         }
-        limiter.acquire(next + 400, now);
+        limiter.acquire(next + 400, ONE, now);
         limiter.release_stalled(now + Duration::from_secs(2));
-        assert!(!limiter.has_capacity(), "{:?}", limiter.median_latency);
+        assert!(!limiter.has_capacity(ONE.tenant), "{:?}", limiter.median_latency);
     }
 }

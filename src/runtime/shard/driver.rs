@@ -153,7 +153,7 @@ impl ShardDriver {
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
                 Some(request) = self.clients.recv() => {
-                    self.clients.admit(request, self.context.now().time, &mut inputs);
+                    self.clients.admit(request, self.context.now().time, &|key| self.node.record_bytes(key), &mut inputs);
                 }
                 Some(batch) = self.messages.recv() => self.on_messages(batch, &mut inputs),
                 Some(message) = self.loopback.recv() => inputs.push(Input::Message { from: self.view.me, message }),
@@ -209,7 +209,7 @@ impl ShardDriver {
         }
         let own_messages = std::iter::from_fn(|| self.loopback.try_recv().ok()).take(MAX_TURN_INPUTS);
         inputs.extend(own_messages.map(|message| Input::Message { from: self.view.me, message }));
-        self.clients.admit_ready(MAX_TURN_INPUTS, self.context.now().time, inputs);
+        self.clients.admit_ready(MAX_TURN_INPUTS, self.context.now().time, &|key| self.node.record_bytes(key), inputs);
         Ok(())
     }
 

@@ -12,6 +12,7 @@ mod deadline_timer;
 pub mod driver;
 mod housekeeping;
 mod loopback;
+mod request_cost;
 mod status_aggregator;
 mod status_builder;
 mod supervisor;

@@ -3,19 +3,22 @@
 //! Each page is built from a snapshot that the flusher takes between two batches, so it includes every acknowledged
 //! append.
 //!
-//! Scans of values have one thread of their own, and so do filters with regular expressions. However many there are,
-//! they neither delay listings and index lookups nor take more than those two cores.
+//! A tenant's scans of values have one thread of their own, and so do its filters with regular expressions. However many
+//! there are, they neither delay listings and index lookups nor take more than those two cores.
 
 use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
+use crate::fairness::lock;
 use dunlin_core::store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
+use dunlin_core::usage::UsageCache;
+use dunlin_model::base::Tenant;
 use dunlin_model::filter::IndexDefinition;
 use dunlin_model::policy::Namespaces;
 use dunlin_model::ring::PartitionId;
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
-use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::mpsc::{Sender, sync_channel};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -29,9 +32,13 @@ const MAX_ATTEMPTS: usize = 4;
 /// A filtered page ends after this long, so that concurrent scans take turns.
 const TIME_SLICE: Duration = Duration::from_millis(10);
 
+/// A page that has waited this long fails. Its coordinator has given up, or has asked another replica.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(10);
+
 /// The store's [`KeyFinder`], and the source of its index definitions.
 pub(crate) struct NodeFinder {
     keys: KeyFinder<NodeDisk>,
+    usage: Arc<UsageCache>,
     namespaces: Box<dyn Fn() -> Arc<Namespaces> + Send + Sync>,
 }
 
@@ -41,6 +48,7 @@ pub(crate) type CompletedPage = (u64, Option<KeyPage>);
 /// A request for one page. The core limits how many are pending.
 #[derive(Debug)]
 struct Request {
+    queued_at: Instant,
     id: u64,
     query: KeyQuery,
     partitions: BTreeSet<PartitionId>,
@@ -50,9 +58,9 @@ struct Request {
 /// A handle to the listing threads. They exit when it is dropped.
 pub(crate) struct ListingPool {
     finder: Arc<NodeFinder>,
-    listings: Sender<Request>,
-    scans: Sender<Request>,
-    pattern_scans: Sender<Request>,
+    listings: Arc<Queue>,
+    scans: Arc<Queue>,
+    pattern_scans: Arc<Queue>,
     responses: UnboundedReceiver<CompletedPage>,
 }
 
@@ -60,8 +68,66 @@ pub(crate) struct ListingPool {
 struct Worker {
     finder: Arc<NodeFinder>,
     flusher: Sender<FlushRequest>,
-    requests: Arc<Mutex<Receiver<Request>>>,
+    queue: Arc<Queue>,
     responses: UnboundedSender<CompletedPage>,
+}
+
+/// Serves the tenants in rotation. It has one thread more than a tenant may use, because some work cannot be interrupted.
+#[derive(Debug, Default)]
+struct Queue {
+    state: Mutex<QueueState>,
+    changed: Condvar,
+    threads_per_tenant: usize,
+}
+
+#[derive(Debug, Default)]
+struct QueueState {
+    waiting: BTreeMap<Tenant, VecDeque<Request>>,
+    running: Vec<Tenant>,
+    last_served: Tenant,
+    is_closed: bool,
+}
+
+impl Queue {
+    fn push(&self, request: Request) {
+        lock(&self.state).waiting.entry(request.query.tenant).or_default().push_back(request);
+        self.changed.notify_one();
+    }
+
+    /// Waits for a request. Returns `None` once the queue is closed.
+    fn pop(&self) -> Option<Request> {
+        let state =
+            self.changed.wait_while(lock(&self.state), |state| !state.is_closed && self.next_tenant(state).is_none());
+        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let tenant = self.next_tenant(&state).filter(|_| !state.is_closed)?;
+        state.last_served = tenant;
+        state.running.push(tenant);
+        let request = state.waiting.get_mut(&tenant)?.pop_front();
+        state.waiting.retain(|_, requests| !requests.is_empty());
+        request
+    }
+
+    fn finish(&self, tenant: Tenant) {
+        let running = &mut lock(&self.state).running;
+        if let Some(index) = running.iter().position(|other| *other == tenant) {
+            running.swap_remove(index);
+        }
+    }
+
+    fn next_tenant(&self, state: &QueueState) -> Option<Tenant> {
+        let may_run =
+            |tenant: &Tenant| state.running.iter().filter(|other| *other == tenant).count() < self.threads_per_tenant;
+        state.waiting.keys().copied().filter(may_run).min_by_key(|tenant| *tenant <= state.last_served)
+    }
+}
+
+impl Drop for ListingPool {
+    fn drop(&mut self) {
+        for queue in [&self.listings, &self.scans, &self.pattern_scans] {
+            lock(&queue.state).is_closed = true;
+            queue.changed.notify_all();
+        }
+    }
 }
 
 impl NodeFinder {
@@ -70,11 +136,15 @@ impl NodeFinder {
         keys: KeyFinder<NodeDisk>,
         namespaces: impl Fn() -> Arc<Namespaces> + Send + Sync + 'static,
     ) -> Self {
-        NodeFinder { keys, namespaces: Box::new(namespaces) }
+        NodeFinder { keys, usage: Arc::default(), namespaces: Box::new(namespaces) }
     }
 
     pub(crate) fn keys(&self) -> &KeyFinder<NodeDisk> {
         &self.keys
+    }
+
+    pub(crate) fn usage(&self) -> &Arc<UsageCache> {
+        &self.usage
     }
 
     /// Returns the indexes that the namespaces define now.
@@ -88,10 +158,14 @@ impl ListingPool {
     pub(crate) fn start(finder: &Arc<NodeFinder>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
         let (sender, responses) = unbounded_channel();
         let start_queue = |name: &str, threads: usize| {
-            let (queue, waiting) = channel();
-            let (finder, requests) = (Arc::clone(finder), Arc::new(Mutex::new(waiting)));
-            let worker = Worker { finder, flusher: flusher.clone(), requests, responses: sender.clone() };
-            for (number, worker) in std::iter::repeat_n(worker, threads).enumerate() {
+            let queue = Arc::new(Queue { threads_per_tenant: threads, ..Queue::default() });
+            let worker = Worker {
+                finder: Arc::clone(finder),
+                flusher: flusher.clone(),
+                queue: Arc::clone(&queue),
+                responses: sender.clone(),
+            };
+            for (number, worker) in std::iter::repeat_n(worker, threads + 1).enumerate() {
                 std::thread::Builder::new().name(format!("{name}-{number}")).spawn(move || worker.run())?;
             }
             std::io::Result::Ok(queue)
@@ -113,8 +187,13 @@ impl ListingPool {
             Some(filter) if IndexDefinition::choose(&indexes, &query.prefix, filter).is_none() => &self.scans,
             _ => &self.listings,
         };
-        // The threads exit only at shutdown.
-        let _ = queue.send(Request { id, query, partitions: partitions.into_iter().collect(), indexes });
+        queue.push(Request {
+            queued_at: Instant::now(),
+            id,
+            query,
+            partitions: partitions.into_iter().collect(),
+            indexes,
+        });
     }
 
     /// Waits for the next finished page, forever if none is pending. Cancel-safe.
@@ -133,11 +212,9 @@ impl ListingPool {
 
 impl Worker {
     fn run(self) {
-        loop {
-            // One thread waits on the channel while the other waits on the mutex.
-            let next = self.requests.lock().unwrap_or_else(PoisonError::into_inner).recv();
-            let Ok(request) = next else { return };
-            let page = self.page(&request);
+        while let Some(request) = self.queue.pop() {
+            let page = (request.queued_at.elapsed() < MAX_QUEUE_TIME).then(|| self.page(&request)).flatten();
+            self.queue.finish(request.query.tenant);
             if self.responses.send((request.id, page)).is_err() {
                 return;
             }
@@ -150,7 +227,10 @@ impl Worker {
             // The slice starts at the first key, so that a slow start does not reduce the page to one key.
             let started = OnceCell::new();
             let is_due = || started.get_or_init(Instant::now).elapsed() >= TIME_SLICE;
-            match self.finder.keys.page(&self.snapshot()?, Search { query, wanted: &wanted, indexes, is_due: &is_due })
+            match self
+                .finder
+                .keys
+                .page(&key_snapshot(&self.flusher)?, Search { query, wanted: &wanted, indexes, is_due: &is_due })
             {
                 Ok(page) => return Some(page),
                 Err(ListError::Stale) => {}
@@ -163,15 +243,15 @@ impl Worker {
         tracing::warn!("listing failed because compaction removed its segments on every attempt");
         None
     }
+}
 
-    /// Takes a snapshot of the store's keys. Returns `None` if the flusher has exited.
-    fn snapshot(&self) -> Option<KeySnapshot> {
-        let (response, responses) = sync_channel(1);
-        let work = Box::new(move |log: &mut Log<NodeDisk>| {
-            // The receiver is waiting below, so this cannot fail.
-            let _ = response.send(log.key_snapshot());
-        });
-        self.flusher.send(FlushRequest::WithLog(work)).ok()?;
-        responses.recv().ok()
-    }
+/// Takes a snapshot of the store's keys. Returns `None` if the flusher has exited.
+pub(crate) fn key_snapshot(flusher: &Sender<FlushRequest>) -> Option<KeySnapshot> {
+    let (response, responses) = sync_channel(1);
+    let work = Box::new(move |log: &mut Log<NodeDisk>| {
+        // The receiver is waiting below, so this cannot fail.
+        let _ = response.send(log.key_snapshot());
+    });
+    flusher.send(FlushRequest::WithLog(work)).ok()?;
+    responses.recv().ok()
 }

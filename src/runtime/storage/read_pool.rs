@@ -4,6 +4,7 @@ use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
 use dunlin_core::node::{Reuse, StoreResponse};
 use dunlin_core::store::{ReadError, Reader, Record, RecordLocation};
+use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -37,6 +38,9 @@ pub(crate) struct ReadPool {
     requests: Sender<Request>,
     responses: UnboundedReceiver<(Request, StoreResponse)>,
     in_flight: usize,
+    /// By record, the further reads that wait for the one in flight. A large record is then in memory only once.
+    followers: BTreeMap<RecordLocation, Vec<(usize, u64)>>,
+    completed: Vec<CompletedRead>,
 }
 
 impl ReadPool {
@@ -50,7 +54,15 @@ impl ReadPool {
             let thread = std::thread::Builder::new().name(format!("cold-reads-{number}"));
             thread.spawn(move || run(&reader, &waiting, &sender))?;
         }
-        Ok(ReadPool { reader, cache, requests, responses, in_flight: 0 })
+        Ok(ReadPool {
+            reader,
+            cache,
+            requests,
+            responses,
+            in_flight: 0,
+            followers: BTreeMap::new(),
+            completed: Vec::new(),
+        })
     }
 
     /// Keeps the record cache `bytes` below its configured size, as far as possible.
@@ -73,8 +85,13 @@ impl ReadPool {
         {
             return Some(self.cache_result(location, reuse, response(read)));
         }
+        if let Some(followers) = self.followers.get_mut(&location).filter(|followers| followers.len() < MAX_IN_FLIGHT) {
+            followers.push((shard, id));
+            return None;
+        }
         if self.in_flight < MAX_IN_FLIGHT && self.requests.send(Request { shard, id, location, reuse }).is_ok() {
             self.in_flight += 1;
+            self.followers.entry(location).or_default();
             return None;
         }
         let read = response(self.reader.read(location));
@@ -91,11 +108,16 @@ impl ReadPool {
 
     fn complete(&mut self, (request, response): (Request, StoreResponse)) -> CompletedRead {
         self.in_flight -= 1;
+        let followers = self.followers.remove(&request.location).into_iter().flatten();
+        self.completed.extend(followers.rev().map(|(shard, id)| (shard, id, response.clone())));
         (request.shard, request.id, self.cache_result(request.location, request.reuse, response))
     }
 
     /// Waits for the next completed read, forever if none is pending. Cancel-safe.
     pub(crate) async fn recv(&mut self) -> CompletedRead {
+        if let Some(completed) = self.completed.pop() {
+            return completed;
+        }
         match self.responses.recv().await {
             Some(response) => self.complete(response),
             None => std::future::pending().await,
@@ -104,8 +126,7 @@ impl ReadPool {
 
     /// Returns the next completed read without waiting.
     pub(crate) fn try_recv(&mut self) -> Option<CompletedRead> {
-        let response = self.responses.try_recv().ok()?;
-        Some(self.complete(response))
+        self.completed.pop().or_else(|| self.responses.try_recv().ok().map(|response| self.complete(response)))
     }
 }
 

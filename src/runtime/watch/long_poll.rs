@@ -31,7 +31,7 @@ pub async fn get_when_changed<'a>(
     let (mut deadline, mut positions) = (Instant::now() + wait, None);
     tokio::pin!(interrupted);
     loop {
-        let caller = service.authenticator().revalidate(caller, service.now());
+        let caller = service.authenticator().resolve(caller.credential(), service.now());
         let mut reply = service.get(&caller, request.clone()).await;
         let Some(read) = reply.result.as_mut().ok().filter(|read| service.is_unchanged(read, &request.preconditions))
         else {

@@ -1,12 +1,13 @@
 //! Passes the requests of watches to the core, and lets watches of the same key share their reads.
 
+use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::CoreHandle;
 use dunlin_core::node::{WatchIo, WatchRequest};
 use dunlin_core::replication::{Command, Failure, Outcome};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, Tenant};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 /// Maximum number of reads in flight for all watches of a node. It leaves capacity for other clients.
 const MAX_READS_IN_FLIGHT: usize = 128;
@@ -15,20 +16,20 @@ const MAX_READS_IN_FLIGHT: usize = 128;
 #[derive(Debug, Clone)]
 pub struct NodeIo(Arc<Shared>);
 
-type Readers = HashMap<Key, Vec<oneshot::Sender<Outcome>>>;
+type Readers = HashMap<(Tenant, Key), Vec<oneshot::Sender<Outcome>>>;
 
 #[derive(Debug)]
 struct Shared {
     core: CoreHandle,
-    /// For each key that is being read, the watches that wait for its next read.
+    /// For each key that a tenant is reading, the watches that wait for its next read.
     readers: Mutex<Readers>,
-    permits: Semaphore,
+    permits: FairSemaphore,
 }
 
 impl NodeIo {
     /// Creates the connection to `core`.
     pub fn new(core: CoreHandle) -> NodeIo {
-        NodeIo(Arc::new(Shared { core, readers: Mutex::default(), permits: Semaphore::new(MAX_READS_IN_FLIGHT) }))
+        NodeIo(Arc::new(Shared { core, readers: Mutex::default(), permits: FairSemaphore::new(MAX_READS_IN_FLIGHT) }))
     }
 
     fn readers(&self) -> MutexGuard<'_, Readers> {
@@ -39,23 +40,25 @@ impl NodeIo {
     /// caller has just learned of.
     async fn read(&self, command: Command) -> Outcome {
         let (sender, outcome) = oneshot::channel();
+        let read = (current_tenant(), command.key.clone());
         let is_first = {
             let mut readers = self.readers();
-            let is_first = !readers.contains_key(&command.key);
-            readers.entry(command.key.clone()).or_default().push(sender);
+            let is_first = !readers.contains_key(&read);
+            readers.entry(read).or_default().push(sender);
             is_first
         };
         if is_first {
-            tokio::spawn(self.clone().serve_readers(command));
+            tokio::spawn(as_tenant(current_tenant(), self.clone().serve_readers(command)));
         }
         outcome.await.unwrap_or(Outcome::Failed(Failure::NotReady))
     }
 
     /// Repeats `command` until no watch waits for its key.
     async fn serve_readers(self, command: Command) {
+        let read = (current_tenant(), command.key.clone());
         loop {
-            let permit = self.0.permits.acquire().await;
-            let waiting = self.readers().get_mut(&command.key).map(std::mem::take).unwrap_or_default();
+            let permit = self.0.permits.acquire(1).await;
+            let waiting = self.readers().get_mut(&read).map(std::mem::take).unwrap_or_default();
             if !waiting.iter().all(oneshot::Sender::is_closed) {
                 let outcome = self.0.core.execute(command.clone()).await;
                 // A watcher may have disconnected.
@@ -63,8 +66,8 @@ impl NodeIo {
             }
             drop(permit);
             let mut readers = self.readers();
-            if readers.get(&command.key).is_none_or(Vec::is_empty) {
-                readers.remove(&command.key);
+            if readers.get(&read).is_none_or(Vec::is_empty) {
+                readers.remove(&read);
                 return;
             }
         }

@@ -22,9 +22,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// time exceeds that of a restart.
 const MAX_FAILURE_TIME: Duration = Duration::from_secs(15);
 
-/// Time between two checks of the credentials while a stream has no events.
-const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The parameters of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamRequest {
@@ -87,23 +84,8 @@ impl EventStream {
     /// Fails if the caller has lost access, if a new watch cannot be established, or if an established one has made no
     /// progress for 15 seconds.
     pub async fn next(&mut self, service: &KeyValueService) -> Result<Vec<Event>, ServiceError> {
-        let authorize = || {
-            let caller = service.authenticator().revalidate(&self.caller, service.now());
-            caller.authorize(Role::Read, &self.prefix)
-        };
-        let revoked = async {
-            loop {
-                sleep(ACCESS_CHECK_INTERVAL).await;
-                if let Err(denied) = authorize() {
-                    return denied;
-                }
-            }
-        };
-        let result = tokio::select! {
-            result = self.watch.next(&self.io, HEARTBEAT_INTERVAL_MS) => result,
-            denied = revoked => return Err(denied.into()),
-        };
-        authorize()?;
+        let result = self.watch.next(&self.io, HEARTBEAT_INTERVAL_MS).await;
+        service.authenticator().resolve(self.caller.credential(), service.now()).authorize(Role::Read, &self.prefix)?;
         let events = match result {
             Ok(events) => events,
             Err(failure) => return self.on_failure(failure).await,

@@ -8,7 +8,7 @@ use crate::replication::{
     Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum, Sloppiness,
 };
 use crate::store::{KeyPage, KeyQuery};
-use dunlin_model::base::{NodeId, Nodes, Random, Time};
+use dunlin_model::base::{NodeId, Nodes, Random, Shares, Tenant, Time};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,6 +57,7 @@ struct PageRequest {
 /// A page that the local store is building.
 #[derive(Debug)]
 struct LocalPage {
+    tenant: Tenant,
     requester: Requester,
     partitions: Vec<PartitionId>,
     refused: Vec<PartitionId>,
@@ -126,7 +127,8 @@ impl Listings {
             return cx.fail(request, Failure::QuorumTooLarge { replicas });
         };
         let required = if is_served_by_one_of_two(cx.view, &options) { 1 } else { required };
-        if self.open.len() >= MAX_OPEN_LISTINGS {
+        if !Shares::admits_one(MAX_OPEN_LISTINGS, self.open.values().map(|listing| listing.query.tenant), query.tenant)
+        {
             return cx.fail(request, Failure::Overloaded);
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
@@ -166,7 +168,7 @@ impl Listings {
 
     /// Handles a page from the local store, where `None` is a failure.
     pub(crate) fn on_local_page(&mut self, cx: &mut ListingContext<'_>, id: u64, page: Option<KeyPage>) {
-        let Some(LocalPage { requester, partitions, mut refused }) = self.local_pages.remove(&id) else { return };
+        let Some(LocalPage { requester, partitions, mut refused, .. }) = self.local_pages.remove(&id) else { return };
         // A replica that has lost data since the request may be missing keys on the page.
         refused.extend(partitions.into_iter().filter(|partition| !cx.is_readable(*partition)));
         self.deliver(cx, requester, page, refused);
@@ -277,12 +279,14 @@ impl Listings {
     ) {
         let (partitions, refused): (Vec<_>, Vec<_>) =
             partitions.into_iter().partition(|partition| cx.is_readable(*partition));
-        if partitions.is_empty() || self.local_pages.len() >= MAX_LOCAL_PAGES {
+        let holders = self.local_pages.values().map(|page| page.tenant);
+        if partitions.is_empty() || !Shares::admits_one(MAX_LOCAL_PAGES, holders, query.tenant) {
             return self.deliver(cx, requester, None, refused);
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let id = self.next_id();
-        self.local_pages.insert(id, LocalPage { requester, partitions: partitions.clone(), refused });
+        self.local_pages
+            .insert(id, LocalPage { tenant: query.tenant, requester, partitions: partitions.clone(), refused });
         cx.effects.push(Effect::List { id, query, partitions });
     }
 

@@ -18,7 +18,7 @@ use crate::replication::{
     WriteId, WriteResult, WriteTally,
 };
 use crate::store::{Body, DiskSpace, HintBody, PreviousEntry};
-use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLINGS};
+use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};
 use dunlin_model::ring::PartitionId;
@@ -434,8 +434,8 @@ fn check_siblings(content: Option<&NewContent>, own: &Filled, seen: &DotSet) -> 
     if surviving().count() >= MAX_SIBLINGS {
         return Err(Failure::TooManySiblings { limit: MAX_SIBLINGS });
     }
-    if content.bytes() + bytes_of_all(surviving()) > MAX_OBJECT_BYTES {
-        return Err(Failure::SiblingsTooLarge { limit: MAX_OBJECT_BYTES });
+    if surviving().next().is_some() && content.bytes() + bytes_of_all(surviving()) > MAX_SIBLING_BYTES {
+        return Err(Failure::SiblingsTooLarge { limit: MAX_SIBLING_BYTES });
     }
     Ok(())
 }

@@ -167,6 +167,12 @@ impl LocalStore {
         }
     }
 
+    pub(crate) fn record_bytes(&self, partition: PartitionId, key: &Key) -> usize {
+        self.replicas
+            .get(partition)
+            .map_or(0, |replica| replica.candidates(key).iter().map(|location| location.length as usize).sum())
+    }
+
     /// Updates the location of a record that compaction has copied.
     pub(crate) fn relocate(&mut self, moved: &Relocation) {
         match &moved.owner {

@@ -76,15 +76,23 @@ impl Strong {
                 StrongOperation::Execute(transaction) => {
                     transactions.coordinator.execute(&request, transaction).await.map(Outcome::Strong)
                 }
-                StrongOperation::Begin { user, ttl_ms, exclusive, prefetch } => {
-                    interactive::begin(&request, transactions, user, Duration::from_millis(ttl_ms), exclusive, prefetch)
-                        .await
+                StrongOperation::Begin { user, credential, ttl_ms, exclusive, prefetch } => {
+                    interactive::begin(
+                        &request,
+                        transactions,
+                        (user, credential),
+                        Duration::from_millis(ttl_ms),
+                        exclusive,
+                        prefetch,
+                    )
+                    .await
                 }
                 StrongOperation::Continue(interactive) => open_transactions::forward(&request, interactive).await,
                 StrongOperation::ListOpen => {
                     interactive::check_reachable(request.io())?;
                     Ok(open_transactions::list_all(&request).await)
                 }
+                StrongOperation::ListLocal => Ok(Outcome::Strong(StrongOutcome::Open(transactions.table.list()))),
                 StrongOperation::ListUnstored { prefix } => {
                     read::unstored_keys(request.io(), prefix, request.deadline())
                         .await

@@ -90,7 +90,13 @@ fn begin(
     writers: OtherWriters,
 ) -> impl Fn(InteractiveOperation) -> StrongOperation + use<> {
     let exclusive = Some((KeyPrefix::new("s/"), writers));
-    let begin = StrongOperation::Begin { user: String::new(), ttl_ms: 60_000, exclusive, prefetch: Vec::new() };
+    let begin = StrongOperation::Begin {
+        credential: Default::default(),
+        user: String::new(),
+        ttl_ms: 60_000,
+        exclusive,
+        prefetch: Vec::new(),
+    };
     let Outcome::Strong(StrongOutcome::Begun(id)) = run(scene, at, begin) else {
         panic!("the transaction has not begun")
     };

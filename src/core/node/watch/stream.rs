@@ -167,7 +167,13 @@ impl Watch {
             let unstored = unstored_keys(io, self.prefix.clone()).await?;
             batch.keys.extend(unstored.into_iter().map(|key| (key, Reason::Listed)));
         }
-        let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS, filter: None };
+        let query = KeyQuery {
+            tenant: Default::default(),
+            prefix: self.prefix.clone(),
+            from,
+            limit: MAX_PAGE_KEYS,
+            filter: None,
+        };
         let page = match io.execute(WatchRequest::List(ListCommand { query, options: options() })).await {
             Outcome::Listed(page) => page,
             other => return Err(failure_of(other)),

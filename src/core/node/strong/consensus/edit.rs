@@ -4,7 +4,7 @@ use super::evaluate::{check_condition, evaluate, has_expired, stamp, write_resul
 use crate::replication::{
     Condition, NewContent, Outcome, RecordStep, Step, StepResult, Transaction, TransactionError, WriteResult,
 };
-use dunlin_model::base::{Key, WallTime};
+use dunlin_model::base::{Key, Shares, WallTime};
 use dunlin_model::causal::{DotSet, Version};
 use dunlin_model::register::{
     Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, TransactionRecord, revision_dot,
@@ -109,12 +109,12 @@ impl Edit {
 
     fn lock_prefix(&mut self, attempt: Attempt, lock: PrefixLock) -> StepResult {
         let locks = &mut self.register.prefix_locks;
-        if let PrefixLock::Full(prefix) = &lock
+        if let PrefixLock::Full(prefix, tenant) = &lock
             && !locks.contains_key(&attempt)
         {
             for (holder, other) in locks.iter() {
                 // A pause only delays the commit of an overlapping transaction.
-                if let PrefixLock::Full(other) = other
+                if let PrefixLock::Full(other, _) = other
                     && holder.started.max(attempt.started) != Attempt::PAUSING
                     && (other.as_bytes().starts_with(prefix.as_bytes())
                         || prefix.as_bytes().starts_with(other.as_bytes()))
@@ -124,7 +124,11 @@ impl Edit {
             }
             // Pauses have their own limit, so that other transactions cannot prevent a backup.
             let is_pause = |holder: &Attempt| holder.started == Attempt::PAUSING;
-            if locks.keys().filter(|holder| is_pause(holder) == is_pause(&attempt)).count() >= MAX_PREFIX_LOCKS {
+            let holders = locks.iter().filter_map(|(holder, lock)| match lock {
+                PrefixLock::Full(_, tenant) if is_pause(holder) == is_pause(&attempt) => Some(*tenant),
+                _ => None,
+            });
+            if !Shares::admits_one(MAX_PREFIX_LOCKS, holders, *tenant) {
                 return StepResult::Written(Outcome::Failed(TransactionError::TooManyOpen.into()));
             }
         }

@@ -6,6 +6,7 @@ use super::read::{self, KeyState};
 use crate::replication::{
     Failure, Outcome, RecordStep, Step, StepResult, StrongRequest, StrongResponse, TransactionError,
 };
+use dunlin_model::base::limits::TRANSACTION_LEASE;
 use dunlin_model::base::{Key, KeyPrefix, Time};
 use dunlin_model::register::{Attempt, TransactionRecord};
 use dunlin_model::ring::PartitionId;
@@ -42,7 +43,7 @@ impl Request {
             io: io.clone(),
             deadline: io.after(timeout),
             timeout,
-            waits_until: io.after(timeout / 2),
+            waits_until: io.after((timeout / 2).min(TRANSACTION_LEASE)),
             started: io.now().wall.0.max(1),
         }
     }

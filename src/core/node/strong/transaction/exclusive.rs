@@ -5,7 +5,7 @@ use crate::node::strong::consensus::executor::{Io, lock};
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{Failure, Opening, OtherWriters, RecordStep, Step, TransactionError};
 use dunlin_model::base::limits::TRANSACTION_LEASE;
-use dunlin_model::base::{KeyPrefix, Time};
+use dunlin_model::base::{KeyPrefix, Tenant, Time};
 use dunlin_model::register::{Attempt, PrefixLock};
 use dunlin_model::ring::PartitionId;
 use futures_channel::oneshot;
@@ -54,6 +54,7 @@ impl Exclusive {
     pub(super) async fn acquire(
         request: &Request,
         releaser: PrefixReleaser,
+        tenant: Tenant,
         prefix: &KeyPrefix,
         writers: OtherWriters,
     ) -> Result<Exclusive, Failure> {
@@ -73,7 +74,7 @@ impl Exclusive {
         request.check_strong(strong.as_bytes())?;
         let lease = Arc::new(Mutex::new(Lease::Renewed(io.now().time)));
         let (attempt, _) = commit::open(&request.with_priority(started), None, Opening::Chosen).await?;
-        let first = Step::LockPrefix(attempt, PrefixLock::Full(prefix.clone()));
+        let first = Step::LockPrefix(attempt, PrefixLock::Full(prefix.clone(), tenant));
         if let Err(failure) = request.step_past_prefixes(PartitionId(0), first).await {
             commit::end_record(io, attempt, RecordStep::Abort);
             return Err(as_unwritten(failure));

@@ -18,8 +18,8 @@ use crate::replication::{
 use dunlin_model::base::limits::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES,
 };
-use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{Actor, Dot, DotSet, Version};
+use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Version};
 use dunlin_model::register::KeyChange;
 use futures_channel::mpsc::Receiver;
 use futures_util::StreamExt;
@@ -38,6 +38,10 @@ const MAX_SNAPSHOT_BYTES: usize = 2 << 20;
 
 /// Maximum number of buffered increments and touches. The commit repeats them all.
 const MAX_UPDATES: usize = 1000;
+
+/// The memory of a buffered key and of a metadata field, besides their contents.
+const ENTRY_BYTES: usize = 2048;
+const METADATA_FIELD_BYTES: usize = 128;
 
 /// How often an idle exclusive transaction checks whether it has lost its prefix.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -87,7 +91,7 @@ struct Write {
 pub(crate) async fn begin(
     request: &Request,
     Services { coordinator, table, releaser }: Services,
-    user: String,
+    (user, credential): (String, String),
     ttl: Duration,
     prefix: Option<(KeyPrefix, OtherWriters)>,
     prefetch: Vec<Key>,
@@ -99,16 +103,27 @@ pub(crate) async fn begin(
     }
     prefetch.iter().try_for_each(|key| request.check_strong(key.as_bytes()))?;
     let exclusive = match &prefix {
-        Some((prefix, writers)) => Some(Exclusive::acquire(request, releaser, prefix, *writers).await?),
+        Some((prefix, writers)) => {
+            Some(Exclusive::acquire(request, releaser, Tenant::named(&user), prefix, *writers).await?)
+        }
         None => None,
     };
     let (expires_at, prefix) = (expiry(&io, ttl), prefix.map(|(prefix, _)| prefix));
-    let (summary, operations) =
-        table.add(|id| OpenTransaction { id, user, depth: 1, keys: 0, bytes: 0, exclusive: prefix, expires_at })?;
+    let (summary, operations) = table.add(|id| OpenTransaction {
+        id,
+        user,
+        credential,
+        depth: 1,
+        keys: 0,
+        bytes: 0,
+        exclusive: prefix,
+        expires_at,
+    })?;
     let (id, snapshot, reads, levels) = (summary.id, BTreeMap::new(), BTreeMap::new(), vec![BTreeMap::new()]);
     let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
-    let transaction =
+    let mut transaction =
         Interactive { io, coordinator, table, summary, ttl, exclusive, reads, levels, prefetch, snapshot, writes };
+    transaction.update_summary();
     request.io().spawn(transaction.run(operations));
     Ok(Outcome::Strong(StrongOutcome::Begun(id)))
 }
@@ -148,6 +163,13 @@ async fn read_snapshot(
         _ => None,
     });
     Ok(values.collect())
+}
+
+/// Attributes count twice, because a write keeps them in its operation and in its version.
+fn entry_memory(key: &Key, content: Option<&Content>) -> usize {
+    let attributes =
+        |content: &Content| content.bytes() - content.value.len() + content.metadata.len() * METADATA_FIELD_BYTES;
+    ENTRY_BYTES + key.as_bytes().len() + content.map_or(0, |content| content.value.len() + 2 * attributes(content))
 }
 
 fn is_small(version: Option<&Version>) -> bool {
@@ -220,7 +242,20 @@ impl Interactive {
         self.summary.bytes = self.levels.iter().flat_map(BTreeMap::values).map(Write::bytes).sum();
         (self.summary.depth, self.summary.keys) = (self.levels.len(), self.keys().len());
         self.summary.expires_at = expiry(&self.io, self.ttl);
-        self.table.update(&self.summary);
+        self.table.update(&self.summary, self.memory_bytes());
+    }
+
+    /// Estimates the memory of everything that the transaction buffers.
+    fn memory_bytes(&self) -> usize {
+        let writes = self.levels.iter().flatten();
+        let operations: usize = writes.clone().map(|(_, write)| size_of_val(write.operations.as_slice())).sum();
+        let entries = writes
+            .map(|(key, write)| (key, write.version.as_ref()))
+            .chain(self.reads.iter().map(|(key, read)| (key, read.cached.as_ref().and_then(Option::as_ref))))
+            .chain(self.snapshot.iter().map(|(key, version)| (key, version.as_ref())))
+            .chain(self.prefetch.iter().map(|key| (key, None)));
+        operations
+            + entries.map(|(key, version)| entry_memory(key, version.map(|version| &*version.content))).sum::<usize>()
     }
 
     fn keys(&self) -> BTreeSet<&Key> {
@@ -233,7 +268,10 @@ impl Interactive {
     }
 
     async fn execute(&mut self, request: &Request, operation: InteractiveOperation) -> Result<Outcome, Failure> {
-        let is_ending = matches!(operation, InteractiveOperation::Abort | InteractiveOperation::Commit { .. });
+        let is_ending = matches!(
+            operation,
+            InteractiveOperation::Abort | InteractiveOperation::ListSizes | InteractiveOperation::Commit { .. }
+        );
         if let Some(exclusive) = self.exclusive.as_ref().filter(|_| !is_ending) {
             exclusive.confirm(request).await?;
         }
@@ -251,6 +289,7 @@ impl Interactive {
                     .await;
             }
             InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
+            InteractiveOperation::ListSizes => return Ok(self.list_sizes()),
             InteractiveOperation::Begin if self.levels.len() >= MAX_TRANSACTION_DEPTH => {
                 return Err(TransactionError::TooDeep.into());
             }
@@ -260,6 +299,13 @@ impl Interactive {
             InteractiveOperation::Commit { writable } => self.commit(request, &writable).await?,
         }
         Ok(Outcome::Strong(StrongOutcome::Depth(self.levels.len())))
+    }
+
+    fn list_sizes(&self) -> Outcome {
+        let is_touch = |operation: &KeyOperation| matches!(operation, KeyOperation::Touch(_));
+        let stored = self.buffered().into_iter().filter(|(_, write)| !write.operations.iter().all(is_touch));
+        let sizes = stored.filter_map(|(key, write)| Some((key.clone(), write.version.as_ref()?.content.bytes())));
+        Outcome::Strong(StrongOutcome::Sizes(sizes.collect()))
     }
 
     fn list_writes(&self, prefix: &[u8]) -> Result<Outcome, Failure> {
@@ -297,6 +343,7 @@ impl Interactive {
             return Ok(Outcome::Read(read_result(before)));
         };
         self.check_size(&key, content.as_ref().map_or(0, |content| content.value.len()))?;
+        self.table.check_memory(&self.summary, entry_memory(&key, content.as_deref()))?;
         let updates: usize =
             self.levels.iter().flat_map(BTreeMap::values).map(|write| write.operations.len() - 1).sum();
         if !replaces && updates >= MAX_UPDATES {
@@ -336,7 +383,7 @@ impl Interactive {
         if self.summary.bytes + added > MAX_TRANSACTION_BYTES {
             return Err(TransactionError::TooManyBytes);
         }
-        if self.table.has_capacity(added) { Ok(()) } else { Err(TransactionError::TooManyOpen) }
+        Ok(())
     }
 
     fn own_write(&self, key: &Key) -> Option<Option<Version>> {
@@ -361,11 +408,11 @@ impl Interactive {
             self.extend_snapshot(request, key).await?;
         }
         let version = self.peek(request, key).await?;
-        if self.own_write(key).is_none() {
+        if self.own_write(key).is_none() && !self.reads.contains_key(key) {
+            self.table.check_memory(&self.summary, MAX_CACHED_READ_BYTES)?;
             let revision = revision_of(version.as_ref());
             self.reads
-                .entry(key.clone())
-                .or_insert(Read { revision, cached: is_small(version.as_ref()).then(|| version.clone()) });
+                .insert(key.clone(), Read { revision, cached: is_small(version.as_ref()).then(|| version.clone()) });
         }
         Ok(version)
     }
@@ -385,6 +432,7 @@ impl Interactive {
             snapshot.get(key).is_some_and(|now| revision_of(now.as_ref()) == read.revision)
         };
         let bytes: usize = snapshot.values().flatten().map(|version| version.content.bytes()).sum();
+        self.table.check_memory(&self.summary, bytes)?;
         if bytes <= MAX_SNAPSHOT_BYTES && self.reads.iter().all(is_unchanged) {
             self.snapshot = snapshot;
         }
@@ -403,7 +451,10 @@ impl Interactive {
             write.operations.iter().map(|operation| (key.clone(), operation.clone())).collect()
         };
         let writes = self.buffered().into_iter().flat_map(operations).collect();
-        let result = match self.run_commit(request, writes, self.exclusive.as_ref()).await {
+        let bytes =
+            self.buffered().values().flat_map(|write| &write.version).map(|version| version.content.bytes()).sum();
+        let commit = self.run_commit(request, writes, self.exclusive.as_ref());
+        let result = match self.table.admit_commit(request, &self.summary.user, bytes, commit).await {
             Err(Failure::Transaction(TransactionError::Contended | TransactionError::Conflict)) => {
                 Err(TransactionError::Conflict.into())
             }

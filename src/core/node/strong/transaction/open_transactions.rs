@@ -7,8 +7,8 @@ use crate::replication::{
     Failure, InteractiveOperation, InteractiveRequest, OpenTransaction, Outcome, StrongOutcome, StrongRequest,
     StrongResponse, TransactionError, TransactionId,
 };
-use dunlin_model::base::NodeId;
-use dunlin_model::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS, MAX_OPEN_TRANSACTIONS_PER_USER};
+use dunlin_model::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS, MAX_TRANSACTION_BYTES};
+use dunlin_model::base::{NodeId, Shares, Tenant};
 use futures_channel::mpsc::{Receiver, Sender, channel};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,6 +18,9 @@ const MAX_REMEMBERED_OUTCOMES: usize = 65_536;
 
 /// Maximum number of requests that wait for one transaction. Further requests fail as overloaded.
 const MAX_WAITING_REQUESTS: usize = 256;
+
+/// Maximum size of the writes that are being committed, in bytes. Each is sent to the peers several times.
+const MAX_COMMITTING_BYTES: usize = MAX_TRANSACTION_BYTES;
 
 /// An operation that waits for its transaction.
 #[derive(Debug)]
@@ -34,9 +37,11 @@ pub(crate) struct OpenTransactions(Arc<Mutex<Table>>);
 #[derive(Debug)]
 struct Table {
     last: TransactionId,
-    open: BTreeMap<u64, (OpenTransaction, Sender<Waiting>)>,
-    /// The total of [`OpenTransaction::bytes`].
-    bytes: usize,
+    /// Each transaction, its queue, and its memory in bytes.
+    open: BTreeMap<u64, (OpenTransaction, Sender<Waiting>, usize)>,
+    count: Shares,
+    memory: Shares,
+    committing: Shares,
     /// The user of each recently ended transaction, and the outcome of committing it.
     ended: BTreeMap<u64, (String, Outcome)>,
 }
@@ -94,7 +99,14 @@ pub(crate) async fn list_all(request: &Request) -> Outcome {
 impl OpenTransactions {
     pub(crate) fn new(io: &Io) -> Self {
         let last = TransactionId { node: io.view().me, process: io.random(), number: 0 };
-        Self(Arc::new(Mutex::new(Table { last, open: BTreeMap::new(), bytes: 0, ended: BTreeMap::new() })))
+        Self(Arc::new(Mutex::new(Table {
+            last,
+            open: BTreeMap::new(),
+            committing: Shares::new(MAX_COMMITTING_BYTES),
+            count: Shares::new(MAX_OPEN_TRANSACTIONS),
+            memory: Shares::new(MAX_OPEN_TRANSACTION_BYTES),
+            ended: BTreeMap::new(),
+        })))
     }
 
     /// Adds the transaction that `summary` builds from a new id. Returns its summary and its queue of operations.
@@ -104,25 +116,53 @@ impl OpenTransactions {
     ) -> Result<(OpenTransaction, Receiver<Waiting>), TransactionError> {
         let mut table = lock(&self.0);
         let summary = summary(TransactionId { number: table.last.number + 1, ..table.last });
-        let of_user = table.open.values().filter(|(open, _)| open.user == summary.user).count();
-        if table.open.len() >= MAX_OPEN_TRANSACTIONS || of_user >= MAX_OPEN_TRANSACTIONS_PER_USER {
+        let tenant = Tenant::named(&summary.user);
+        if table.count.shortfall(tenant, 1) > 0 || table.memory.shortfall(tenant, 1) > 0 {
             return Err(TransactionError::TooManyOpen);
         }
+        table.count.add(tenant, 1);
         table.last = summary.id;
         let (sender, receiver) = channel(MAX_WAITING_REQUESTS);
-        table.open.insert(summary.id.number, (summary.clone(), sender));
+        table.open.insert(summary.id.number, (summary.clone(), sender, 0));
         Ok((summary, receiver))
     }
 
-    /// Returns whether the node's memory budget allows its transactions to buffer `bytes` more.
-    pub(super) fn has_capacity(&self, bytes: usize) -> bool {
-        lock(&self.0).bytes + bytes <= MAX_OPEN_TRANSACTION_BYTES
+    /// Fails unless the user's share of the node's memory allows a transaction to buffer `bytes` more.
+    pub(super) fn check_memory(&self, summary: &OpenTransaction, bytes: usize) -> Result<(), TransactionError> {
+        if lock(&self.0).memory.shortfall(Tenant::named(&summary.user), bytes) == 0 {
+            Ok(())
+        } else {
+            Err(TransactionError::TooManyOpen)
+        }
     }
 
-    pub(super) fn update(&self, summary: &OpenTransaction) {
-        let table = &mut *lock(&self.0);
-        if let Some((stored, _)) = table.open.get_mut(&summary.id.number) {
-            table.bytes = table.bytes - stored.bytes + summary.bytes;
+    /// Runs the commit of `bytes` once they fit into the user's share. Fails as overloaded after half of the timeout.
+    pub(super) async fn admit_commit(
+        &self,
+        request: &Request,
+        user: &str,
+        bytes: usize,
+        commit: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        let (tenant, bytes, waiting, mut retry) =
+            (Tenant::named(user), bytes.min(MAX_COMMITTING_BYTES), request.with_half_the_time(), 0);
+        while lock(&self.0).committing.shortfall(tenant, bytes) > 0 {
+            if !waiting.pause_for_retry(retry).await {
+                return Err(Failure::Overloaded);
+            }
+            retry += 1;
+        }
+        lock(&self.0).committing.add(tenant, bytes);
+        let result = commit.await;
+        lock(&self.0).committing.remove(tenant, bytes);
+        result
+    }
+
+    pub(super) fn update(&self, summary: &OpenTransaction, memory_bytes: usize) {
+        let (table, tenant) = (&mut *lock(&self.0), Tenant::named(&summary.user));
+        if let Some((stored, _, bytes)) = table.open.get_mut(&summary.id.number) {
+            table.memory.remove(tenant, std::mem::replace(bytes, memory_bytes));
+            table.memory.add(tenant, memory_bytes);
             stored.clone_from(summary);
         }
     }
@@ -130,8 +170,9 @@ impl OpenTransactions {
     /// Removes a transaction. `committed` is the outcome of its commit, or `None` if it ended without one.
     pub(super) fn end(&self, id: TransactionId, committed: Option<Outcome>) {
         let mut table = lock(&self.0);
-        let Some((summary, _)) = table.open.remove(&id.number) else { return };
-        table.bytes -= summary.bytes;
+        let Some((summary, _, bytes)) = table.open.remove(&id.number) else { return };
+        table.count.remove(Tenant::named(&summary.user), 1);
+        table.memory.remove(Tenant::named(&summary.user), bytes);
         table.ended.insert(id.number, (summary.user, committed.unwrap_or_else(not_found)));
         if table.ended.len() > MAX_REMEMBERED_OUTCOMES {
             table.ended.pop_first();
@@ -139,7 +180,7 @@ impl OpenTransactions {
     }
 
     pub(crate) fn list(&self) -> Vec<OpenTransaction> {
-        lock(&self.0).open.values().map(|(summary, _)| summary.clone()).collect()
+        lock(&self.0).open.values().map(|(summary, ..)| summary.clone()).collect()
     }
 
     /// Queues an operation for its transaction, or responds at once if that is not open.
@@ -152,7 +193,7 @@ impl OpenTransactions {
             _ if id.process != table.last.process => {
                 Outcome::Failed(unavailable(&interactive, TransactionError::NotFound))
             }
-            (Some((summary, queue)), _) if is_allowed(&summary.user) => {
+            (Some((summary, queue, _)), _) if is_allowed(&summary.user) => {
                 match queue.try_send(Waiting { request, caller, operation: interactive.operation }) {
                     Ok(()) => return,
                     Err(_) => Outcome::Failed(Failure::Overloaded),

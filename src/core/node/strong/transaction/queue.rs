@@ -97,7 +97,7 @@ impl Queue {
     }
 
     pub(super) async fn execute(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
-        if lock(&self.state).waiting.len() >= MAX_WAITING {
+        if lock(&self.state).is_full_for(transaction) {
             return Err(Failure::Overloaded);
         }
         Member::run(request, transaction, |member| self.dispatch(vec![member])).await
@@ -138,6 +138,13 @@ impl Queue {
 }
 
 impl State {
+    /// The first waiter for a key has a higher limit, so that one user's hot keys do not exclude other users.
+    fn is_full_for(&self, transaction: &Transaction) -> bool {
+        self.waiting.len() >= MAX_WAITING
+            && (self.waiting.len() >= 2 * MAX_WAITING
+                || transaction.keys().into_iter().any(|key| self.awaited.contains(key)))
+    }
+
     fn are_free(&self, keys: &BTreeSet<&Key>) -> bool {
         !keys.iter().any(|key| self.busy.contains(*key) || self.awaited.contains(*key))
     }

@@ -6,7 +6,7 @@ use dunlin_model::base::NodeId;
 use std::sync::Arc;
 
 fn list(limit: usize) -> ListCommand {
-    let query = KeyQuery { prefix: "".into(), from: "".into(), limit, filter: None };
+    let query = KeyQuery { tenant: Default::default(), prefix: "".into(), from: "".into(), limit, filter: None };
     ListCommand { query, options: Options::default() }
 }
 

@@ -5,7 +5,7 @@ use crate::replication::{
 };
 use crate::store::DiskSpace;
 use bytes::Bytes;
-use dunlin_model::base::limits::MAX_OBJECT_BYTES;
+use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLING_BYTES};
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode};
 
@@ -460,14 +460,14 @@ fn large() -> Bytes {
 }
 
 #[test]
-fn coordinator_refuses_siblings_that_exceed_the_record_size() {
+fn coordinator_refuses_siblings_that_are_too_large() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
-    let large = large();
+    let large = Bytes::from(vec![0; MAX_SIBLING_BYTES / 2 + 1]);
     written(scene.run(a, put_sibling("k", large.clone())));
     let second = scene.command(a, put_sibling("k", large.clone()));
     scene.settle();
-    assert_eq!(failure(scene.outcome(second)), Failure::SiblingsTooLarge { limit: MAX_OBJECT_BYTES });
+    assert_eq!(failure(scene.outcome(second)), Failure::SiblingsTooLarge { limit: MAX_SIBLING_BYTES });
     written(scene.run(a, put("k", "1")));
     assert_eq!(values(&scene.run(a, get("k"))), ["1"]);
     scene.assert_idle();
