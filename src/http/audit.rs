@@ -72,7 +72,7 @@ impl AuditLog {
         tracing::info!(target: "dunlin::audit", caller, address = %peer, %method, path = &*path, status, change, "admin");
     }
 
-    /// Logs a 401 or 403, subject to the rate limit. `second` is the current Unix time.
+    /// Logs a 401, 403 or 429, subject to the rate limit. `second` is the current Unix time.
     pub(super) fn log_denied(&self, entry: &AuditEntry<'_>, second: u64) {
         if !self.within_rate_limit(second) {
             self.suppressed.fetch_add(1, Ordering::Relaxed);

@@ -2,13 +2,20 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use dunlin_host::tls::client_certificate::ClientCertificate;
+use dunlin_runtime::auth::LoginOrigin;
 
 /// The properties of a connection that are known before its first request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peer {
     pub(super) address: Option<SocketAddr>,
-    /// The common name of the verified client certificate.
-    pub(super) certificate: Option<String>,
+    /// The verified client certificate.
+    pub(super) certificate: Option<ClientCertificate>,
+    /// Set by the request that records the certificate, so that a connection makes only one attempt.
+    pub(super) certificate_used: OnceLock<()>,
+    pub(super) origin: Arc<LoginOrigin>,
     pub(super) connected_while_draining: bool,
 }
 

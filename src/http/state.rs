@@ -9,6 +9,7 @@ use super::protocol::problem::Problem;
 use super::tls::HttpTls;
 use dunlin_api::Code;
 use dunlin_host::settings::{Durability, HostPattern};
+use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::large::LargeValues;
 use dunlin_runtime::service::KeyValueService;
 use dunlin_runtime::watch::NodeIo;
@@ -17,7 +18,7 @@ use hyper::body::Incoming;
 use hyper::http::Extensions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 /// The services and limits behind the HTTP API of one node.
 #[derive(Debug)]
@@ -40,7 +41,7 @@ pub struct HttpState {
     /// Initially `localhost` and the node's name.
     pub allowed_hosts: Vec<HostPattern>,
     /// Bounds the memory for the values of the batches in progress. One permit is one byte.
-    pub(super) batch_values: Semaphore,
+    pub(super) batch_values: FairSemaphore,
     pub(super) audit: AuditLog,
     /// Connects watches to the core.
     pub(super) watches: NodeIo,
@@ -62,7 +63,7 @@ impl HttpState {
             bodies: BodyBudget::new(body_bytes),
             admin_services: Extensions::new(),
             tls: None,
-            batch_values: Semaphore::new(limits.max_buffered_response_bytes.min(Semaphore::MAX_PERMITS)),
+            batch_values: FairSemaphore::new(limits.max_buffered_response_bytes),
             audit: AuditLog::default(),
             draining: AtomicBool::new(false),
             draining_started: Notify::new(),
@@ -109,7 +110,13 @@ impl HttpState {
         headers: &HeaderMap,
         body: &mut Incoming,
         max_bytes: usize,
-    ) -> Result<Received<'_>, Problem> {
-        body::read(headers, body, BodyLimits { max_bytes, timeout: self.limits.body_timeout }, &self.bodies).await
+    ) -> Result<Received, Problem> {
+        body::read(
+            headers,
+            body,
+            BodyLimits { service: &self.service, max_bytes, timeout: self.limits.body_timeout },
+            &self.bodies,
+        )
+        .await
     }
 }

@@ -173,25 +173,18 @@ impl Contents {
     }
 }
 
-/// Returns the common name of the certificate's subject.
-pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    parsed.subject().iter_common_name().next()?.as_str().ok().map(str::to_owned)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use rcgen::{CertificateParams, DnType, KeyPair};
 
-    fn write(files: &HttpTlsFiles, name: &str) -> Vec<u8> {
+    fn write(files: &HttpTlsFiles, name: &str) {
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap();
         std::fs::write(&files.certificate, certificate.pem()).unwrap();
         std::fs::write(&files.key, key.serialize_pem()).unwrap();
-        certificate.der().to_vec()
     }
 
     #[test]
@@ -199,8 +192,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let files = HttpTlsFiles { certificate: path("c.pem"), key: path("k.pem"), client_ca: None };
-        let der = write(&files, "one");
-        assert_eq!(common_name(&CertificateDer::from(der)).as_deref(), Some("one"));
+        write(&files, "one");
         let tls = HttpTls::load(files.clone()).unwrap();
         assert!(!tls.reload().unwrap());
         let old_key = std::fs::read(&files.key).unwrap();

@@ -42,7 +42,14 @@ const fn endpoint(operation: &'static str, role: Role, scope: Scope, parameters:
 pub(crate) fn routes() -> Vec<Route> {
     let common = [KEY_ERRORS, &[Code::ParameterInvalid, Code::TooFewReplicas, Code::OutcomeUnknown]].concat();
     let read = &[Code::NotFound, Code::ValueIncomplete];
-    let write = &[Code::PreconditionRequired, Code::DiskFull, Code::Locked, Code::Siblings, Code::ValueTooLarge];
+    let write = &[
+        Code::PreconditionRequired,
+        Code::DiskFull,
+        Code::QuotaExceeded,
+        Code::Locked,
+        Code::Siblings,
+        Code::ValueTooLarge,
+    ];
     let with_body = |endpoint: Endpoint| Endpoint { parameters: &[], ..endpoint };
     let with_user = |endpoint: Endpoint| Endpoint { scope: Scope::CredentialsInBody, ..with_body(endpoint) };
     let routes = [
@@ -167,7 +174,7 @@ async fn compat_clear_key(request: ApiRequest) -> Result<Response, Problem> {
     delete(&request, &input).await
 }
 
-async fn get(request: &ApiRequest, input: &Input<'_>, shape: Shape) -> Result<Response, Problem> {
+async fn get(request: &ApiRequest, input: &Input, shape: Shape) -> Result<Response, Problem> {
     let (key, options, preconditions) = (input.key()?, RequestOptions::default(), Preconditions::default());
     let newest = GetRequest { key, options, preconditions, selection: Selection::Newest };
     let read = request.state.service.get(&input.caller, newest).await.result?;
@@ -184,7 +191,7 @@ async fn get(request: &ApiRequest, input: &Input<'_>, shape: Shape) -> Result<Re
     Ok(respond(&value_body(&read.key, content, shape)))
 }
 
-async fn put(request: &ApiRequest, input: &Input<'_>, if_match: Option<EntityTags>) -> Result<Response, Problem> {
+async fn put(request: &ApiRequest, input: &Input, if_match: Option<EntityTags>) -> Result<Response, Problem> {
     let (key, value, state) = (input.key()?, input.value()?, &request.state);
     let attributes = attributes(&value)?;
     let prepared = state.service.prepare_put(&input.caller, write_request(&key, if_match))?;
@@ -195,7 +202,7 @@ async fn put(request: &ApiRequest, input: &Input<'_>, if_match: Option<EntityTag
     }
 }
 
-async fn delete(request: &ApiRequest, input: &Input<'_>) -> Result<Response, Problem> {
+async fn delete(request: &ApiRequest, input: &Input) -> Result<Response, Problem> {
     let key = input.key()?;
     request.state.service.delete(&input.caller, write_request(&key, None)).await.result?;
     Ok(respond(&key_body(&key)))

@@ -1,5 +1,6 @@
 //! Reads the key, the value and the user from the query or the JSON body of a request.
 
+use crate::connections;
 use crate::limits::MAX_BATCH_BYTES;
 use crate::protocol::body::Received;
 use crate::protocol::endpoint::Endpoint;
@@ -36,7 +37,7 @@ struct CompatUser {
 }
 
 /// An authenticated request.
-pub(super) struct Input<'a> {
+pub(super) struct Input {
     pub(super) caller: Caller,
     key: Option<Vec<u8>>,
     value: Option<Bytes>,
@@ -44,10 +45,10 @@ pub(super) struct Input<'a> {
     user: String,
     pub(super) is_last_part: bool,
     /// Holds the body's share of the memory budget.
-    _body: Option<Received<'a>>,
+    _body: Option<Received>,
 }
 
-impl<'a> Input<'a> {
+impl Input {
     /// Parses the query as an HTML form, in which `+` is a space. URL libraries encode parameters that way.
     pub(super) fn from_query(request: &ApiRequest, endpoint: &Endpoint) -> Result<Self, Problem> {
         let (mut key, mut value) = (None, None);
@@ -66,7 +67,7 @@ impl<'a> Input<'a> {
     }
 
     /// Parses the JSON body, authenticates its `user`, and checks that the caller has `role` for some key.
-    pub(super) async fn from_body(request: &'a ApiRequest, role: Role) -> Result<Self, Problem> {
+    pub(super) async fn from_body(request: &ApiRequest, role: Role) -> Result<Self, Problem> {
         let body = request.read_body(MAX_BATCH_BYTES).await?;
         let CompatRequest { key, value, finish_value, user } = serde_json::from_slice(&body.value)
             .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
@@ -74,8 +75,9 @@ impl<'a> Input<'a> {
         let has_users = !service.authenticator().rules().users.is_empty();
         if let Some(user) = user.as_ref().filter(|_| has_users) {
             let basic = Some((user.user_id.as_str(), user.password_hash.as_bytes()));
-            let credentials = Credentials { basic, address: request.address, ..Credentials::default() };
+            let credentials = Credentials { basic, origin: Some(&request.origin), ..Credentials::default() };
             caller = service.authenticator().authenticate(credentials, service.now()).await?;
+            connections::set_caller(&caller);
         }
         if !caller.has_role(role) {
             caller.authorize(role, b"")?;

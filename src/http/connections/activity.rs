@@ -4,6 +4,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use dunlin_model::base::{Shares, Tenant};
+use dunlin_runtime::auth::Caller;
+
 /// A connection that has been idle for less than this may be about to send a request.
 const RECENTLY_IDLE: Duration = Duration::from_secs(1);
 
@@ -28,11 +31,25 @@ pub(crate) enum Stage {
     Flushing,
 }
 
+/// The reason that a connection is closed even if its request is still in progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Eviction {
+    /// The caller has lost a permission.
+    Revoked,
+    /// The node is at its connection limit, and the tenant has most of the connections.
+    OverShare,
+}
+
 /// What a connection is doing.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Activity {
     /// The client's IP address.
     pub(super) address: Option<IpAddr>,
+    /// The sender of the current request, once it has been authenticated.
+    pub(super) caller: Caller,
+    /// The tenant of the last request.
+    pub(super) tenant: Tenant,
+    pub(super) eviction: Option<Eviction>,
     pub(super) stage: Stage,
     /// When the connection became idle, or when its request arrived.
     pub(super) since: Instant,
@@ -51,6 +68,9 @@ impl Activity {
         let stage = Stage::AwaitingRequest;
         Activity {
             address,
+            caller: Caller::Unauthenticated,
+            tenant: Tenant::CONNECTING,
+            eviction: None,
             stage,
             since: now,
             blocked_since: None,
@@ -67,16 +87,26 @@ impl Activity {
     }
 }
 
+/// Returns the total `amount` of each tenant's connections.
+pub(super) fn per_tenant<T>(connections: &[(Activity, T)], amount: fn(&Activity) -> usize) -> Shares {
+    let mut shares = Shares::new(usize::MAX);
+    connections.iter().for_each(|(activity, _)| shares.add(activity.tenant, amount(activity)));
+    shares
+}
+
 /// Sorts connections in the order in which to shed them.
 ///
 /// The connections of an address that has more than half of them come first. Within that group and within the rest,
 /// idle connections precede requests in progress, and older ones precede newer ones. The most recently idle connections
-/// come last, so that a new client has time to send its request.
+/// come last, so that a new client has time to send its request. After all of these come the tenants with less than
+/// half as many connections as the largest.
 pub(super) fn sort_for_shedding<T>(connections: &mut [(Activity, T)], now: Instant) {
     let mut counts: HashMap<Option<IpAddr>, usize> = HashMap::new();
     connections.iter().for_each(|(activity, _)| *counts.entry(activity.address).or_default() += 1);
     let majority = counts.into_iter().find(|(_, count)| *count > connections.len() / 2).map(|(address, _)| address);
 
+    let tenants = per_tenant(connections, |_| 1);
+    let largest = connections.iter().map(|(activity, _)| tenants.held(activity.tenant)).max().unwrap_or(0);
     connections.sort_by_key(|(activity, _)| activity.since);
     let newest_first = connections.iter().rev().map(|(activity, _)| activity);
     let recently_idle = newest_first
@@ -86,7 +116,13 @@ pub(super) fn sort_for_shedding<T>(connections: &mut [(Activity, T)], now: Insta
     connections.sort_by_key(|(activity, _)| {
         let is_idle = activity.stage == Stage::AwaitingRequest;
         let is_spared = is_idle && spared_from.is_some_and(|from| activity.since >= from);
-        (majority != Some(activity.address), is_spared, !is_idle)
+        let is_user = match activity.tenant {
+            Tenant::SYSTEM | Tenant::UNAUTHENTICATED => false,
+            Tenant::CONNECTING => is_spared || !is_idle,
+            _ => true,
+        };
+        let is_protected = is_user && tenants.held(activity.tenant) < largest / 2;
+        (is_protected, majority != Some(activity.address), is_spared, !is_idle)
     });
 }
 

@@ -5,6 +5,8 @@ mod activity;
 mod table;
 mod tracked;
 
-pub(super) use activity::Stage;
+pub(super) use activity::{Eviction, Stage};
 pub(super) use table::{Connection, ConnectionTable};
-pub(super) use tracked::{TrackedBody, TrackedStream, current_is_shed, in_stage, on_connection};
+pub(super) use tracked::{
+    TrackedBody, TrackedStream, current_caller, current_is_shed, in_stage, on_connection, set_caller,
+};

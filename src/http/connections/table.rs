@@ -1,6 +1,9 @@
 //! The open connections of all threads, and the limits on their number and on their unread responses.
 
-use super::activity::{Activity, Stage, sort_for_shedding};
+use super::activity::{Activity, Eviction, Stage, per_tenant, sort_for_shedding};
+use dunlin_model::base::Tenant;
+use dunlin_runtime::auth::Caller;
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -87,12 +90,24 @@ impl ConnectionTable {
     pub(crate) fn shed(&self) -> usize {
         let mut candidates = self.snapshot();
         let wanted = candidates.len().div_ceil(SHED_RATIO);
+        let (tenants, half) = (per_tenant(&candidates, |_| 1), candidates.len() / 2);
         // A connection that was shed during a request is already closing, unless its client has stalled since.
         candidates.retain(|(activity, _)| !activity.is_shed || activity.is_waiting_for_client());
         sort_for_shedding(&mut candidates, Instant::now());
         candidates.truncate(wanted);
-        candidates.iter().for_each(|(_, entry)| entry.shed());
+        for (Activity { tenant, .. }, entry) in &candidates {
+            entry.shed((*tenant != Tenant::SYSTEM && tenants.held(*tenant) > half).then_some(Eviction::OverShare));
+        }
         candidates.len()
+    }
+
+    /// Closes the connections with a request in progress whose caller `is_revoked`.
+    pub(crate) fn evict_revoked(&self, is_revoked: impl Fn(&Caller) -> bool) {
+        for (activity, entry) in self.snapshot() {
+            if activity.stage != Stage::AwaitingRequest && is_revoked(&activity.caller) {
+                entry.shed(Some(Eviction::Revoked));
+            }
+        }
     }
 
     /// Waits until all connections have closed or `timeout` has passed.
@@ -102,10 +117,12 @@ impl ConnectionTable {
     }
 
     /// Sheds the connections whose clients have read nothing for longest, until the unread responses fit their limit.
+    /// The tenant with the most unread bytes comes first.
     fn shed_unread(&self) {
         let mut blocked = self.snapshot();
         blocked.retain(|(activity, _)| activity.charged_bytes > 0 && activity.blocked_since.is_some());
-        blocked.sort_by_key(|(activity, _)| activity.blocked_since);
+        let tenants = per_tenant(&blocked, |activity| activity.charged_bytes);
+        blocked.sort_by_key(|(activity, _)| (Reverse(tenants.held(activity.tenant)), activity.blocked_since));
         for (activity, entry) in blocked {
             let is_stalled = activity.blocked_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER);
             let factor = if is_stalled { 1 } else { HARD_LIMIT_FACTOR };
@@ -114,7 +131,7 @@ impl ConnectionTable {
             }
             // Released now, so that other threads do not shed further connections for the same bytes.
             self.release(&mut lock(&entry.activity));
-            entry.shed();
+            entry.shed(None);
         }
     }
 
@@ -127,13 +144,14 @@ impl ConnectionTable {
     }
 
     fn snapshot(&self) -> Vec<(Activity, Arc<Entry>)> {
-        lock(&self.entries).values().map(|entry| (*lock(&entry.activity), Arc::clone(entry))).collect()
+        lock(&self.entries).values().map(|entry| (lock(&entry.activity).clone(), Arc::clone(entry))).collect()
     }
 }
 
 impl Entry {
-    fn shed(&self) {
-        lock(&self.activity).is_shed = true;
+    fn shed(&self, eviction: Option<Eviction>) {
+        let mut activity = lock(&self.activity);
+        (activity.is_shed, activity.eviction) = (true, activity.eviction.or(eviction));
         self.shed.notify_one();
         self.interrupt.notify_waiters();
     }
@@ -151,6 +169,19 @@ impl Connection {
         if !self.activity().is_shed {
             interrupted.await;
         }
+    }
+
+    pub(crate) fn eviction(&self) -> Option<Eviction> {
+        self.activity().eviction
+    }
+
+    pub(super) fn caller(&self) -> Caller {
+        self.activity().caller.clone()
+    }
+
+    pub(super) fn set_caller(&self, caller: &Caller) {
+        let mut activity = self.activity();
+        (activity.caller, activity.tenant) = (caller.clone(), caller.tenant());
     }
 
     pub(crate) fn stage(&self) -> Stage {
@@ -172,6 +203,7 @@ impl Connection {
     pub(crate) fn on_request(&self) {
         let mut activity = self.activity();
         (activity.stage, activity.since) = (Stage::Processing, Instant::now());
+        activity.caller = Caller::Unauthenticated;
     }
 
     pub(super) fn set_stage(&self, stage: Stage) {

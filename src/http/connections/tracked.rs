@@ -3,6 +3,8 @@
 use super::activity::Stage;
 use super::table::Connection;
 use bytes::Bytes;
+use dunlin_runtime::auth::Caller;
+use dunlin_runtime::fairness::set_tenant;
 use hyper::body::{Body, Frame, SizeHint};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -26,6 +28,18 @@ pub(crate) async fn current_is_shed() {
         Ok(connection) => connection.until_shed().await,
         Err(_) => std::future::pending().await,
     }
+}
+
+/// Records the sender of the current request. The connection's work is charged to it, and ends with its access.
+pub(crate) fn set_caller(caller: &Caller) {
+    set_tenant(caller.tenant());
+    // Outside a connection's task there is nothing to track.
+    let _ = CONNECTION.try_with(|connection| connection.set_caller(caller));
+}
+
+/// Returns the sender of the current request.
+pub(crate) fn current_caller() -> Caller {
+    CONNECTION.try_with(|connection| connection.caller()).unwrap_or(Caller::Unauthenticated)
 }
 
 /// Puts the current connection into `stage` until the result is dropped. The handler then continues.

@@ -1,6 +1,7 @@
 //! The checks that run before a handler: cross-site protection, shutdown, authentication and authorization.
 
 use super::host::check_host;
+use crate::connections;
 use crate::peer::Peer;
 use crate::protocol::endpoint::{Endpoint, Scope};
 use crate::protocol::problem::Problem;
@@ -8,18 +9,29 @@ use crate::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Code, Role};
+use dunlin_model::base::Tenant;
 use dunlin_runtime::auth::{Caller, Credentials};
+use dunlin_runtime::fairness::set_tenant;
+use dunlin_runtime::service::AccessAdmin;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
 
-/// Identifies the caller and decides whether the request may reach its handler. The caller is returned for a rejected request
-/// too, for the audit log.
+/// Identifies the caller, records it in the connection, and decides whether the request may reach its handler.
 pub(crate) async fn admit(
     state: &HttpState,
     endpoint: &Endpoint,
     head: &Parts,
     peer: &Peer,
 ) -> (Caller, Result<(), Problem>) {
+    let (caller, admitted) = decide(state, endpoint, head, peer).await;
+    connections::set_caller(&caller);
+    if state.service.authenticator().is_open() {
+        set_tenant(Tenant::SYSTEM);
+    }
+    (caller, admitted)
+}
+
+async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Peer) -> (Caller, Result<(), Problem>) {
     let allowed = check_site(state, head);
     if allowed.is_err() || endpoint.role == Role::Public {
         return (Caller::Unauthenticated, allowed);
@@ -62,7 +74,7 @@ async fn authenticate(state: &HttpState, headers: &HeaderMap, peer: &Peer) -> Re
     }
     let decoded;
     let credentials = match headers.get(AUTHORIZATION).map(scheme_and_value) {
-        None => Credentials { certificate: peer.certificate.as_deref(), ..Credentials::default() },
+        None => Credentials { certificate: peer.certificate.as_ref(), ..Credentials::default() },
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
             Credentials { bearer: Some(token), ..Credentials::default() }
         }
@@ -71,11 +83,19 @@ async fn authenticate(state: &HttpState, headers: &HeaderMap, peer: &Peer) -> Re
             let basic = decoded.as_deref().and_then(name_and_password).ok_or_else(|| {
                 Problem::unauthenticated("the Authorization header must be Bearer TOKEN or Basic base64(NAME:PASSWORD)")
             })?;
-            let address = peer.address.map(|address| address.ip());
-            Credentials { basic: Some(basic), address, ..Credentials::default() }
+            Credentials { basic: Some(basic), origin: Some(&peer.origin), ..Credentials::default() }
         }
     };
-    Ok(authenticator.authenticate(credentials, state.service.now()).await?)
+    let caller = authenticator.authenticate(credentials, state.service.now()).await?;
+    if let (Some(certificate), Caller::Authenticated(_)) = (credentials.certificate, &caller)
+        && authenticator.authorize_credential_change(&caller).is_ok()
+        && peer.certificate_used.set(()).is_ok()
+        && let Ok(admin) = state.admin_service::<AccessAdmin>()
+        && let Err(error) = Box::pin(admin.record_certificate(certificate)).await
+    {
+        tracing::debug!(%error, "failed to record a client certificate");
+    }
+    Ok(caller)
 }
 
 fn scheme_and_value(header: &HeaderValue) -> (&str, &str) {

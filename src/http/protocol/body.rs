@@ -2,16 +2,17 @@
 
 use super::body_budget::{BodyBudget, PartialBodyGuard};
 use super::problem::Problem;
-use crate::connections::{Stage, in_stage};
+use crate::connections::{Stage, current_caller, current_is_shed, in_stage};
 use bytes::{Bytes, BytesMut};
 use dunlin_api::Code;
-use dunlin_runtime::service::ServiceError;
+use dunlin_runtime::fairness::Permit;
+use dunlin_runtime::service::{KeyValueService, ServiceError};
+use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING};
 use std::time::Duration;
-use tokio::sync::SemaphorePermit;
 
 /// Bodies up to this size are copied. Otherwise they would pin the connection's read buffer during the write, and the
 /// next request would have to allocate a new buffer.
@@ -25,7 +26,9 @@ const DRAIN_BYTES: usize = 4 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct BodyLimits {
+pub(crate) struct BodyLimits<'a> {
+    /// Checks that the caller has kept its access while the body arrived.
+    pub(crate) service: &'a KeyValueService,
     pub(crate) max_bytes: usize,
     /// Applies to the whole body, or to each of its [`Pieces`].
     pub(crate) timeout: Duration,
@@ -33,28 +36,28 @@ pub(crate) struct BodyLimits {
 
 /// A complete body. It holds its share of the [`BodyBudget`] until it is dropped.
 #[derive(Debug)]
-pub struct Received<'a> {
+pub struct Received {
     pub value: Bytes,
-    _permit: SemaphorePermit<'a>,
+    _permit: Permit,
 }
 
 /// Reads a whole body. Fails with 411 if the request declares none, 413 if it is too large, 408 if it is too slow, and
 /// 503 if the budget is exhausted.
-pub(crate) async fn read<'a>(
+pub(crate) async fn read(
     headers: &HeaderMap,
     body: &mut Incoming,
-    limits: BodyLimits,
-    budget: &'a BodyBudget,
-) -> Result<Received<'a>, Problem> {
+    limits: BodyLimits<'_>,
+    budget: &BodyBudget,
+) -> Result<Received, Problem> {
     check_length(headers, body, limits)?;
-    within(limits.timeout, collect(body, limits.max_bytes, budget)).await
+    within(limits, collect(body, limits.max_bytes, budget)).await
 }
 
 /// Reads a body of any size in pieces. Each piece has its own timeout and its own share of the budget.
 #[derive(Debug)]
 pub(crate) struct Pieces<'a> {
     body: &'a mut Incoming,
-    limits: BodyLimits,
+    limits: BodyLimits<'a>,
     budget: &'a BodyBudget,
     received: usize,
     /// Bytes that have arrived but are not in a piece yet. `None` at the end of the body.
@@ -66,7 +69,7 @@ impl<'a> Pieces<'a> {
     pub(crate) fn new(
         headers: &HeaderMap,
         body: &'a mut Incoming,
-        limits: BodyLimits,
+        limits: BodyLimits<'a>,
         budget: &'a BodyBudget,
     ) -> Result<Pieces<'a>, Problem> {
         check_length(headers, body, limits)?;
@@ -74,13 +77,13 @@ impl<'a> Pieces<'a> {
     }
 
     /// Returns the next `bytes` bytes, or fewer at the end of the body. Waits until it is known whether more follow.
-    pub(crate) async fn next(&mut self, bytes: usize) -> Result<Received<'a>, Problem> {
-        let (partial, timeout) = (self.budget.track(0), self.limits.timeout);
+    pub(crate) async fn next(&mut self, bytes: usize) -> Result<Received, Problem> {
+        let partial = self.budget.track(0);
         let evicted = partial.evicted();
         tokio::select! {
             biased;
             problem = evicted => Err(problem),
-            piece = within(timeout, self.collect(bytes, partial)) => piece,
+            piece = within(self.limits, self.collect(bytes, partial)) => piece,
         }
     }
 
@@ -89,7 +92,7 @@ impl<'a> Pieces<'a> {
         self.unused.is_none()
     }
 
-    async fn collect(&mut self, bytes: usize, mut partial: PartialBodyGuard<'a>) -> Result<Received<'a>, Problem> {
+    async fn collect(&mut self, bytes: usize, mut partial: PartialBodyGuard<'a>) -> Result<Received, Problem> {
         // A client that has sent nothing yet gets no buffer.
         let mut piece = BytesMut::with_capacity(self.received.min(bytes));
         let mut reserved = self.budget.acquire(0).await?;
@@ -109,7 +112,7 @@ impl<'a> Pieces<'a> {
     }
 }
 
-fn check_length(headers: &HeaderMap, body: &Incoming, limits: BodyLimits) -> Result<(), Problem> {
+fn check_length(headers: &HeaderMap, body: &Incoming, limits: BodyLimits<'_>) -> Result<(), Problem> {
     if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
         let detail = "send Content-Length (0 for an empty value) or Transfer-Encoding: chunked";
         return Err(Problem::new(Code::LengthRequired, detail));
@@ -120,15 +123,27 @@ fn check_length(headers: &HeaderMap, body: &Incoming, limits: BodyLimits) -> Res
     Ok(())
 }
 
-async fn within<T>(timeout: Duration, receive: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+async fn within<T>(limits: BodyLimits<'_>, receive: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
     let _stage = in_stage(Stage::ReceivingBody);
-    tokio::time::timeout(timeout, receive).await.unwrap_or_else(|_| {
-        let detail = format!("the request body was not received within {} s", timeout.as_secs_f32());
+    let received = tokio::select! {
+        biased;
+        received = tokio::time::timeout(limits.timeout, receive) => received,
+        Err(problem) = current_is_shed().map(|()| confirm_caller(limits.service)) => return Err(problem),
+    };
+    confirm_caller(limits.service)?;
+    received.unwrap_or_else(|_| {
+        let detail = format!("the request body was not received within {} s", limits.timeout.as_secs_f32());
         Err(Problem::transient(Code::RequestTimeout, detail))
     })
 }
 
-async fn collect<'a>(body: &mut Incoming, max_bytes: usize, budget: &'a BodyBudget) -> Result<Received<'a>, Problem> {
+/// Fails with 401 or 403 if the sender of the current request has lost a permission since it was authenticated.
+pub(crate) fn confirm_caller(service: &KeyValueService) -> Result<(), Problem> {
+    let authenticator = service.authenticator();
+    if authenticator.is_open() { Ok(()) } else { Ok(authenticator.confirm(&current_caller(), service.now())?) }
+}
+
+async fn collect(body: &mut Incoming, max_bytes: usize, budget: &BodyBudget) -> Result<Received, Problem> {
     let Some(first) = next_chunk(body, 0, max_bytes).await? else {
         return Ok(Received { value: Bytes::new(), _permit: budget.acquire(0).await? });
     };
@@ -149,9 +164,9 @@ async fn collect<'a>(body: &mut Incoming, max_bytes: usize, budget: &'a BodyBudg
 async fn collect_rest<'a>(
     body: &mut Incoming,
     max_bytes: usize,
-    (mut collected, mut reserved): (BytesMut, SemaphorePermit<'a>),
+    (mut collected, mut reserved): (BytesMut, Permit),
     mut partial: PartialBodyGuard<'a>,
-) -> Result<Received<'a>, Problem> {
+) -> Result<Received, Problem> {
     while let Some(data) = next_chunk(body, collected.len(), max_bytes).await? {
         reserved.merge(partial.grow(data.len()).await?);
         collected.extend_from_slice(&data);

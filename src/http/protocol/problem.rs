@@ -12,6 +12,7 @@ use dunlin_model::base::limits::{
 use dunlin_model::policy::PolicyError;
 use dunlin_runtime::auth::{AccessDenied, AuthError};
 use dunlin_runtime::service::{AccessError, ServiceError};
+use dunlin_runtime::usage::QuotaError;
 use hyper::StatusCode;
 use hyper::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Value, json};
@@ -165,7 +166,9 @@ impl From<ServiceError> for Problem {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
-            ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
+            ServiceError::Quota(QuotaError::Exceeded { .. }) => Problem::new(Code::QuotaExceeded, detail),
+ServiceError::Quota(QuotaError::Unmeasured(_)) => Problem::transient(Code::NotReady, detail),
+ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
             ServiceError::Upload(error) => error.into(),
             ServiceError::PreconditionFailed { .. } => Problem::new(Code::PreconditionFailed, detail).not_applied(),
             ServiceError::Failed { failure, coordinator: None, .. } => failure.into(),
@@ -176,7 +179,7 @@ impl From<ServiceError> for Problem {
                 details.coordinator = Some(name);
             }),
             ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
-            ServiceError::TooManyListings => Problem::new(Code::Overloaded, detail).retryable(),
+            ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail).retryable(),
             ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),
             ServiceError::UnexpectedOutcome { in_doubt } => {
                 Problem::new(Code::OutcomeUnknown, detail).with(|details| details.in_doubt = Some(in_doubt))

@@ -11,4 +11,3 @@ pub use request::ApiRequest;
 pub(super) use request::SharedBody;
 pub use route::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 pub use router::Api;
-pub(super) use router::Routed;

@@ -5,12 +5,14 @@ use crate::protocol::problem::Problem;
 use crate::state::HttpState;
 use axum::extract::FromRequestParts;
 use dunlin_api::Code;
-use dunlin_runtime::auth::Caller;
+use dunlin_runtime::auth::{Caller, LoginOrigin};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
-use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::Mutex;
+
+/// Maximum number of array items and object members in a body. Parsing one can take fifty times its size in memory.
+const MAX_JSON_ELEMENTS: usize = 1 << 17;
 
 /// A request body that the server keeps a reference to, so that it can drain the part that the handler did not read.
 pub(crate) type SharedBody = Arc<Mutex<Incoming>>;
@@ -25,8 +27,7 @@ pub struct ApiRequest {
     pub state: Arc<HttpState>,
     /// The sender of the request.
     pub caller: Caller,
-    /// The client's IP address.
-    pub(crate) address: Option<IpAddr>,
+    pub(crate) origin: Arc<LoginOrigin>,
     /// The method, URI and headers.
     pub head: Arc<Parts>,
     pub(crate) body: SharedBody,
@@ -41,9 +42,14 @@ impl ApiRequest {
         self.head.uri.path().get(self.prefix_len..).unwrap_or_default()
     }
 
-    /// Reads the whole body, which must not exceed `max_bytes`.
-    pub async fn read_body(&self, max_bytes: usize) -> Result<Received<'_>, Problem> {
-        self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await
+    /// Reads the whole JSON body, which must not exceed `max_bytes`.
+    pub async fn read_body(&self, max_bytes: usize) -> Result<Received, Problem> {
+        let body = self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await?;
+        if body.value.len() > MAX_JSON_ELEMENTS && count_elements(&body.value) > MAX_JSON_ELEMENTS {
+            let detail = format!("a JSON body may have at most {MAX_JSON_ELEMENTS} elements");
+            return Err(Problem::new(Code::RequestMalformed, detail).limit(MAX_JSON_ELEMENTS));
+        }
+        Ok(body)
     }
 }
 
@@ -52,5 +58,27 @@ impl<S: Sync> FromRequestParts<S> for ApiRequest {
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ApiRequest, Problem> {
         parts.extensions.remove().ok_or_else(|| Problem::new(Code::Forbidden, "the request has not passed admission"))
+    }
+}
+
+/// Counts the commas and opening brackets outside strings.
+fn count_elements(json: &[u8]) -> usize {
+    let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b',' | b'[' | b'{' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn strings_count_as_one_element() {
+        assert_eq!(super::count_elements(br#"{"a,\"[":["\\",[1,2]]}"#), 5);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::request::{ApiRequest, SharedBody};
 use super::route::Route;
+use crate::connections;
 use crate::middleware::admission;
 use crate::peer::Peer;
 use crate::protocol::endpoint::Endpoint;
@@ -26,13 +27,6 @@ pub struct Api {
     router: Router,
     /// The method, path template and minimum role of every route.
     permissions: Vec<(&'static str, String, Role)>,
-}
-
-/// The endpoint that handled a request, and the caller. Used for metrics and the audit log.
-#[derive(Debug, Clone)]
-pub(crate) struct Routed {
-    pub(crate) endpoint: Endpoint,
-    pub(crate) caller: Caller,
 }
 
 /// The request extension that [`Api::call`] passes to [`admit`].
@@ -79,21 +73,22 @@ impl Api {
         peer: &Peer,
         head: &Parts,
         body: SharedBody,
-    ) -> (Response, Option<Routed>) {
+    ) -> (Response, Option<Endpoint>) {
         let mut request = Request::from_parts(head.clone(), Body::empty());
         let unadmitted =
             Unadmitted { state: Arc::clone(state), peer: peer.clone(), head: Arc::new(head.clone()), body };
         request.extensions_mut().insert(unadmitted);
         // A router is always ready, so `poll_ready` is not needed.
         let Ok(mut response) = self.router.clone().call(request).await;
-        match response.extensions_mut().remove::<Routed>() {
-            Some(routed) => (response, Some(routed)),
+        match response.extensions_mut().remove::<Endpoint>() {
+            Some(endpoint) => (response, Some(endpoint)),
             None => (self.no_route(state, head), None),
         }
     }
 
     /// Returns 405 if the path has routes for other methods, and 404 otherwise.
     pub(crate) fn no_route(&self, state: &HttpState, head: &Parts) -> Response {
+        connections::set_caller(&Caller::Unauthenticated);
         if let Err(problem) = admission::check_site(state, head) {
             return problem.into_response();
         }
@@ -149,19 +144,11 @@ async fn admit(
     }
     let mut response = match admitted {
         Ok(()) => {
-            let address = peer.address.map(|address| address.ip());
-            request.extensions_mut().insert(ApiRequest {
-                state,
-                caller: caller.clone(),
-                address,
-                head,
-                body,
-                prefix_len,
-            });
+            request.extensions_mut().insert(ApiRequest { state, caller, origin: peer.origin, head, body, prefix_len });
             next.run(request).await
         }
         Err(problem) => problem.into_response(),
     };
-    response.extensions_mut().insert(Routed { endpoint, caller });
+    response.extensions_mut().insert(endpoint);
     response
 }

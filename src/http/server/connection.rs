@@ -1,12 +1,14 @@
 //! Serves one connection: the TLS handshake, its requests, and closing it when it is shed.
 
 use super::dispatch;
-use crate::connections::{Connection, ConnectionTable, Stage, TrackedBody, TrackedStream, on_connection};
+use crate::connections::{Connection, ConnectionTable, Eviction, Stage, TrackedBody, TrackedStream, on_connection};
 use crate::limits::{MAX_HEADER_BYTES, MAX_HEADERS};
 use crate::peer::Peer;
 use crate::routing::Api;
 use crate::state::HttpState;
-use crate::tls::{HttpTls, common_name};
+use crate::tls::HttpTls;
+use dunlin_host::tls::client_certificate::ClientCertificate;
+use dunlin_runtime::auth::LoginOrigin;
 use futures_util::FutureExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -15,7 +17,7 @@ use socket2::SockRef;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -30,6 +32,12 @@ const OVERLOADED_RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent
     retry-after: 1\r\nconnection: close\r\ncontent-length: 168\r\n\r\n\
     {\"type\":\"urn:dunlin:problem:overloaded\",\"title\":\"Node is overloaded\",\"status\":503,\
     \"detail\":\"too many connections\",\"code\":\"overloaded\",\"in_doubt\":false,\"retryable\":true}";
+
+/// The time that a request gets to finish after its caller has lost a permission. It may be the request that did that.
+const REVOKED_GRACE: Duration = Duration::from_secs(1);
+
+/// The time that a request gets to finish while another tenant waits for its connection.
+const OVER_SHARE_GRACE: Duration = Duration::from_millis(20);
 
 /// The state in which a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +72,14 @@ pub(super) async fn serve_socket(
     state.service.metrics().connection_opened();
     // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
     let address = socket.peer_addr().ok().map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()));
-    let peer = Peer { address, certificate: None, connected_while_draining: state.is_draining() };
+    let origin = Arc::new(LoginOrigin::new(address.map(|address| address.ip())));
+    let peer = Peer {
+        address,
+        certificate: None,
+        certificate_used: OnceLock::new(),
+        origin,
+        connected_while_draining: state.is_draining(),
+    };
     let stream = with_write_timeout(&mut socket, state.limits.write_timeout);
     let ending = match &state.tls {
         None => serve_requests(stream, &peer, connection, api, state, stopped).await,
@@ -95,14 +110,14 @@ fn with_write_timeout<S: AsyncWrite>(stream: S, timeout: Duration) -> Pin<Box<Ti
     Box::pin(stream)
 }
 
-/// Returns the TLS stream and the common name of the client certificate, if any. Returns `None` if the handshake fails
+/// Returns the TLS stream and the client certificate, if any. Returns `None` if the handshake fails
 /// or times out, or if the connection is shed.
 async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     tls: &HttpTls,
     connection: &Connection,
     state: &HttpState,
-) -> Option<(tokio_rustls::server::TlsStream<S>, Option<String>)> {
+) -> Option<(tokio_rustls::server::TlsStream<S>, Option<ClientCertificate>)> {
     let stream = tokio::select! {
         accepted = tokio::time::timeout(state.limits.header_timeout, tls.acceptor().accept(stream)) => accepted.ok()?.ok()?,
         () = connection.shed() => {
@@ -111,8 +126,8 @@ async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
     let (_, session) = stream.get_ref();
-    let name = session.peer_certificates().and_then(|chain| chain.first()).and_then(common_name);
-    Some((stream, name))
+    let certificate = session.peer_certificates().and_then(ClientCertificate::from_chain);
+    Some((stream, certificate))
 }
 
 async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
@@ -139,7 +154,7 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
                 .serve_connection(TokioIo::new(TrackedStream::new(&mut stream, connection)), service)
         );
         let (mut is_stopping, mut is_shed) = (false, false);
-        loop {
+        let grace = loop {
             tokio::select! {
                 // A request that has just arrived is served before the connection is shed.
                 biased;
@@ -147,16 +162,24 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
                 result = &mut served => return (result.is_ok(), false),
                 _ = stopped.wait_for(|stopped| *stopped), if !is_stopping => is_stopping = true,
                 () = connection.shed() => {
+                    if connection.eviction() == Some(Eviction::Revoked) {
+                        break REVOKED_GRACE;
+                    }
                     if !std::mem::replace(&mut is_shed, true) {
                         state.service.metrics().connection_shed();
                     }
                     if connection.is_waiting_for_client() {
                         return (false, connection.can_refuse());
                     }
+                    if connection.eviction().is_some() {
+                        break OVER_SHARE_GRACE;
+                    }
                 }
             }
             served.as_mut().graceful_shutdown();
-        }
+        };
+        served.as_mut().graceful_shutdown();
+        (matches!(tokio::time::timeout(grace, served).await, Ok(Ok(()))), false)
     };
     let (is_complete, is_refused) = on_connection(connection, until_closed).await;
     if is_refused {

@@ -6,15 +6,15 @@ use crate::middleware::admission;
 use crate::middleware::traces;
 use crate::peer::Peer;
 use crate::protocol::body;
+use crate::protocol::endpoint::Endpoint;
 use crate::protocol::response::{self, Response};
-use crate::routing::{Api, Route, Routed, SharedBody};
+use crate::routing::{Api, Route, SharedBody};
 use crate::state::HttpState;
-use crate::{compat, kv, uploads, watch};
+use crate::{compat, connections, kv, uploads, watch};
 use axum::response::IntoResponse;
 use dunlin_api::Role;
 use dunlin_api::header::NODE;
-use dunlin_runtime::auth::Caller;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, TRANSFER_ENCODING, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
@@ -40,7 +40,7 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     let (head, body) = request.into_parts();
     // Nearly all requests are for one key. They bypass the router, which costs several allocations per request. The router's
     // future is boxed so that it does not enlarge theirs.
-    let (mut response, routed) = match head.uri.path().strip_prefix("/kv/") {
+    let (mut response, endpoint) = match head.uri.path().strip_prefix("/kv/") {
         Some(raw_key) => dispatch_key(api, state, peer, &head, raw_key, body).await,
         None => Box::pin(dispatch_routed(api, state, peer, &head, body)).await,
     };
@@ -54,8 +54,8 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     if response.status() == StatusCode::UNAUTHORIZED && head.headers.contains_key("x-requested-with") {
         response::set(&mut response, WWW_AUTHENTICATE, "Bearer realm=\"dunlin\"");
     }
-    audit(state, peer, &head, routed.as_ref(), &response);
-    let operation = routed.map_or("other", |routed| routed.endpoint.operation);
+    audit(state, peer, &head, endpoint, &response);
+    let operation = endpoint.map_or("other", |endpoint| endpoint.operation);
     #[cfg(feature = "otlp")]
     traces::set_operation(operation);
     state.service.metrics().record(operation, response.status().as_u16(), started.elapsed());
@@ -69,20 +69,20 @@ async fn dispatch_key(
     head: &Parts,
     raw_key: &str,
     mut body: Incoming,
-) -> (Response, Option<Routed>) {
-    let (response, routed) = match kv::key_endpoint(head) {
+) -> (Response, Option<Endpoint>) {
+    let (response, endpoint) = match kv::key_endpoint(head) {
         Some(endpoint) => {
             let (caller, admitted) = admission::admit(state, &endpoint, head, peer).await;
             let result = match admitted {
                 Ok(()) => kv::handle_key(state, &caller, head, raw_key, &mut body).await,
                 Err(problem) => Err(problem),
             };
-            (result.into_response(), Some(Routed { endpoint, caller }))
+            (result.into_response(), Some(endpoint))
         }
         None => (api.no_route(state, head), None),
     };
     drain(head, &mut body, response.status()).await;
-    (response, routed)
+    (response, endpoint)
 }
 
 async fn dispatch_routed(
@@ -91,31 +91,35 @@ async fn dispatch_routed(
     peer: &Peer,
     head: &Parts,
     body: Incoming,
-) -> (Response, Option<Routed>) {
+) -> (Response, Option<Endpoint>) {
     let body = SharedBody::new(body.into());
-    let (response, routed) = api.call(state, peer, head, Arc::clone(&body)).await;
+    let (response, endpoint) = api.call(state, peer, head, Arc::clone(&body)).await;
     drain(head, &mut *body.lock().await, response.status()).await;
-    (response, routed)
+    (response, endpoint)
 }
 
 /// Discards the unread part of the body, unless reading it has already timed out.
 async fn drain(head: &Parts, body: &mut Incoming, status: StatusCode) {
-    if status != StatusCode::REQUEST_TIMEOUT {
-        body::drain(&head.headers, body).await;
+    if status != StatusCode::REQUEST_TIMEOUT && !body.is_end_stream() {
+        // An evicted connection has only the time to send its response.
+        tokio::select! {
+            () = body::drain(&head.headers, body) => {}
+            () = connections::current_is_shed() => {}
+        }
     }
 }
 
 /// Logs denied requests, and admin requests that are not read-only or whose handler has described them.
-fn audit(state: &HttpState, peer: &Peer, head: &Parts, routed: Option<&Routed>, response: &Response) {
+fn audit(state: &HttpState, peer: &Peer, head: &Parts, endpoint: Option<Endpoint>, response: &Response) {
     let status = response.status();
-    let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-    let is_admin = routed.is_some_and(|routed| routed.endpoint.role == Role::Admin);
+    let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS);
+    let is_admin = endpoint.is_some_and(|endpoint| endpoint.role == Role::Admin);
     let is_audited = is_admin && (!head.method.is_safe() || response.extensions().get::<Change>().is_some());
     if !is_denied && !is_audited {
         return;
     }
     let entry = AuditEntry {
-        caller: routed.map_or(&Caller::Unauthenticated, |routed| &routed.caller),
+        caller: &connections::current_caller(),
         peer,
         method: &head.method,
         path: head.uri.path(),

@@ -14,10 +14,14 @@ use crate::routing::Api;
 use crate::state::HttpState;
 use dunlin_core::store::DiskErrorKind;
 use dunlin_host::platform::platform;
+use dunlin_host::process::aligned_timer::next_tick;
 use dunlin_host::process::error::kind_of;
 use dunlin_host::process::listener::BACKLOG;
 use dunlin_host::process::log_throttle::LogThrottle;
-use dunlin_runtime::service::AccessAdmin;
+use dunlin_model::base::Tenant;
+use dunlin_runtime::auth::ACCESS_CHECK_INTERVAL;
+use dunlin_runtime::fairness::{Pacer, as_tenant};
+use dunlin_runtime::service::{AccessAdmin, abort_revoked_transactions};
 use futures_util::future::BoxFuture;
 use socket2::SockRef;
 use std::pin::pin;
@@ -60,9 +64,9 @@ pub fn serve(
     // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
     Box::pin(async move {
         limit_unsent(&listener);
-        let maintenance = tokio::spawn(run_maintenance(Arc::clone(&state)));
         let mut acceptor =
             Acceptor { table: new_table(&state), others, next_thread: 0, warnings: LogThrottle::default() };
+        let maintenance = tokio::spawn(run_maintenance(Arc::clone(&state), Arc::clone(&acceptor.table)));
         let mut connections = Connections::new(api, Arc::clone(&state));
         loop {
             tokio::select! {
@@ -176,8 +180,8 @@ impl Acceptor {
     }
 }
 
-/// Reloads certificates and removes expired tokens. Runs until it is aborted.
-async fn run_maintenance(state: Arc<HttpState>) {
+/// Reloads certificates, removes expired tokens, and ends the work of revoked callers. Runs until it is aborted.
+async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
     let reload_certificates = async {
         if let Some(tls) = &state.tls {
             Arc::clone(tls).watch_files().await;
@@ -188,7 +192,16 @@ async fn run_maintenance(state: Arc<HttpState>) {
             access.sweep_expired_tokens(state.service.clock()).await;
         }
     };
-    tokio::join!(reload_certificates, sweep_tokens);
+    let (service, authenticator) = (&state.service, state.service.authenticator());
+    let end_requests = async {
+        loop {
+            next_tick(ACCESS_CHECK_INTERVAL).await;
+            if !authenticator.is_open() {
+                table.evict_revoked(|caller| authenticator.confirm(caller, service.now()).is_err());
+            }
+        }
+    };
+    tokio::join!(reload_certificates, sweep_tokens, end_requests, abort_revoked_transactions(service));
 }
 
 /// Serves the connections that [`serve`] assigns to this thread. When the channel closes, waits up to five
@@ -242,6 +255,7 @@ struct Connections {
     open: JoinSet<()>,
     stop: watch::Sender<bool>,
     wakes: Arc<WakeQueue>,
+    pacer: Arc<Pacer>,
     /// Dropping this aborts the task that runs `wakes`.
     _waking: JoinSet<()>,
 }
@@ -250,15 +264,25 @@ impl Connections {
     fn new(api: &'static Api, state: Arc<HttpState>) -> Connections {
         let (wakes, mut waking) = (WakeQueue::new(), JoinSet::new());
         waking.spawn(Arc::clone(&wakes).run());
-        Connections { api, state, open: JoinSet::new(), stop: watch::Sender::new(false), wakes, _waking: waking }
+        Connections {
+            api,
+            state,
+            open: JoinSet::new(),
+            stop: watch::Sender::new(false),
+            wakes,
+            pacer: Arc::default(),
+            _waking: waking,
+        }
     }
 
     fn spawn(&mut self, stream: TcpStream, connection: Arc<Connection>) {
         let (state, stopped, wakes) = (Arc::clone(&self.state), self.stop.subscribe(), Arc::clone(&self.wakes));
-        let api = self.api;
+        let (api, pacer) = (self.api, Arc::clone(&self.pacer));
         self.open.spawn(async move {
             // The socket is closed before `connection` frees its place.
-            wakes.drive(pin!(serve_socket(stream, &connection, api, &state, stopped))).await;
+            let tenant = if state.service.authenticator().is_open() { Tenant::SYSTEM } else { Tenant::CONNECTING };
+            let served = pin!(serve_socket(stream, &connection, api, &state, stopped));
+            wakes.drive(pin!(as_tenant(tenant, pacer.run(served)))).await;
         });
     }
 

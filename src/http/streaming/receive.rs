@@ -52,7 +52,11 @@ async fn pieces<'a>(
     body: &'a mut Incoming,
     key: &Key,
 ) -> Result<Pieces<'a>, Problem> {
-    let limits = BodyLimits { max_bytes: state.limits.max_value_bytes, timeout: state.limits.body_timeout };
+    let limits = BodyLimits {
+        service: &state.service,
+        max_bytes: state.limits.max_value_bytes,
+        timeout: state.limits.body_timeout,
+    };
     let declared = body.size_hint().lower();
     let pieces = Pieces::new(headers, body, limits, &state.bodies)?;
     check_space(state, key, declared).await?;
@@ -81,7 +85,7 @@ async fn check_space(state: &HttpState, key: &Key, bytes: u64) -> Result<(), Pro
 
 async fn store<'a>(
     mut writer: ChunkWriter,
-    mut piece: Received<'a>,
+    mut piece: Received,
     mut pieces: Pieces<'a>,
     convert: fn(ServiceError) -> ServiceError,
 ) -> Result<Part, Problem> {

@@ -65,7 +65,8 @@ pub(super) async fn put_part(request: ApiRequest) -> Result<Response, Problem> {
     })?;
     let state = &request.state;
     let upload = open(&request).await?;
-    let (writer, mut body) = (state.large.writer(&upload, Quorum::Majority), request.body.lock().await);
+    let (writer, mut body) =
+        (state.large.writer(&request.caller, &upload, Quorum::Majority), request.body.lock().await);
     let part = streaming::receive_part(state, &request.head.headers, &mut body, &upload.settings().key, writer).await?;
     upload.add_part(number, part).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))

@@ -11,7 +11,7 @@ const LOCATION: ResponseHeader =
     ResponseHeader { name: "Location", statuses: &[201], description: "Path of the upload" };
 
 pub(super) fn routes() -> Vec<Route> {
-    let writing = &[Code::ParameterInvalid, Code::DiskFull];
+    let writing = &[Code::ParameterInvalid, Code::DiskFull, Code::QuotaExceeded];
     let completing = &[
         Code::NotFound,
         Code::PartMissing,

@@ -1,5 +1,6 @@
 //! Encodes a watch in the `text/event-stream` format (HTML Living Standard, section 9.2).
 
+use crate::protocol::body::confirm_caller;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::to_json;
 use crate::protocol::values::{NodeNames, item_with_expiry};
@@ -42,7 +43,10 @@ impl EventBody {
             let state = Arc::clone(&body.state);
             let reason = tokio::select! {
                 biased;
-                () = state.interrupted() => "the node is shutting down or has too many connections".to_owned(),
+                () = state.interrupted() => match confirm_caller(&state.service) {
+                    Ok(()) => "the node is shutting down or has too many connections".to_owned(),
+                    Err(problem) => json!(problem.details).to_string(),
+                },
                 chunk = body.next_chunk() => match chunk {
                     Ok(chunk) => return Some((chunk, Some(body))),
                     Err(problem) => json!(problem.details).to_string(),

@@ -1,9 +1,12 @@
 //! The identity of a request's sender, and the check of its permissions.
 
-use super::password::PasswordHash;
 use dunlin_api::{Grant, Role};
+use dunlin_model::base::Tenant;
 use dunlin_model::policy::KeyPrefix;
 use std::sync::Arc;
+
+/// The name of the clients of a cluster without users and tokens.
+pub(super) const ANONYMOUS: &str = "anonymous";
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,11 +25,10 @@ pub enum Caller {
 /// An authenticated user or token.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Principal {
-    name: String,
     grants: Vec<Grant>,
     freshness: RulesFreshness,
-    /// The stored password that the caller has proven, if it authenticated with one.
-    password: Option<PasswordHash>,
+    /// See [`Caller::credential`].
+    credential: String,
 }
 
 /// Whether the rules that authenticated a caller are up to date.
@@ -66,26 +68,14 @@ pub enum AccessDenied {
     },
 }
 
+/// Returns the two parts of a [`Caller::credential`]. User names contain no colon.
+pub(super) fn split_credential(credential: &str) -> (&str, &str) {
+    credential.split_once(':').unwrap_or((credential, ""))
+}
+
 impl Caller {
-    pub(super) fn authenticated(name: String, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
-        Caller::Authenticated(Arc::new(Principal { name, grants, freshness, password: None }))
-    }
-
-    pub(super) fn with_password(
-        name: String,
-        grants: Vec<Grant>,
-        freshness: RulesFreshness,
-        password: PasswordHash,
-    ) -> Caller {
-        Caller::Authenticated(Arc::new(Principal { name, grants, freshness, password: Some(password) }))
-    }
-
-    /// Returns the stored password that the caller has proven.
-    pub(super) fn password(&self) -> Option<&PasswordHash> {
-        match self {
-            Caller::Authenticated(principal) => principal.password.as_ref(),
-            Caller::Unrestricted | Caller::Unsynchronized | Caller::Unauthenticated => None,
-        }
+    pub(super) fn authenticated(credential: String, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
+        Caller::Authenticated(Arc::new(Principal { grants, freshness, credential }))
     }
 
     /// Checks that the caller has `role` for `key` and for all keys that start with it. Pass an empty key for an operation
@@ -111,7 +101,7 @@ impl Caller {
             Role::Read | Role::Write => " for this key or prefix",
             Role::Public | Role::Metrics | Role::Admin => "",
         };
-        Err(AccessDenied::Forbidden { caller: principal.name.clone(), role, scope })
+        Err(AccessDenied::Forbidden { caller: self.name().to_owned(), role, scope })
     }
 
     /// Returns the freshness of the rules that authenticated the caller, or `None` if it is anonymous.
@@ -144,10 +134,25 @@ impl Caller {
 
     /// Returns the name for logs and error messages, such as `user alice` or `token 4f1c9a7be2d05836`.
     pub fn name(&self) -> &str {
+        split_credential(self.credential()).0
+    }
+
+    /// Returns text that identifies the caller's credential on all nodes, and contains no secret. It consists of the name
+    /// and, after a colon, which of a user's credentials was presented. `Authenticator::resolve` checks it later.
+    pub fn credential(&self) -> &str {
         match self {
-            Caller::Unrestricted | Caller::Unsynchronized => "anonymous",
+            Caller::Unrestricted | Caller::Unsynchronized => ANONYMOUS,
             Caller::Unauthenticated => "unauthenticated",
-            Caller::Authenticated(principal) => &principal.name,
+            Caller::Authenticated(principal) => &principal.credential,
+        }
+    }
+
+    /// Returns the tenant to which the caller's requests are charged.
+    pub fn tenant(&self) -> Tenant {
+        match self {
+            Caller::Unrestricted | Caller::Unsynchronized => Tenant::SYSTEM,
+            Caller::Unauthenticated => Tenant::UNAUTHENTICATED,
+            Caller::Authenticated(_) => Tenant::named(self.name()),
         }
     }
 }
