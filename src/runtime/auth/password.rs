@@ -1,29 +1,32 @@
 //! Password hashing with Argon2id, and a cache that avoids repeating it for every request.
 
+use crate::fairness::{KeyedLock, lock};
 use argon2::Argon2;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier, phc};
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use tokio::sync::Semaphore;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Maximum length of a password in bytes.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
 
-/// Capacity of the cache of verified passwords. Each entry is a 32-byte keyed hash.
-const MAX_CACHED_PASSWORDS: usize = 4096;
+/// Capacity of the cache of verified passwords, which has one entry per user and client address.
+const MAX_CACHED_PASSWORDS: usize = 16_384;
 
-/// Maximum number of password checks that are running or queued. They run one at a time and take about 20 ms each, so a
-/// brute-force attack occupies at most one CPU.
-const MAX_WAITING: usize = 256;
+/// The time after a wrong password during which the cache checks no other for the same user and address. Without it,
+/// the fast response to the right password would let a client test guesses without waiting for the wrong ones.
+const GUESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The part of the queue that one client address may use.
-const MAX_WAITING_PER_ADDRESS: usize = 64;
+/// The longest wait for a check. The connection limit bounds the number of waiting checks. A lower bound on that number
+/// would let a stranger take all places.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The part of the queue that one client address may use for one user name.
-const MAX_WAITING_PER_USER: usize = 16;
+/// A check that waits this long is logged as throttled. It is also the shortest time between two such entries.
+const THROTTLED_AFTER: Duration = Duration::from_millis(250);
 
 /// An Argon2id hash with its salt and cost parameters, in PHC string format.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,24 +37,44 @@ pub struct PasswordHash(String);
 pub(super) struct PasswordVerifierCache {
     /// A random per-process key for hashing the cache entries, so that the entries alone do not allow offline guessing.
     key: [u8; 32],
-    verified: Cache<[u8; 32], ()>,
-    /// The checks in the queue. A check leaves it by dropping its `Arc`.
-    waiting: Mutex<Vec<Weak<Requester>>>,
-    checking: Arc<Semaphore>,
+    verified: Cache<Login, Arc<Verified>>,
+    /// Networks take turns at hashing, and so do the addresses of one network and the user names of one address.
+    logins: KeyedLock<Login>,
+    addresses: KeyedLock<Option<IpAddr>>,
+    networks: KeyedLock<Option<IpAddr>>,
+    /// Hashes are computed one at a time, so guessing occupies at most one CPU.
+    hashing: Arc<tokio::sync::Mutex<()>>,
+    logged_at: Mutex<Option<Instant>>,
 }
 
-/// The origin of a password check. Each gets a share of the queue, so that guessing does not lock out other clients.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Requester {
-    pub(super) address: Option<IpAddr>,
-    pub(super) user: String,
+/// A client address and a user name. Entries are per address, so that more addresses do not give more guesses.
+type Login = (Option<IpAddr>, String);
+
+#[derive(Debug)]
+struct Verified {
+    digest: blake3::Hash,
+    next_check: tokio::sync::Mutex<Instant>,
+}
+
+/// A client connection. Once it has presented the right password, the guesses of others no longer delay it.
+#[derive(Debug, Default)]
+pub struct LoginOrigin {
+    address: Option<IpAddr>,
+    verified: Mutex<Option<blake3::Hash>>,
+}
+
+impl LoginOrigin {
+    /// Creates the state of a new connection from `address`.
+    pub fn new(address: Option<IpAddr>) -> LoginOrigin {
+        LoginOrigin { address, verified: Mutex::default() }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PasswordCheck {
     Valid,
     Invalid,
-    /// The queue is full, so the password was not checked.
+    /// The password was not checked in time.
     Busy,
 }
 
@@ -64,7 +87,12 @@ impl PasswordHash {
         Some(PasswordHash(hash.to_string()))
     }
 
-    fn verify(&self, password: &[u8]) -> bool {
+    /// Returns the salt, which differs each time that a password is set.
+    pub(super) fn salt(&self) -> &str {
+        self.0.rsplit('$').nth(1).unwrap_or_default()
+    }
+
+    pub(crate) fn verify(&self, password: &[u8]) -> bool {
         Argon2::default().verify_password(password, self.0.as_str()).is_ok()
     }
 }
@@ -75,32 +103,84 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
+/// Returns the /16 of an IPv4 address, or the /48 of an IPv6 address.
+fn network_of(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(address) => IpAddr::V4((address.to_bits() & (u32::MAX << 16)).into()),
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() & (u128::MAX << 80)).into()),
+    }
+}
+
 impl PasswordVerifierCache {
     pub(super) fn new() -> PasswordVerifierCache {
-        let (waiting, checking) = (Mutex::default(), Semaphore::new(1).into());
-        PasswordVerifierCache { key: rand::random(), verified: Cache::new(MAX_CACHED_PASSWORDS), waiting, checking }
+        let (logins, addresses, networks, hashing, logged_at) = Default::default();
+        PasswordVerifierCache {
+            key: rand::random(),
+            verified: Cache::new(MAX_CACHED_PASSWORDS),
+            logins,
+            addresses,
+            networks,
+            hashing,
+            logged_at,
+        }
     }
 
     /// Checks `password` against `stored`. If `stored` is `None`, the check fails after the same amount of work, so
     /// that timing does not reveal which users exist.
-    pub(super) async fn check(&self, stored: Option<&PasswordHash>, password: &[u8], from: Requester) -> PasswordCheck {
+    pub(super) async fn check(
+        &self,
+        stored: Option<&PasswordHash>,
+        user: &str,
+        password: &[u8],
+        origin: &LoginOrigin,
+    ) -> PasswordCheck {
         if !(1..=MAX_PASSWORD_BYTES).contains(&password.len()) {
             return PasswordCheck::Invalid;
         }
         let digest = self.digest(stored, password);
-        if self.verified.get(&digest).is_some() {
-            return PasswordCheck::Valid;
+        // A wrong password clears the entry, because a proxy shares its connections between clients.
+        if lock(&origin.verified).take() != Some(digest) {
+            // Boxed so that it does not enlarge the future of every request.
+            let mut check = Box::pin(self.check_in_turn(stored, (origin.address, user.to_owned()), password));
+            let mut result = timeout(THROTTLED_AFTER, &mut check).await;
+            if result.is_err() {
+                self.log_throttled(stored.map(|_| user), origin);
+                result = timeout(CHECK_TIMEOUT, check).await;
+            }
+            if result != Ok(true) {
+                return result.map_or(PasswordCheck::Busy, |_| PasswordCheck::Invalid);
+            }
         }
-        let Some(queue_permit) = self.enqueue(from) else { return PasswordCheck::Busy };
-        let Ok(run_permit) = Arc::clone(&self.checking).acquire_owned().await else { return PasswordCheck::Busy };
+        *lock(&origin.verified) = Some(digest);
+        PasswordCheck::Valid
+    }
+
+    /// A wrong password delays the next check even if its client disconnects.
+    async fn check_in_turn(&self, stored: Option<&PasswordHash>, login: Login, password: &[u8]) -> bool {
+        let digest = self.digest(stored, password);
+        if let Some(verified) = self.verified.get(&login) {
+            let mut next_check = verified.next_check.lock().await;
+            if *next_check > Instant::now() {
+                sleep_until(*next_check).await;
+            }
+            if verified.digest == digest {
+                return true;
+            }
+            *next_check = Instant::now() + GUESS_INTERVAL;
+        }
+        let _turn = (
+            self.logins.lock(login.clone()).await,
+            self.addresses.lock(login.0).await,
+            self.networks.lock(login.0.map(network_of)).await,
+        );
+        let hashing = Arc::clone(&self.hashing).lock_owned().await;
         // Another connection may have verified the same password while this one was queued.
-        if self.verified.get(&digest).is_some() {
-            return PasswordCheck::Valid;
+        if self.verified.get(&login).is_some_and(|verified| verified.digest == digest) {
+            return true;
         }
         let (stored, password) = (stored.cloned(), password.to_vec());
-        let checked = move || {
-            // Hashing continues if the client disconnects, so the permits are held by this closure.
-            let _permits = (queue_permit, run_permit);
+        let verify = move || {
+            let _hashing = hashing;
             match stored {
                 Some(stored) => stored.verify(&password),
                 None => {
@@ -109,74 +189,73 @@ impl PasswordVerifierCache {
                 }
             }
         };
-        match tokio::task::spawn_blocking(checked).await {
-            Ok(true) => {
-                self.verified.insert(digest, ());
-                PasswordCheck::Valid
-            }
-            Ok(false) | Err(_) => PasswordCheck::Invalid,
+        let is_valid = tokio::task::spawn_blocking(verify).await.unwrap_or(false);
+        if is_valid {
+            self.verified.insert(login, Arc::new(Verified { digest, next_check: Instant::now().into() }));
+        }
+        is_valid
+    }
+
+    /// `user` is `None` for an unknown name, which may be a password in the wrong field.
+    fn log_throttled(&self, user: Option<&str>, origin: &LoginOrigin) {
+        let mut logged_at = lock(&self.logged_at);
+        if logged_at.is_none_or(|at| at.elapsed() >= THROTTLED_AFTER) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(target: "dunlin::audit", user, address = origin.address.map(tracing::field::display), "throttled");
         }
     }
 
-    /// Takes a place in the queue until the result is dropped. Returns `None` if the requester's share is used up.
-    fn enqueue(&self, from: Requester) -> Option<Arc<Requester>> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.retain(|other| other.strong_count() > 0);
-        let of_address = || waiting.iter().filter_map(Weak::upgrade).filter(|other| other.address == from.address);
-        let has_capacity = waiting.len() < MAX_WAITING
-            && of_address().count() < MAX_WAITING_PER_ADDRESS
-            && of_address().filter(|other| other.user == from.user).count() < MAX_WAITING_PER_USER;
-        let slot = has_capacity.then(|| Arc::new(from))?;
-        waiting.push(Arc::downgrade(&slot));
-        Some(slot)
-    }
-
-    fn digest(&self, stored: Option<&PasswordHash>, password: &[u8]) -> [u8; 32] {
+    fn digest(&self, stored: Option<&PasswordHash>, password: &[u8]) -> blake3::Hash {
         // The zero byte is an unambiguous separator, because a PHC string does not contain one.
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(stored.map_or(b"", |stored| stored.0.as_bytes())).update(&[0]).update(password);
-        hasher.finalize().into()
+        hasher.finalize()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Instant;
+    use crate::executor::block_on;
+    use futures_util::FutureExt;
 
     #[test]
-    fn valid_password_is_accepted_and_cached() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let (passwords, stored) = (PasswordVerifierCache::new(), PasswordHash::of(b"hunter2").unwrap());
-            assert!(!format!("{stored:?}").contains("argon2") && stored.0.starts_with("$argon2id$"));
-            assert_eq!(passwords.check(Some(&stored), b"hunter3", Requester::default()).await, PasswordCheck::Invalid);
-            assert_eq!(passwords.verified.len(), 0, "a wrong password must not be cached");
-            let started = Instant::now();
-            assert_eq!(passwords.check(Some(&stored), b"hunter2", Requester::default()).await, PasswordCheck::Valid);
-            let (first, started) = (started.elapsed(), Instant::now());
-            for _ in 0..100 {
-                assert_eq!(
-                    passwords.check(Some(&stored), b"hunter2", Requester::default()).await,
-                    PasswordCheck::Valid
-                );
-            }
-            assert!(started.elapsed() < first, "100 cached checks should be faster than one Argon2 check");
-            let changed = PasswordHash::of(b"other").unwrap();
-            assert_eq!(passwords.check(Some(&changed), b"hunter2", Requester::default()).await, PasswordCheck::Invalid);
-        });
+    fn valid_password_is_cached_for_its_address_until_it_changes() {
+        let (passwords, stored) = (PasswordVerifierCache::new(), PasswordHash::of(b"right").unwrap());
+        assert!(!format!("{stored:?}").contains("argon2") && stored.0.starts_with("$argon2id$"));
+        let check = async |stored: &PasswordHash, password: &str, host: u8| {
+            passwords
+                .check(Some(stored), "bob", password.as_bytes(), &LoginOrigin::new(Some([10, 0, 0, host].into())))
+                .await
+        };
+        block_on(async {
+            assert_eq!(check(&stored, "wrong", 1).await, PasswordCheck::Invalid);
+            assert_eq!(check(&stored, "right", 1).await, PasswordCheck::Valid);
+            let hashing = passwords.hashing.lock().await;
+            assert_eq!(
+                [1, 2].map(|host| check(&stored, "right", host).now_or_never()),
+                [Some(PasswordCheck::Valid), None]
+            );
+            drop(hashing);
+            assert_eq!(check(&PasswordHash::of(b"other").unwrap(), "right", 1).await, PasswordCheck::Invalid);
+        })
+        .unwrap();
     }
 
     #[test]
-    fn queue_is_shared_between_users_and_addresses() {
-        let passwords = PasswordVerifierCache::new();
-        let from = |host: u8, user: usize| Requester { address: Some([10, 0, 0, host].into()), user: user.to_string() };
-        let one_user: Vec<_> = std::iter::from_fn(|| passwords.enqueue(from(0, 0))).collect();
-        let one_address: Vec<_> = (1..).map_while(|user| passwords.enqueue(from(0, user))).collect();
-        let others: Vec<_> = (1..=u8::MAX).map_while(|host| passwords.enqueue(from(host, 0))).collect();
-        assert_eq!([one_user.len(), one_address.len(), others.len()], [16, 64 - 16, 256 - 64]);
-        drop(one_user);
-        assert!(passwords.enqueue(from(0, 0)).is_some());
+    fn abandoned_guess_delays_the_right_password_on_new_connections_only() {
+        let (passwords, stored) = (PasswordVerifierCache::new(), PasswordHash::of(b"right").unwrap());
+        let [old, new]: [LoginOrigin; 2] = Default::default();
+        let check = |password: &'static str, origin| passwords.check(Some(&stored), "bob", password.as_bytes(), origin);
+        block_on(async {
+            assert_eq!(check("right", &old).await, PasswordCheck::Valid);
+            let (_hashing, started) = (passwords.hashing.lock().await, Instant::now());
+            assert_eq!(check("wrong", &new).now_or_never(), None);
+            assert_eq!(check("right", &old).now_or_never(), Some(PasswordCheck::Valid));
+            assert_eq!(check("right", &new).await, PasswordCheck::Valid);
+            assert!(started.elapsed() >= GUESS_INTERVAL);
+        })
+        .unwrap();
     }
 
     #[test]

@@ -13,8 +13,6 @@ use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::Policies;
 use dunlin_runtime::auth::{AnonymousAccess, Authenticator, BearerToken};
 use dunlin_runtime::service::CoreHandle;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -207,27 +205,6 @@ fn expired_token_is_rejected() {
     with_server(access_with(authenticator), HttpLimits::default(), async |address| {
         let response = bearer(address, &token.reveal()).get(b"k").await.unwrap();
         assert_eq!(status_and_code(&response), (401, "unauthenticated".into()));
-    });
-}
-
-#[test]
-fn password_checks_beyond_the_queue_limit_get_429() {
-    const MAX_WAITING: usize = 16;
-    let (authenticator, _) = authenticator(r#"[{"role":"admin"}]"#);
-    with_server(access_with(authenticator), HttpLimits::default(), async |address| {
-        let (release, blocker) = std::sync::mpsc::channel::<()>();
-        let blocker = tokio::task::spawn_blocking(move || blocker.recv());
-        let guess = Security::default().user("root:guess").unwrap();
-        let guesser = Client::with_security([format!("http://{address}")], guess).unwrap();
-        let mut guesses: FuturesUnordered<_> = (0..=MAX_WAITING).map(|_| guesser.get(b"k")).collect();
-        let refused = guesses.next().await.unwrap().unwrap();
-        assert_eq!(status_and_code(&refused), (429, "too_many_requests".into()));
-        assert_eq!(refused.header("retry-after"), Some("1"));
-        drop(release);
-        assert!(blocker.await.unwrap().is_err(), "the channel is closed without a message");
-        while let Some(response) = guesses.next().await {
-            assert_eq!(status_and_code(&response.unwrap()), (401, "unauthenticated".into()));
-        }
     });
 }
 
