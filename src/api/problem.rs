@@ -59,6 +59,8 @@ pub enum Code {
     OutcomeUnknown,
     /// Disk is full.
     DiskFull,
+    /// Namespace quota is exceeded.
+    QuotaExceeded,
     /// Key is not in a strong namespace.
     NotStrong,
     /// Namespace has keys.
@@ -193,6 +195,7 @@ impl Code {
             Code::NotReady => ("not_ready", Status::SERVICE_UNAVAILABLE, "Node is not ready"),
             Code::OutcomeUnknown => ("outcome_unknown", Status::GATEWAY_TIMEOUT, "Timed out waiting for a quorum"),
             Code::DiskFull => ("disk_full", Status::INSUFFICIENT_STORAGE, "Disk is full"),
+            Code::QuotaExceeded => ("quota_exceeded", Status::INSUFFICIENT_STORAGE, "Namespace quota is exceeded"),
             Code::PartMissing => ("part_missing", Status::BAD_REQUEST, "Upload lacks a part"),
             Code::RangeNotSatisfiable => {
                 ("range_not_satisfiable", Status::RANGE_NOT_SATISFIABLE, "Range is outside the value")

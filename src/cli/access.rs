@@ -6,6 +6,7 @@ use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::Secret;
 use anyhow::{Result, anyhow};
+use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{Consistency, Grant, NewToken, TokenRequest, UserRequest};
 use dunlin_client::{Method, escaped};
@@ -16,7 +17,7 @@ use dunlin_runtime::auth::BearerToken;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// Manage per-prefix settings (consistency, TTL, quorums, conflicts, compression, indexes)
+/// Manage per-prefix settings (consistency, TTL, quorums, conflicts, compression, indexes, quota)
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
     /// Create or replace the settings for a key prefix; omitted options revert to their defaults
@@ -86,6 +87,9 @@ pub(super) struct SetNamespace {
     /// Index this field for `dunlin find`: a JSON Pointer such as /city, or '' for the whole value. Repeatable
     #[arg(long = "index", alias = "indexes", value_name = "FIELD")]
     indexes: Vec<String>,
+    /// Quota for one copy of all data with this prefix, e.g. 1000000 or 10GiB [default: unlimited]
+    #[arg(long, value_name = "SIZE")]
+    max_bytes: Option<ByteSize>,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -173,9 +177,7 @@ impl NamespaceCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Set(set) => set.run(),
-            Self::List(Listed { admin }) => {
-                admin.print("/admin/namespaces", |response| table(response, "namespaces", &NAMESPACE_COLUMNS))
-            }
+            Self::List(Listed { admin }) => admin.print("/admin/namespaces", namespace_table),
             Self::Remove(RemoveNamespace { prefix, admin }) => {
                 admin.request(Method::DELETE, &namespace_path(&prefix), None)
             }
@@ -185,8 +187,20 @@ impl NamespaceCommand {
 
 impl SetNamespace {
     fn run(self) -> Result<()> {
-        let Self { prefix, conflicts, blind_writes, consistency, ttl, r, w, sloppy, compression, indexes, admin } =
-            self;
+        let Self {
+            prefix,
+            conflicts,
+            blind_writes,
+            consistency,
+            ttl,
+            r,
+            w,
+            sloppy,
+            compression,
+            indexes,
+            max_bytes,
+            admin,
+        } = self;
         let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let members = [
             ("conflicts", json!(conflicts)),
@@ -196,6 +210,7 @@ impl SetNamespace {
             ("r", json!(r)),
             ("w", json!(w)),
             ("sloppy", json!(sloppy)),
+            ("max_bytes", json!(max_bytes.map(|size| size.as_u64()))),
             ("compression", json!(compression)),
             ("indexes", json!(Some(indexes).filter(|indexes| !indexes.is_empty()))),
         ];
@@ -255,10 +270,22 @@ impl PasswordArgs {
     }
 }
 
-const NAMESPACE_COLUMNS: [&str; 10] =
-    ["prefix", "conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "consistency", "indexes"];
+const NAMESPACE_COLUMNS: [&str; 12] = [
+    "prefix",
+    "conflicts",
+    "blind_writes",
+    "ttl_ms",
+    "r",
+    "w",
+    "sloppy",
+    "compression",
+    "consistency",
+    "indexes",
+    "used_bytes",
+    "max_bytes",
+];
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
-const TOKEN_COLUMNS: [&str; 5] = ["id", "grants", "created_at", "expires_at", "note"];
+const TOKEN_COLUMNS: [&str; 6] = ["id", "grants", "created_at", "expires_at", "created_by", "note"];
 
 fn set_user(admin: &AdminArgs, name: &str, request: &UserRequest) -> Result<()> {
     admin.request(Method::PUT, &user_path(name), Some(json!(request).to_string()))
@@ -272,7 +299,17 @@ fn namespace_path(prefix: &KeyPrefix) -> String {
     format!("/admin/namespaces/{}", escaped(prefix.as_bytes()))
 }
 
-fn table(response: &Value, list: &str, members: &[&str]) -> String {
+fn namespace_table(response: &Value) -> String {
+    let mut joined = response.clone();
+    let namespaces = joined.get_mut("namespaces").and_then(Value::as_array_mut).into_iter().flatten();
+    for namespace in namespaces.filter_map(Value::as_object_mut) {
+        let used = namespace.get("prefix").and_then(|prefix| response.get("used_bytes")?.get(prefix.as_str()?));
+        namespace.insert("used_bytes".into(), json!(used));
+    }
+    table(&joined, "namespaces", &NAMESPACE_COLUMNS)
+}
+
+pub(super) fn table(response: &Value, list: &str, members: &[&str]) -> String {
     let mut rows = vec![members.iter().map(|name| name.to_uppercase()).collect::<Vec<_>>()];
     for item in response.get(list).and_then(Value::as_array).into_iter().flatten() {
         rows.push(members.iter().map(|name| cell(item.get(*name))).collect());

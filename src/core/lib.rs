@@ -13,3 +13,4 @@ pub mod membership;
 pub mod node;
 pub mod replication;
 pub mod store;
+pub mod usage;

@@ -5,6 +5,7 @@ use dunlin_core::node::NodeEvent;
 use dunlin_core::replication::{Failure, Outcome};
 use dunlin_host::settings::SETTING_SPECS;
 use dunlin_model::base::NodeId;
+use dunlin_model::policy::{KeyPrefix, Namespace, Namespaces};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::TransportCounters;
 use std::collections::BTreeSet;
@@ -28,6 +29,9 @@ fn metrics() -> String {
     metrics.record("get", 200, Duration::from_millis(1));
     metrics.count_event(NodeEvent::HintStored);
     metrics.count_query("scan");
+    let namespaces =
+        Namespaces::new([(KeyPrefix::default(), Namespace { max_bytes: Some(1), ..Namespace::default() })]);
+    metrics.observe_namespaces(&namespaces, &[(KeyPrefix::default(), 1)].into());
     metrics.certificate("peer", Some(1));
     metrics.count_quorum("read", &Outcome::Failed(Failure::NotReady));
     metrics.observe_lag("shard", Duration::from_millis(1));

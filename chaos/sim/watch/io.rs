@@ -43,7 +43,13 @@ impl Mailbox {
         let options = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
         let (mut store, mut next) = (BTreeMap::new(), Some(Bytes::new()));
         while let Some(from) = next {
-            let query = KeyQuery { prefix: prefix.clone(), from, limit: MAX_PAGE_KEYS, filter: None };
+            let query = KeyQuery {
+                tenant: Default::default(),
+                prefix: prefix.clone(),
+                from,
+                limit: MAX_PAGE_KEYS,
+                filter: None,
+            };
             let listed = self.execute(WatchRequest::List(ListCommand { query, options })).await;
             let Outcome::Listed(page) = listed else { return None };
             next = page.reach.through().map(|last| [last.as_bytes(), &[0]].concat().into());

@@ -120,8 +120,13 @@ impl StrongClients {
                 (Job::Interactive(transaction), next)
             }
             Some(job) => {
-                let query =
-                    KeyQuery { prefix: STRONG_PREFIX.into(), from: bytes::Bytes::new(), limit: 1_000, filter: None };
+                let query = KeyQuery {
+                    tenant: Default::default(),
+                    prefix: STRONG_PREFIX.into(),
+                    from: bytes::Bytes::new(),
+                    limit: 1_000,
+                    filter: None,
+                };
                 (job, ClientRequest::List(ListCommand { query, options: Options::default() }))
             }
             None => self.start_job(),
@@ -168,7 +173,13 @@ impl StrongClients {
         let exclusive = is_exclusive.then(|| (KeyPrefix::new(STRONG_PREFIX), writers));
         let prefetched = if self.random.chance(0.4) { 0.8 } else { 0.0 };
         let prefetch = self.keys.in_use().filter(|_| self.random.chance(prefetched)).map(StrongKeys::key).collect();
-        let begin = StrongOperation::Begin { user: String::new(), ttl_ms: TRANSACTION_TTL_MS, exclusive, prefetch };
+        let begin = StrongOperation::Begin {
+            credential: String::new(),
+            user: String::new(),
+            ttl_ms: TRANSACTION_TTL_MS,
+            exclusive,
+            prefetch,
+        };
         (Job::Interactive(Box::new(transaction)), strong(begin))
     }
 

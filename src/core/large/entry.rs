@@ -2,7 +2,8 @@
 
 use crate::replication::{NewContent, WriteResult};
 use dunlin_model::base::{Key, Keyspace, WallTime};
-use dunlin_model::causal::UploadId;
+use dunlin_model::causal::{UploadId, Version};
+use dunlin_model::policy::PolicyVersion;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 
@@ -40,6 +41,17 @@ pub struct UploadSettings {
     pub idle_ms: u64,
     /// For how many milliseconds a repeated completion returns the first outcome.
     pub retention_ms: u64,
+    /// The credential that began the upload.
+    pub owner: UploadOwner,
+}
+
+/// Identifies a credential, so that the driver can discard its uploads after a revocation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploadOwner {
+    /// The driver's name for the credential. It contains no secret.
+    pub credential: String,
+    /// The version of its user or token when the upload began, if it has one.
+    pub version: Option<PolicyVersion>,
 }
 
 /// The record under [`Entry::Completion`]. Requests that compete to complete the upload write siblings.
@@ -89,6 +101,18 @@ impl Entry {
         };
         Some((UploadId(u128::from_be_bytes(*upload)), entry))
     }
+}
+
+impl UploadSettings {
+    /// Decodes a version of [`Entry::Open`].
+    pub(crate) fn of(version: &Version) -> Option<UploadSettings> {
+        rmp_serde::from_slice(&version.content.value).ok().map(|(settings, _): (_, WallTime)| settings)
+    }
+}
+
+/// Returns whether a version of [`Entry::Completion`] shows that the value was written.
+pub(crate) fn has_result(version: &Version) -> bool {
+    rmp_serde::from_slice(&version.content.value).is_ok_and(|record: Completion| record.result.is_some())
 }
 
 /// Returns the prefix of all keys of an upload.

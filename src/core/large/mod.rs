@@ -23,7 +23,8 @@ mod upload;
 mod writer;
 
 pub use collector::{Collector, Pass};
-pub use entry::{Entry, UploadSettings};
+pub(crate) use entry::has_result;
+pub use entry::{Entry, UploadOwner, UploadSettings};
 pub use named::NamedUpload;
 pub use objects::{CollectionDuty, ObjectStore, UploadError};
 pub use reader::{ChunkRange, ChunkRanges};

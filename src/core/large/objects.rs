@@ -197,7 +197,7 @@ pub(super) async fn list(
     limit: usize,
 ) -> Result<KeyPage, UploadError> {
     let from = after.map(|key| [key.as_bytes(), &[0]].concat()).unwrap_or_default();
-    let query = KeyQuery { prefix: prefix.into(), from: from.into(), limit, filter: None };
+    let query = KeyQuery { tenant: Default::default(), prefix: prefix.into(), from: from.into(), limit, filter: None };
     match store.list(ListCommand { query, options: options(Quorum::Majority) }).await {
         Outcome::Listed(page) => Ok(page),
         Outcome::Failed(failure) => Err(failure.into()),

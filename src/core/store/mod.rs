@@ -60,6 +60,7 @@ pub use inspect::{
     Closed, InspectDepth, InspectedManifest, InspectedSealed, InspectedSegment, Inspection, LockedFiles, RecordCounts,
     inspect, inspect_encrypted,
 };
+pub(crate) use key_file::NewestEntry;
 pub use listing::{
     IndexStatus, KeyFinder, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, MAX_OPEN_KEY_FILES, PageEnd, Search,
     indexes_of,

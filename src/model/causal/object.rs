@@ -171,6 +171,11 @@ impl Content {
         bytes_of(&self.value, &self.content_type, &self.metadata) + self.chunks.as_deref().map_or(0, ChunkList::bytes)
     }
 
+    /// Returns [`Self::bytes`] plus the size of the chunks.
+    pub fn total_bytes(&self) -> u64 {
+        self.chunks.as_deref().map_or(0, ChunkList::size).saturating_add(self.bytes() as u64)
+    }
+
     /// Returns whether the value is stored in chunks instead of in `value`.
     pub fn is_chunked(&self) -> bool {
         self.chunks.is_some()

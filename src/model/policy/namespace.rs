@@ -34,10 +34,13 @@ pub struct Namespace {
     /// Compression of newly written records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
-    /// JSON Pointers of the fields to index, or `""` for the whole value. Unlike the other settings, an index also covers
+    /// JSON Pointers of the fields to index, or `""` for the whole value. Unlike most settings, an index also covers
     /// namespaces with longer prefixes, so that it can answer a query for this prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub indexes: Option<Arc<[String]>>,
+    /// The quota in bytes for one uncompressed copy of the data. It also covers namespaces with longer prefixes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_bytes: Option<u64>,
 }
 
 /// How concurrent versions of a key are resolved.
@@ -68,7 +71,8 @@ pub enum BlindWrites {
 
 impl Namespace {
     /// The JSON names of all fields.
-    pub const FIELDS: [&str; 8] = ["conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "indexes"];
+    pub const FIELDS: [&str; 9] =
+        ["conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "indexes", "max_bytes"];
 }
 
 /// Returns the name of the [`Policies`] entry that stores the namespace for `prefix`.
@@ -94,7 +98,7 @@ mod tests {
 
     #[test]
     fn namespace_json_uses_the_request_syntax() {
-        let text = r#"{"conflicts":"newest","blind_writes":"reject","ttl_ms":5,"r":"1","w":"quorum","sloppy":false,"compression":"zstd","indexes":["/a"]}"#;
+        let text = r#"{"conflicts":"newest","blind_writes":"reject","ttl_ms":5,"r":"1","w":"quorum","sloppy":false,"compression":"zstd","indexes":["/a"],"max_bytes":9}"#;
         let namespace: Namespace = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&namespace).unwrap(), text);
         let fields: serde_json::Value = serde_json::from_str(text).unwrap();

@@ -3,6 +3,7 @@
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::report::{node_report, node_reports};
 use crate::transport::Transport;
+use crate::usage::{Scanner, UsageExchange};
 use dunlin_api::{ClusterStatus, MemberState, NodeReport, NodeReports};
 use dunlin_core::replication::{Message, ReportMessage};
 use dunlin_model::base::NodeId;
@@ -22,6 +23,7 @@ const MAX_RESULT_AGE: Duration = Duration::from_millis(250);
 /// Requests reports from the other members, and responds to their requests.
 pub struct ReportExchange {
     transport: Arc<Transport>,
+    usage: Arc<UsageExchange>,
     status: watch::Receiver<Arc<ClusterStatus>>,
     metrics: Arc<Metrics>,
     started: Instant,
@@ -41,13 +43,20 @@ struct Round {
 impl ReportExchange {
     pub(crate) fn new(
         transport: &Arc<Transport>,
+        scanner: Scanner,
         status: watch::Receiver<Arc<ClusterStatus>>,
         metrics: &Arc<Metrics>,
         reserve_bytes: u64,
     ) -> ReportExchange {
         let (transport, metrics) = (Arc::clone(transport), Arc::clone(metrics));
         let (round, last) = (watch::Sender::new(Round::default()), Mutex::default());
-        ReportExchange { transport, status, metrics, started: Instant::now(), reserve_bytes, round, last }
+        let usage = UsageExchange::new(scanner, &transport, status.clone());
+        ReportExchange { transport, usage, status, metrics, started: Instant::now(), reserve_bytes, round, last }
+    }
+
+    /// Returns the exchange for the usage of namespaces.
+    pub fn usage(&self) -> Arc<UsageExchange> {
+        Arc::clone(&self.usage)
     }
 
     /// Returns the reports of this node and of the members that respond within [`ROUND_TIMEOUT`].
@@ -78,6 +87,9 @@ impl ReportExchange {
     /// Handles a message from a peer.
     pub(crate) fn on_message(&self, from: NodeId, message: ReportMessage) {
         match message {
+            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } => {
+                self.usage.on_message(from, message)
+            }
             ReportMessage::Request { request } => {
                 // Serializing cannot fail, because a report contains no map.
                 let json = serde_json::to_string(&self.own_report()).unwrap_or_default();

@@ -1,8 +1,9 @@
 //! Runs the chunk collector in the background.
 
 use super::store::ClusterStore;
-use crate::telemetry::metrics::LargeValueMetrics;
+use crate::telemetry::metrics::Metrics;
 use dunlin_core::large::{Collector, Pass};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -18,7 +19,9 @@ const SHORT_PAUSE: Duration = Duration::from_secs(2);
 const IDLE_PAUSE_PER_UPLOAD: Duration = Duration::from_millis(10);
 
 /// Collects chunks for as long as the node runs. A node without internal keys sends no request.
-pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: LargeValueMetrics) {
+pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: Arc<Metrics>) {
+    let (free_bytes, metrics) = (|| metrics.disk_free_bytes(), metrics.large_values());
+    let mut earlier = (Instant::now(), free_bytes());
     let (mut collector, mut idle_pause) = (Collector::new(store.clone(), grace), Duration::ZERO);
     let (pause, mut triggers, mut has_active) = ((grace / 4).clamp(MIN_PAUSE, MAX_PAUSE), (0, 0), false);
     loop {
@@ -26,6 +29,13 @@ pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: LargeValu
         sleep(pause.min(SHORT_PAUSE).max(idle_pause)).await;
         while Instant::now() < due && !has_active && !store.needs_space() && store.collection_triggers() == triggers {
             sleep(SHORT_PAUSE).await;
+        }
+        // Overwritten values count toward no quota, so they must go before they can fill the disk.
+        if free_bytes() < earlier.1 / 2 {
+            store.start_reclaiming();
+        }
+        if free_bytes() > earlier.1 || earlier.0.elapsed() >= grace {
+            earlier = (Instant::now(), free_bytes());
         }
         triggers = store.collection_triggers();
         let pass = if triggers.0 > 0 || store.is_reclaiming() { collector.pass().await } else { Ok(Pass::default()) };

@@ -2,6 +2,7 @@
 
 mod collection;
 mod reader;
+mod revocation;
 mod service;
 mod store;
 mod writer;

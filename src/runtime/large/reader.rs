@@ -1,6 +1,7 @@
 //! Reads a byte range of a value, with read-ahead.
 
 use super::store::ClusterStore;
+use crate::fairness::{FairSemaphore, Permit};
 use crate::service::ServiceError;
 use crate::telemetry::metrics::LargeValueMetrics;
 use bytes::Bytes;
@@ -9,13 +10,11 @@ use dunlin_model::causal::Content;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use std::ops::Range;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of chunks that one reader has requested but not returned.
 const MAX_IN_FLIGHT: usize = 4;
 
-type ChunkRead = BoxFuture<'static, (Result<Bytes, UploadError>, Option<OwnedSemaphorePermit>)>;
+type ChunkRead = BoxFuture<'static, (Result<Bytes, UploadError>, Option<Permit>)>;
 
 /// Returns the bytes of a value in order, at most one chunk at a time.
 #[derive(Debug)]
@@ -26,7 +25,7 @@ pub struct ValueReader {
     remaining: Option<ChunkRanges>,
     in_flight: FuturesOrdered<ChunkRead>,
     /// Shared by all readers. Without a permit, a reader requests only the chunk that its client is waiting for.
-    read_ahead: Arc<Semaphore>,
+    read_ahead: FairSemaphore,
     metrics: LargeValueMetrics,
 }
 
@@ -35,7 +34,7 @@ impl ValueReader {
     pub(super) async fn open(
         store: ClusterStore,
         (content, range): (&Content, Range<u64>),
-        read_ahead: Arc<Semaphore>,
+        read_ahead: FairSemaphore,
         metrics: LargeValueMetrics,
     ) -> Result<ValueReader, ServiceError> {
         let inline = content.value.get(range.start as usize..range.end as usize);
@@ -65,7 +64,7 @@ impl ValueReader {
 
     fn request_chunks(&mut self) {
         while self.in_flight.len() < MAX_IN_FLIGHT {
-            let permit = Arc::clone(&self.read_ahead).try_acquire_owned().ok();
+            let permit = self.read_ahead.try_acquire(1);
             if permit.is_none() && !self.in_flight.is_empty() {
                 return;
             }

@@ -2,22 +2,25 @@
 
 use super::collection;
 use super::reader::ValueReader;
+use super::revocation;
 use super::store::ClusterStore;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
-use crate::auth::Caller;
+use crate::auth::{Authenticator, Caller};
+use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
-use crate::telemetry::metrics::LargeValueMetrics;
+use crate::telemetry::metrics::Metrics;
+use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::Role;
 use dunlin_core::large::{NamedUpload, Upload, UploadError, UploadSettings, UploadState};
 use dunlin_core::replication::{NewContent, Outcome, Quorum};
 use dunlin_model::base::Key;
+use dunlin_model::base::limits::MAX_STORED_KEY_BYTES;
 use dunlin_model::causal::{Content, Part, UploadId};
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 /// An upload expires after this many milliseconds without new data. Its outcome is remembered for as long.
 const UPLOAD_IDLE_MS: u64 = 24 * 3_600_000;
@@ -32,10 +35,12 @@ const MAX_READ_AHEAD: usize = 16;
 #[derive(Debug)]
 pub struct LargeValues {
     store: ClusterStore,
+    authenticator: Arc<Authenticator>,
+    quotas: Arc<Quotas>,
     max_value_bytes: usize,
-    chunk_writes: Arc<Semaphore>,
-    read_ahead: Arc<Semaphore>,
-    metrics: LargeValueMetrics,
+    chunk_writes: FairSemaphore,
+    read_ahead: FairSemaphore,
+    metrics: Arc<Metrics>,
 }
 
 impl LargeValues {
@@ -43,16 +48,23 @@ impl LargeValues {
     pub fn new(service: &KeyValueService) -> LargeValues {
         LargeValues {
             store: ClusterStore::new(service.core().clone(), service.clock().clone()),
+            authenticator: Arc::clone(&service.config().authenticator),
+            quotas: Arc::clone(service.quotas()),
             max_value_bytes: service.config().max_value_bytes,
-            chunk_writes: Arc::new(Semaphore::new(MAX_CHUNK_WRITES)),
-            read_ahead: Arc::new(Semaphore::new(MAX_READ_AHEAD)),
-            metrics: service.metrics().large_values().clone(),
+            chunk_writes: FairSemaphore::new(MAX_CHUNK_WRITES),
+            read_ahead: FairSemaphore::new(MAX_READ_AHEAD),
+            metrics: Arc::clone(&service.config().metrics),
         }
     }
 
     /// Returns the task that deletes chunks once they have been unused for `grace`. It never ends.
     pub fn collect(&self, grace: Duration) -> impl Future<Output = ()> + use<> {
-        collection::run(self.store.clone(), grace, self.metrics.clone())
+        collection::run(self.store.clone(), grace, Arc::clone(&self.metrics))
+    }
+
+    /// Returns the task that discards each upload whose credential may no longer write its key. It never ends.
+    pub fn discard_revoked(&self, usage: Arc<UsageExchange>) -> impl Future<Output = ()> + use<> {
+        revocation::run(self.store.clone(), Arc::clone(&self.authenticator), usage)
     }
 
     /// Starts to delete all unused chunks without a grace period. Call it when a request does not fit.
@@ -62,8 +74,13 @@ impl LargeValues {
 
     /// Starts reading `range` of a value that the caller was allowed to get. Fails if the first chunk is unavailable.
     pub async fn read(&self, content: &Content, range: Range<u64>) -> Result<ValueReader, ServiceError> {
-        ValueReader::open(self.store.clone(), (content, range), Arc::clone(&self.read_ahead), self.metrics.clone())
-            .await
+        ValueReader::open(
+            self.store.clone(),
+            (content, range),
+            self.read_ahead.clone(),
+            self.metrics.large_values().clone(),
+        )
+        .await
     }
 
     /// Stores a value of any permitted size that is already in memory.
@@ -88,10 +105,10 @@ impl LargeValues {
         put: &PreparedPut<'_>,
         attributes: ValueAttributes,
     ) -> Result<(StreamedUpload, ChunkWriter), ServiceError> {
-        let settings = settings(put.key().clone(), put.empty_content(attributes));
+        let settings = self.admit_upload(put.caller(), put.key().clone(), put.empty_content(attributes)).await?;
         let settings = UploadSettings { idle_ms: STREAM_LEASE.as_millis() as u64, retention_ms: 0, ..settings };
         let upload = Upload::begin(self.store.clone(), settings).await?;
-        let writer = self.writer(&upload, put.options().w);
+        let writer = self.writer(put.caller(), &upload, put.options().w);
         Ok((StreamedUpload::new(upload), writer))
     }
 
@@ -118,7 +135,8 @@ impl LargeValues {
     ) -> Result<UploadId, ServiceError> {
         caller.authorize(Role::Write, key.as_bytes())?;
         let attributes = service.empty_content(&key, attributes);
-        Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings(key, attributes)).await?.id())
+        let settings = self.admit_upload(caller, key, attributes).await?;
+        Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings).await?.id())
     }
 
     /// Returns an open upload, whose reads and writes each get `timeout_ms`. Requires the `write` role for its key.
@@ -134,8 +152,15 @@ impl LargeValues {
     }
 
     /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
-    pub fn writer(&self, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
-        ChunkWriter::new(upload.writer(w), self.store.clone(), Arc::clone(&self.chunk_writes), self.metrics.clone())
+    pub fn writer(&self, caller: &Caller, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
+        let admission = (Arc::clone(&self.quotas), caller.clone(), upload.settings().key.clone());
+        ChunkWriter::new(
+            upload.writer(w),
+            self.store.clone(),
+            self.chunk_writes.clone(),
+            admission,
+            self.metrics.large_values().clone(),
+        )
     }
 
     /// Joins the parts of an upload and writes the value, or returns the outcome of the request that did. `prepare`
@@ -167,11 +192,11 @@ impl LargeValues {
         let named = match self.find_named(caller, name, key).await? {
             Some(named) => named,
             None => {
-                let settings = settings(key.clone(), NewContent::default());
+                let settings = self.admit_upload(caller, key.clone(), NewContent::default()).await?;
                 NamedUpload::begin(self.store.clone(), name.as_bytes(), settings).await?
             }
         };
-        named.append(self.writer(named.upload(), Quorum::Majority).write_all(piece).await?).await?;
+        named.append(self.writer(caller, named.upload(), Quorum::Majority).write_all(piece).await?).await?;
         Ok(named.upload().id())
     }
 
@@ -193,7 +218,7 @@ impl LargeValues {
             let mut parts = upload.consecutive_parts().await?;
             // A further part belongs to a request that failed, and that its client has not repeated.
             parts.truncate(named.parts().into());
-            parts.push(self.writer(upload, Quorum::Majority).write_all(last).await?);
+            parts.push(self.writer(put.caller(), upload, Quorum::Majority).write_all(last).await?);
             self.join_parts(put, upload, parts, attributes).await
         };
         reply.await.unwrap_or_else(Reply::from)
@@ -245,19 +270,38 @@ impl LargeValues {
             Err(error) => return ServiceError::from(error).into(),
         };
         // The task outlives a client that disconnects, so that a repeated request finds the outcome.
-        match tokio::spawn(async move { upload.complete(command).await }).await.unwrap_or(Err(UploadError::InDoubt)) {
+        match tokio::spawn(as_tenant(current_tenant(), async move { upload.complete(command).await }))
+            .await
+            .unwrap_or(Err(UploadError::InDoubt))
+        {
             Ok(outcome) => put.reply(outcome).await,
             Err(error) => ServiceError::from(error).into(),
         }
+    }
+
+    /// Returns the settings of a new upload, unless its namespace is full.
+    async fn admit_upload(
+        &self,
+        caller: &Caller,
+        key: Key,
+        attributes: NewContent,
+    ) -> Result<UploadSettings, ServiceError> {
+        // The open record is stored under an internal key.
+        self.quotas.admit(caller, &[(&key, MAX_STORED_KEY_BYTES + attributes.bytes())]).await?;
+        let chunk_bytes = const { NonZeroU32::new(CHUNK_BYTES as u32).expect("a chunk is not empty") };
+        let owner = self.authenticator.upload_owner(caller);
+        Ok(UploadSettings {
+            key,
+            attributes,
+            chunk_bytes,
+            idle_ms: UPLOAD_IDLE_MS,
+            retention_ms: UPLOAD_IDLE_MS,
+            owner,
+        })
     }
 
     fn check_size(&self, bytes: u64) -> Result<(), ServiceError> {
         let limit = self.max_value_bytes;
         if bytes > limit as u64 { Err(ServiceError::ValueTooLarge { limit }) } else { Ok(()) }
     }
-}
-
-fn settings(key: Key, attributes: NewContent) -> UploadSettings {
-    let chunk_bytes = const { NonZeroU32::new(CHUNK_BYTES as u32).expect("a chunk is not empty") };
-    UploadSettings { key, attributes, chunk_bytes, idle_ms: UPLOAD_IDLE_MS, retention_ms: UPLOAD_IDLE_MS }
 }

@@ -1,16 +1,19 @@
 //! Writes chunks within the node's memory limit.
 
 use super::store::ClusterStore;
+use crate::auth::Caller;
+use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::ServiceError;
 use crate::telemetry::metrics::LargeValueMetrics;
+use crate::usage::Quotas;
 use bytes::Bytes;
 use dunlin_core::large::{PartWriter, Upload, UploadError};
 use dunlin_core::replication::Failure;
+use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::causal::Part;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 /// The size of a chunk in bytes.
@@ -54,8 +57,11 @@ impl OtherTraffic {
 pub struct ChunkWriter {
     writer: PartWriter<ClusterStore>,
     /// One permit for each chunk that the node is writing.
-    permits: Arc<Semaphore>,
+    permits: FairSemaphore,
     traffic: OtherTraffic,
+    quotas: Arc<Quotas>,
+    caller: Caller,
+    key: Key,
     metrics: LargeValueMetrics,
 }
 
@@ -70,22 +76,25 @@ impl ChunkWriter {
     pub(super) fn new(
         writer: PartWriter<ClusterStore>,
         store: ClusterStore,
-        permits: Arc<Semaphore>,
+        permits: FairSemaphore,
+        (quotas, caller, key): (Arc<Quotas>, Caller, Key),
         metrics: LargeValueMetrics,
     ) -> Self {
         let traffic = OtherTraffic { checked: (Instant::now(), store.key_commands()), store, is_present: false };
-        ChunkWriter { writer, permits, traffic, metrics }
+        ChunkWriter { writer, permits, traffic, quotas, caller, key, metrics }
     }
 
     /// Starts to write the next chunk. All but the last must have [`CHUNK_BYTES`] bytes.
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), ServiceError> {
+        // An empty part also needs admission, because it stores a record.
+        let charges = self.writer.alongside(self.quotas.admit(&self.caller, &[(&self.key, chunk.len())])).await??;
         if chunk.is_empty() {
             return Ok(());
         }
-        let permit = self.writer.alongside(Arc::clone(&self.permits).acquire_owned()).await?;
+        let permit = self.writer.alongside(self.permits.acquire(1)).await?;
         self.metrics.received_bytes.inc_by(chunk.len() as u64);
         let started = Instant::now();
-        self.writer.write(chunk, permit.map_err(|_| ServiceError::ShuttingDown)?).await?;
+        self.writer.write(chunk, (permit, charges)).await?;
         // Small writes share the log with chunks, so a saturated disk would delay each of them by the whole backlog.
         if self.traffic.is_present() {
             self.writer.flush().await?;
@@ -106,9 +115,10 @@ impl ChunkWriter {
 
     /// Writes all of `value`.
     pub(super) async fn write_all(mut self, mut value: Bytes) -> Result<Part, ServiceError> {
-        while !value.is_empty() {
-            self.write(value.split_to(value.len().min(CHUNK_BYTES))).await?;
+        while value.len() > CHUNK_BYTES {
+            self.write(value.split_to(CHUNK_BYTES)).await?;
         }
+        self.write(value).await?;
         self.finish().await
     }
 }
@@ -122,13 +132,13 @@ impl Drop for ChunkWriter {
 impl StreamedUpload {
     pub(super) fn new(upload: Upload<ClusterStore>) -> Self {
         let renewed = upload.clone();
-        let heartbeat = tokio::spawn(async move {
+        let heartbeat = tokio::spawn(as_tenant(current_tenant(), async move {
             loop {
                 tokio::time::sleep(HEARTBEAT_INTERVAL).await;
                 // The next heartbeat retries. If the upload has been closed, the request finds that out itself.
                 let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, renewed.keep_open()).await;
             }
-        });
+        }));
         Self { upload, heartbeat }
     }
 
@@ -156,6 +166,6 @@ impl Drop for StreamedUpload {
 /// Deletes chunks in the background. After a failure, or at shutdown, the collector deletes them instead.
 fn clean_up(task: impl Future<Output = Result<(), UploadError>> + Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-        runtime.spawn(task);
+        runtime.spawn(as_tenant(current_tenant(), task));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::core_handle::CoreHandle;
 use crate::auth::AccessDenied;
+use crate::usage::QuotaError;
 use dunlin_core::large::UploadError;
 use dunlin_core::replication::Failure;
 use dunlin_model::causal::TokenError;
@@ -40,6 +41,9 @@ pub enum ServiceError {
     /// A request for an upload or for the chunks of a value failed.
     #[error(transparent)]
     Upload(#[from] UploadError),
+    /// The quota of a namespace does not admit the write.
+    #[error(transparent)]
+    Quota(#[from] QuotaError),
     /// The condition of a write is false. Nothing was written.
     #[error("the If-Match or If-None-Match condition is false for the current ETag; nothing was written")]
     PreconditionFailed {
@@ -62,6 +66,9 @@ pub enum ServiceError {
     /// The limit on concurrent listings is reached.
     #[error("too many listings are in progress on this node")]
     TooManyListings,
+    /// The filter of a query was not evaluated within the timeout.
+    #[error("the conditions could not be evaluated within the timeout; simplify them, or raise the timeout")]
+    FilterTimeout,
     /// The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,

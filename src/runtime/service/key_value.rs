@@ -5,7 +5,7 @@ use super::consistency::{Mode, StrongCandidates, expiry_time};
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::key_view::KeyView;
-use super::listing::Listing;
+use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
@@ -13,21 +13,23 @@ use super::token_secrets::TokenSecrets;
 use super::transactions::Transactions;
 use crate::auth::{Authenticator, Caller};
 use crate::cluster::clock::ClusterClock;
+use crate::fairness::FairSemaphore;
 use crate::telemetry::metrics::Metrics;
+use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
     self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_model::base::{Key, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
 use dunlin_model::policy::{BlindWrites, Namespace};
 use futures_util::stream::{self, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::Notify;
 
 /// Number of keys that a batch processes concurrently: enough to hide replica latency, few enough to leave room in the
 /// core's queue for other clients.
@@ -45,6 +47,8 @@ const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ServiceConfig {
     /// Submits commands to the shards.
     pub core: CoreHandle,
+    /// Measures the namespaces. Without it, quotas are not enforced.
+    pub usage: Option<Arc<UsageExchange>>,
     /// Signs and verifies context tokens.
     pub secrets: TokenSecrets,
     /// Provides the current users, tokens and namespaces.
@@ -65,14 +69,18 @@ pub struct ServiceConfig {
 #[derive(Debug)]
 pub struct KeyValueService {
     config: ServiceConfig,
-    listing_permits: Arc<Semaphore>,
-    batch_permits: Semaphore,
+    quotas: Arc<Quotas>,
+    listing_permits: ListingPermits,
+    batch_permits: FairSemaphore,
+    /// Notified before an interactive transaction begins.
+    transaction_begins: Notify,
 }
 
 /// An authorized put that is waiting for its value. See [`KeyValueService::prepare_put`].
 #[derive(Debug)]
 pub struct PreparedPut<'a> {
     service: &'a KeyValueService,
+    caller: Caller,
     write: PreparedWrite,
 }
 
@@ -89,8 +97,10 @@ impl KeyValueService {
     /// Creates the service.
     pub fn new(config: ServiceConfig) -> KeyValueService {
         KeyValueService {
-            listing_permits: Arc::new(Semaphore::new(config.max_listings)),
-            batch_permits: Semaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
+            quotas: Arc::new(Quotas::new(Arc::clone(&config.authenticator), config.usage.clone())),
+            listing_permits: ListingPermits::new(config.max_listings),
+            transaction_begins: Notify::new(),
+            batch_permits: FairSemaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
             config,
         }
     }
@@ -99,8 +109,23 @@ impl KeyValueService {
         &self.config
     }
 
+    pub(super) fn transaction_begins(&self) -> &Notify {
+        &self.transaction_begins
+    }
+
     pub(super) fn max_inline_value_bytes(&self) -> usize {
         self.config.max_value_bytes.min(MAX_INLINE_VALUE_BYTES)
+    }
+
+    pub(crate) fn quotas(&self) -> &Arc<Quotas> {
+        &self.quotas
+    }
+
+    /// Returns the size of each namespace in bytes, within 500 ms. Omits those whose first measurement takes longer.
+    pub async fn namespace_usage(&self) -> BTreeMap<KeyPrefix, u64> {
+        let mut prefixes = BTreeSet::from_iter(self.core().consistency().strong_prefixes());
+        prefixes.extend(self.authenticator().rules().namespaces.iter().map(|(prefix, _)| prefix.clone()));
+        self.quotas.usage(&prefixes).await
     }
 
     /// Returns the handle to the core.
@@ -132,7 +157,7 @@ impl KeyValueService {
     pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
         let GetRequest { key, options, preconditions, selection } = request;
         let verified = (caller.authorize(Role::Read, key.as_bytes()).map_err(ServiceError::from))
-            .and_then(|()| Ok(preconditions.verify(self.config.secrets.accepted(), &key)?))
+            .and_then(|()| Ok(preconditions.verify(&self.config.secrets.accepted(), &key)?))
             .and_then(|conditions| Ok((conditions, Mode::of(self.core(), caller, &key, &options)?)));
         let (conditions, mode) = match verified {
             Ok(verified) => verified,
@@ -151,7 +176,7 @@ impl KeyValueService {
                     selection: selection.in_namespace(&namespace),
                     view: KeyView::new(state, expiry_time(consistency, self.now()), &namespace),
                     acks: Acks { count: responses, replicas, hinted },
-                    secret: self.config.secrets.signing(),
+                    secrets: &self.config.secrets,
                 };
                 response.status = response.evaluate(&conditions);
                 Ok(response)
@@ -165,7 +190,7 @@ impl KeyValueService {
     /// Returns whether `read` shows the state that the `if_none_match` condition names. Unlike the status of the read,
     /// this also holds for the tag of a key without a value.
     pub fn is_unchanged(&self, read: &ReadResponse<'_>, preconditions: &Preconditions) -> bool {
-        let verified = preconditions.verify(self.config.secrets.accepted(), &read.key);
+        let verified = preconditions.verify(&self.config.secrets.accepted(), &read.key);
         let matches = match verified.ok().and_then(|verified| verified.if_none_match) {
             Some(EntityTags::Any) => !read.view.values.is_empty(),
             Some(EntityTags::Listed(tokens)) => tokens.iter().any(|token| read.view.is_described_by(token)),
@@ -191,7 +216,11 @@ impl KeyValueService {
     /// Runs the checks of [`put`](Self::put) that do not need the value, so that a front end can reject a request before it
     /// receives the value.
     pub fn prepare_put(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
-        Ok(PreparedPut { service: self, write: self.prepare_write(caller, request, WriteKind::Put)? })
+        Ok(PreparedPut {
+            service: self,
+            caller: caller.clone(),
+            write: self.prepare_write(caller, request, WriteKind::Put)?,
+        })
     }
 
     /// Returns an empty value with `attributes` and the defaults of the key's namespace.
@@ -201,7 +230,7 @@ impl KeyValueService {
 
     /// Returns whether the entity tag `tag` stands for the state that `read` has found.
     pub fn is_current(&self, read: &ReadResponse<'_>, tag: &str) -> bool {
-        let token = Token::verify(self.config.secrets.accepted(), &read.key, tag);
+        let token = Token::verify(&self.config.secrets.accepted(), &read.key, tag);
         // Expiry changes the visible value without changing the hash.
         token.is_ok_and(|token| token.live_hash == read.view.live_hash) && !read.view.hides_expired
     }
@@ -218,11 +247,11 @@ impl KeyValueService {
     /// the whole prefix.
     pub fn list(&self, caller: &Caller, request: ListRequest) -> Result<Listing, ServiceError> {
         caller.authorize(Role::Read, &request.prefix)?;
-        let permits = Arc::clone(&self.listing_permits);
+        let permits = self.listing_permits.clone();
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
         let views = (clock.clone(), Arc::clone(authenticator));
         let strong = StrongCandidates::new(caller, &request.options);
-        Ok(Listing::new(core.clone(), secrets.signing().clone(), views, request, strong, *defaults, permits))
+        Ok(Listing::new(core.clone(), secrets.signing(), views, request, strong, *defaults, permits))
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys
@@ -255,7 +284,7 @@ impl KeyValueService {
     ) -> Vec<(usize, T)> {
         let mut results = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
-            let permit = tokio::time::timeout(BATCH_QUEUE_TIMEOUT, self.batch_permits.acquire()).await;
+            let permit = tokio::time::timeout(BATCH_QUEUE_TIMEOUT, self.batch_permits.acquire(1)).await;
             let overloaded = || failed(Failure::Overloaded, self.core(), None);
             let reply = match operation {
                 Operation::Get(_) if permit.is_err() => OperationReply::Read(overloaded().into()),
@@ -288,7 +317,7 @@ impl KeyValueService {
         let WriteRequest { key, options, preconditions } = request;
         caller.authorize(Role::Write, key.as_bytes())?;
         let namespace = self.namespace(&key);
-        let verified = preconditions.verify(self.config.secrets.accepted(), &key)?;
+        let verified = preconditions.verify(&self.config.secrets.accepted(), &key)?;
         let mode = Mode::of(self.core(), caller, &key, &options)?;
         let conditions = match mode {
             Mode::Eventual => verified.for_write()?.in_namespace(&namespace, kind)?,
@@ -317,7 +346,7 @@ impl KeyValueService {
         (outcome, explanation): (Outcome, Option<Explanation>),
     ) -> Reply<WriteResponse> {
         let PreparedWrite { key, mode, options, conditions, .. } = write;
-        let (is_put, secret) = (kind == WriteKind::Put, self.config.secrets.signing());
+        let (is_put, secret) = (kind == WriteKind::Put, &self.config.secrets.signing());
         let consistency = mode.consistency();
         let checked = (conditions.condition != Condition::Always).then_some(match consistency {
             Consistency::Eventual => ConditionMode::BestEffort,
@@ -351,7 +380,7 @@ impl KeyValueService {
             return None;
         };
         let view = KeyView::new(result.state, self.now(), &self.namespace(key));
-        Some(view.token(self.config.secrets.signing(), key, std::iter::empty()))
+        Some(view.token(&self.config.secrets.signing(), key, std::iter::empty()))
     }
 
     async fn execute(
@@ -384,6 +413,10 @@ impl PreparedPut<'_> {
     /// Returns the key.
     pub fn key(&self) -> &Key {
         &self.write.key
+    }
+
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
     }
 
     /// Returns the quorums and the timeout.
@@ -419,6 +452,10 @@ impl PreparedPut<'_> {
             return ServiceError::ValueTooLarge { limit }.into();
         }
         let content = attributes.into_content(value, self.write.default_ttl_ms);
+        let _charges = match self.service.quotas.admit(&self.caller, &[(self.key(), content.bytes())]).await {
+            Ok(charges) => charges,
+            Err(error) => return ServiceError::from(error).into(),
+        };
         self.service.write(self.write, Some(content)).await
     }
 }

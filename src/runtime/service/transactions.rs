@@ -8,22 +8,24 @@ use super::key_view::KeyView;
 use super::preconditions::Preconditions;
 use super::request::{Operation, RequestOptions, Selection, Update};
 use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
-use crate::auth::Caller;
+use crate::auth::{ACCESS_CHECK_INTERVAL, Caller};
+use crate::usage::Charge;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters, Outcome,
-    StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
+    Comparison, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters,
+    Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
 };
+use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, KeyPrefix};
+use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The minimum default timeout for beginning an exclusive transaction, which locks its prefix in every partition.
 const EXCLUSIVE_TIMEOUT_MS: u64 = 10_000;
 
-/// How often the access of the user of an exclusive transaction is checked again.
-const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The longest value that an increment stores.
+const MAX_COUNTER_BYTES: usize = "-9223372036854775808".len();
 
 /// Executes the transaction requests of one caller.
 #[derive(Debug)]
@@ -81,6 +83,8 @@ impl<'a> Transactions<'a> {
         let keys: Vec<&[u8]> = transaction.keys().into_iter().map(Key::as_bytes).collect();
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let branches = [&transaction.then, &transaction.otherwise];
+        let writes: Vec<_> = branches.into_iter().flatten().filter_map(stored_bytes).collect();
+        let _charges = self.service.quotas().admit(self.caller, &writes).await?;
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
         let outcome = self.run(StrongOperation::Execute(transaction), timeout_ms).await;
         self.service.metrics().count_quorum("transaction", &outcome);
@@ -134,49 +138,17 @@ impl<'a> Transactions<'a> {
             timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;
         }
         let (user, prefetch) = (self.caller.name().to_owned(), prefetch.into_iter().collect());
-        match self
-            .run(StrongOperation::Begin { user, ttl_ms, exclusive: exclusive.clone(), prefetch }, timeout_ms)
-            .await
-        {
-            Outcome::Strong(StrongOutcome::Begun(id)) => {
-                if let Some((prefix, _)) = exclusive {
-                    self.abort_on_lost_access(id, prefix);
-                }
-                Ok(id)
-            }
+        let credential = self.caller.credential().to_owned();
+        self.service.transaction_begins().notify_one();
+        match self.run(StrongOperation::Begin { user, credential, ttl_ms, exclusive, prefetch }, timeout_ms).await {
+            Outcome::Strong(StrongOutcome::Begun(id)) => Ok(id),
             other => Err(unexpected(other, self.service.core())),
         }
     }
 
-    /// Starts a task that aborts an exclusive transaction once the caller may no longer write its prefix. Otherwise a
-    /// revoked token would keep the prefix read-only for up to the `ttl`. The task ends with the transaction.
-    fn abort_on_lost_access(&self, id: TransactionId, prefix: KeyPrefix) {
-        let (config, caller) = (self.service.config(), self.caller.clone());
-        let (core, authenticator, clock) =
-            (config.core.clone(), Arc::clone(&config.authenticator), config.clock.clone());
-        let timeout_ms = config.defaults.timeout_ms;
-        tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
-                let current = authenticator.revalidate(&caller, clock.now());
-                if current.authorize(Role::Write, prefix.as_bytes()).is_err() {
-                    let abort = InteractiveRequest { id, user: None, operation: InteractiveOperation::Abort };
-                    // After a failure the transaction is still listed below, and the next round tries again.
-                    core.execute_strong(StrongCommand { operation: StrongOperation::Continue(abort), timeout_ms })
-                        .await;
-                }
-                let listed =
-                    core.execute_strong(StrongCommand { operation: StrongOperation::ListOpen, timeout_ms }).await;
-                if matches!(listed, Outcome::Strong(StrongOutcome::Open(open)) if open.iter().all(|open| open.id != id))
-                {
-                    return;
-                }
-            }
-        });
-    }
-
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
+        let _charges = if step == TransactionStep::Commit { self.admit_commit(id).await? } else { Vec::new() };
         let operation = match step {
             TransactionStep::Validate => InteractiveOperation::Validate,
             TransactionStep::Begin => InteractiveOperation::Begin,
@@ -208,6 +180,23 @@ impl<'a> Transactions<'a> {
                 Ok(open)
             }
             other => Err(unexpected(other, self.service.core())),
+        }
+    }
+
+    /// Admits the buffered writes of a transaction, which no measurement includes.
+    async fn admit_commit(&self, id: TransactionId) -> Result<Vec<Charge>, ServiceError> {
+        if !self.service.authenticator().rules().has_quotas {
+            return Ok(Vec::new());
+        }
+        let (core, session) = (self.service.core(), Session::new(id, self.caller));
+        match session.run(core, InteractiveOperation::ListSizes, self.timeout_ms()).await {
+            Outcome::Strong(StrongOutcome::Sizes(sizes)) => {
+                let writes: Vec<_> = sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
+                Ok(self.service.quotas().admit(self.caller, &writes).await?)
+            }
+            // The transaction has ended. A repeated commit returns the first outcome.
+            Outcome::Failed(Failure::Transaction(_)) => Ok(Vec::new()),
+            other => Err(unexpected(other, core)),
         }
     }
 
@@ -273,21 +262,62 @@ impl<'a> Transactions<'a> {
 
     fn reply(&self, key: Key, outcome: Outcome) -> OperationReply<'a> {
         let (service, consistency) = (self.service, Consistency::Strong);
-        let secret = service.config().secrets.signing();
+        let secrets = &service.config().secrets;
         let result = match outcome {
             Outcome::Read(read) => {
                 let view = KeyView::new(read.state, expiry_time(consistency, service.now()), &service.namespace(&key));
                 let acks = Acks { count: read.responses, replicas: read.replicas, hinted: read.hinted };
                 let result =
-                    Ok(ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, secret });
+                    Ok(ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, secrets });
                 return OperationReply::Read(Reply { result, consistency, condition: None, explanation: None });
             }
             Outcome::Written(mut written) => {
                 written.created &= !written.live.is_empty();
-                Ok(WriteResponse::new(written, secret, &key))
+                Ok(WriteResponse::new(written, &secrets.signing(), &key))
             }
             _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
         };
         OperationReply::Write(Reply { result, consistency, condition: None, explanation: None })
+    }
+}
+
+/// Returns the key and the most bytes that an operation stores, unless it stores none.
+fn stored_bytes((key, operation): &(Key, KeyOperation)) -> Option<(&Key, usize)> {
+    match operation {
+        KeyOperation::Put(content) => Some((key, content.bytes())),
+        KeyOperation::Increment { .. } => Some((key, MAX_COUNTER_BYTES)),
+        KeyOperation::Get | KeyOperation::Delete | KeyOperation::Touch(_) => None,
+    }
+}
+
+/// Aborts this node's transactions whose credentials have ended, or no longer allow writes to their exclusive prefix. They
+/// would otherwise keep memory and locks for up to their `ttl`. Never returns.
+pub async fn abort_revoked_transactions(service: &KeyValueService) {
+    let run = |operation| {
+        service.core().execute_strong(StrongCommand { operation, timeout_ms: service.config().defaults.timeout_ms })
+    };
+    let is_revoked = |open: &OpenTransaction| {
+        let caller = service.authenticator().resolve(&open.credential, service.now());
+        !caller.has_role(Role::Read)
+            || open.exclusive.as_ref().is_some_and(|prefix| caller.authorize(Role::Write, prefix.as_bytes()).is_err())
+    };
+    loop {
+        service.transaction_begins().notified().await;
+        // The transaction appears only when its request has finished, which does not depend on its client.
+        let mut last_use = Instant::now();
+        while last_use.elapsed() <= Duration::from_millis(MAX_TIMEOUT_MS) {
+            tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
+            let open = match run(StrongOperation::ListLocal).await {
+                Outcome::Strong(StrongOutcome::Open(open)) if open.is_empty() => continue,
+                Outcome::Strong(StrongOutcome::Open(open)) => open,
+                _ => Vec::new(),
+            };
+            last_use = Instant::now();
+            // After a failure the transaction is listed again.
+            let abort = |id| {
+                StrongOperation::Continue(InteractiveRequest { id, user: None, operation: InteractiveOperation::Abort })
+            };
+            join_all(open.into_iter().filter(is_revoked).map(|open| run(abort(open.id)))).await;
+        }
     }
 }

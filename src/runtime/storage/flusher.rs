@@ -10,6 +10,7 @@ use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::StoreResponse;
 use dunlin_core::store::{AppendError, DiskError, Log, Record};
+use dunlin_core::usage::UsageCache;
 use dunlin_model::causal::Actor;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -86,6 +87,7 @@ const MAX_COMPACTION_WAIT: Duration = Duration::from_secs(1);
 /// shard's driver has exited.
 pub(crate) fn start(
     log: Log<NodeDisk>,
+    usage: Arc<UsageCache>,
     results: Vec<UnboundedSender<FlushResponse>>,
     memory: Option<Arc<MemoryBudget>>,
     metrics: Arc<Metrics>,
@@ -93,13 +95,14 @@ pub(crate) fn start(
     let (sender, requests) = channel();
     let results = ShardSenders(results);
     let (jobs, deferred, failing) = (LogJobs::start()?, VecDeque::new(), BTreeSet::new());
-    let flusher = Flusher { log, jobs, requests, deferred, memory, shards: results, failing, metrics };
+    let flusher = Flusher { log, usage, jobs, requests, deferred, memory, shards: results, failing, metrics };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
 }
 
 struct Flusher {
     log: Log<NodeDisk>,
+    usage: Arc<UsageCache>,
     jobs: LogJobs,
     requests: Receiver<FlushRequest>,
     /// Requests that were received while appends waited for compaction. They precede those in `requests`.
@@ -265,6 +268,7 @@ impl Flusher {
         let begun = Instant::now();
         match self.log.append(&batch.records) {
             Ok(places) => {
+                self.usage.invalidate(&batch.records);
                 self.metrics.flushed(batch.records.len(), begun.elapsed());
                 let owned = batch.owners.into_iter().zip(places);
                 let appended =
@@ -395,7 +399,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = opened(&directory, segment_bytes).log;
         let (results, flushed) = unbounded_channel();
-        Harness { directory, requests: start(log, vec![results], None, Arc::default()).unwrap(), flushed }
+        Harness {
+            directory,
+            requests: start(log, Arc::default(), vec![results], None, Arc::default()).unwrap(),
+            flushed,
+        }
     }
 
     impl Harness {

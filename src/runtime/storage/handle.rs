@@ -48,7 +48,7 @@ impl StorageHandle {
         metrics: &Arc<Metrics>,
     ) -> std::io::Result<(Vec<Self>, Sender<FlushRequest>)> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded_channel()).unzip();
-        let flusher = flusher::start(log, senders, memory, Arc::clone(metrics))?;
+        let flusher = flusher::start(log, Arc::clone(finder.usage()), senders, memory, Arc::clone(metrics))?;
         let mut listings = Some(ListingPool::start(finder, &flusher)?);
         let mut handles = Vec::with_capacity(shards);
         for flushed in receivers {

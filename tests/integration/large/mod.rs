@@ -2,6 +2,7 @@
 
 mod faults;
 mod fixture;
+mod quotas;
 mod transfers;
 mod uploads;
 mod values;

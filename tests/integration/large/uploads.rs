@@ -2,7 +2,8 @@
 
 use super::fixture::{MIB, Transfer, expect_bytes, get, post, put, sample, wait_for_internal_objects};
 use crate::support::dev_cluster::Cluster;
-use crate::support::requests::{expect, expect_problem, with_header};
+use crate::support::process::wait_for;
+use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
 use bytes::Bytes;
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
@@ -37,6 +38,7 @@ fn parts_become_one_value_exactly_once() {
     (0..3).for_each(|node| wait_for_internal_objects(|request: Request| cluster.send(request.at(node)), 2));
     let admin = std::fs::read_to_string(directory.path().join("node1/data/admin-token")).unwrap();
     uploads_need_write_access_to_their_key(&cluster, admin.trim());
+    revocation_discards_uploads(&cluster, admin.trim());
 }
 
 fn parts_in_any_order(cluster: &Cluster) {
@@ -102,12 +104,13 @@ fn invalid_requests(cluster: &Cluster) {
 }
 
 fn uploads_need_write_access_to_their_key(cluster: &Cluster, admin: &str) {
-    let upload = begin(cluster, &json!({"key": "private"}));
     let send = |token: &str, request: Request| {
         cluster.send(with_header(request.at(0), "authorization", &format!("Bearer {token}")))
     };
     let create = |grants| expect(201, send(admin, post("/admin/tokens", &json!({"grants": grants})))).json().unwrap();
     create(json!([{"role": "admin"}]));
+    let begun = expect(201, send(admin, post("/uploads", &json!({"key": "private"}))));
+    let upload = begun.header("location").unwrap().to_owned();
     let created = create(json!([{"role": "read"}, {"role": "write", "prefix": "public/"}]));
     let token = created["token"].as_str().unwrap();
     let (show, abort) = (Request::raw(Method::GET, &upload), Request::raw(Method::DELETE, &upload));
@@ -116,4 +119,29 @@ fn uploads_need_write_access_to_their_key(cluster: &Cluster, admin: &str) {
         expect_problem(403, "forbidden", send(token, request));
     }
     expect(201, send(token, post("/uploads", &json!({"key": "public/a"}))));
+}
+
+fn revocation_discards_uploads(cluster: &Cluster, admin: &str) {
+    let send = |token: &str, request: Request| {
+        cluster.send(with_header(request.at(0), "authorization", &format!("Bearer {token}")))
+    };
+    let [revoked, kept] = ["revoked", "kept"].map(|key| {
+        let created =
+            expect(201, send(admin, post("/admin/tokens", &json!({"grants": [{"role": "write"}]})))).json().unwrap();
+        let token = created["token"].as_str().unwrap();
+        expect(200, send(admin, set_namespace(key, &json!({}))));
+        let upload =
+            expect(201, send(token, post("/uploads", &json!({"key": key})))).header("location").unwrap().to_owned();
+        expect(204, send(token, part(&upload, 1, "x")));
+        expect(200, send(token, post("/compat/add_value", &json!({"key": key, "value": "x", "finish_value": false}))));
+        (format!("/admin/tokens/{}", created["id"].as_str().unwrap()), upload)
+    });
+    let used = || {
+        send(admin, Request::raw(Method::GET, "/admin/namespaces")).json().unwrap()["used_bytes"]["revoked"].as_u64()
+    };
+    wait_for("the uploads to be measured", || used().filter(|bytes| *bytes > 0));
+    expect(204, send(admin, Request::raw(Method::DELETE, revoked.0)));
+    wait_for("both uploads to be closed", || used().filter(|bytes| *bytes == 0));
+    expect(404, send(admin, complete(&revoked.1)));
+    expect(201, send(admin, complete(&kept.1)));
 }

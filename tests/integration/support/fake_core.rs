@@ -42,6 +42,7 @@ pub(crate) fn http_state(
     wall_clock: WallClock,
 ) -> HttpState {
     let service = KeyValueService::new(ServiceConfig {
+        usage: None,
         core,
         secrets: TokenSecrets::new(TokenSecret::new([1; 32]), Some(TokenSecret::new([2; 32]))),
         authenticator,
@@ -59,7 +60,7 @@ pub(crate) fn http_state(
 impl FakeCore {
     /// Responds to requests until the channel closes.
     pub(crate) async fn run(core: Arc<Mutex<FakeCore>>, mut requests: mpsc::Receiver<CoreRequest>, clock: WallClock) {
-        while let Some((request, reply)) = requests.recv().await {
+        while let Some((request, reply, _)) = requests.recv().await {
             let mut core = core.lock().unwrap_or_else(PoisonError::into_inner);
             let outcome = match request {
                 ClientRequest::Command(command) => {

@@ -75,7 +75,8 @@ mod tests {
     }
 
     fn check(oracle: &Oracle, begun: u64, names: &[&'static str], reach: PageEnd) -> usize {
-        let query = KeyQuery { prefix: "k".into(), from: "k1".into(), limit: 2, filter: None };
+        let query =
+            KeyQuery { tenant: Default::default(), prefix: "k".into(), from: "k1".into(), limit: 2, filter: None };
         let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach, entry_hashes: Vec::new() };
         let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(begun), ended: Time(begun + 1) };
         check_listing(oracle, &[key("k1"), key("k2")], &listed).len()

@@ -4,7 +4,7 @@ use super::task::{Output, SimStore};
 use crate::config::ChunkedWorkload;
 use bytes::Bytes;
 use dunlin_core::large::{
-    ChunkRanges, Collector, Entry, ObjectStore, Upload, UploadError, UploadSettings, UploadState,
+    ChunkRanges, Collector, Entry, ObjectStore, Upload, UploadError, UploadOwner, UploadSettings, UploadState,
 };
 use dunlin_core::replication::{
     Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
@@ -62,6 +62,7 @@ async fn upload(store: &SimStore, settings: ChunkedWorkload, key: Key) -> Result
     let mut value = expected(&content_type).expect("the content type is well-formed");
     let ttl_ms = store.chance(0.15).then(|| 1 + store.below(10_000));
     let settings = UploadSettings {
+        owner: UploadOwner::default(),
         key,
         attributes: NewContent { content_type, ttl_ms, ..NewContent::default() },
         chunk_bytes: chunk_bytes.try_into().expect("a chunk is not empty"),
@@ -198,7 +199,7 @@ async fn find_leak(store: &SimStore, keys: &[Key]) -> Option<Option<String>> {
     }
     let (prefix, mut from) = (Bytes::from(Keyspace::Uploads.prefix(&[])), Bytes::new());
     loop {
-        let query = KeyQuery { prefix: prefix.clone(), from, limit: 100, filter: None };
+        let query = KeyQuery { tenant: Default::default(), prefix: prefix.clone(), from, limit: 100, filter: None };
         let options = Options { r: Quorum::All, ..Options::default() };
         let Outcome::Listed(page) = store.list(ListCommand { query, options }).await else { return None };
         if let Some(leak) = page.keys.iter().find(|key| !needed.contains(*key)) {

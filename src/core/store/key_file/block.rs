@@ -13,6 +13,9 @@ pub(super) const BLOCK_BYTES: usize = 16 << 10;
 /// Flag in the kind byte that indicates an entry hash. Without it the hash is 0.
 const HAS_HASH: u8 = 0x80;
 
+/// The same for the size of the contents.
+const HAS_SIZE: u8 = 0x40;
+
 /// Offsets and lengths are multiples of 8. Rotating them right by three bits shortens their varints without losing
 /// information.
 const ROTATE_BITS: u32 = 3;
@@ -46,13 +49,17 @@ impl BlockBuilder {
         put_varint(&mut self.bytes, suffix.len() as u64);
         self.bytes.extend_from_slice(suffix);
         let has_hash = if entry.entry_hash == 0 { 0 } else { HAS_HASH };
-        self.bytes.push(byte_of(entry.kind) | has_hash);
+        let has_size = if entry.content_bytes == 0 { 0 } else { HAS_SIZE };
+        self.bytes.push(byte_of(entry.kind) | has_hash | has_size);
         put_varint(&mut self.bytes, u64::from(entry.partition.0));
         put_varint(&mut self.bytes, entry.sequence.0.wrapping_sub(lowest.0));
         put_varint(&mut self.bytes, u64::from(entry.offset.rotate_right(ROTATE_BITS)));
         put_varint(&mut self.bytes, u64::from(entry.length.rotate_right(ROTATE_BITS)));
         if entry.entry_hash != 0 {
             self.bytes.extend_from_slice(&entry.entry_hash.to_le_bytes());
+        }
+        if entry.content_bytes != 0 {
+            put_varint(&mut self.bytes, entry.content_bytes);
         }
         self.key.truncate(shared);
         self.key.extend_from_slice(suffix);
@@ -109,7 +116,7 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
     let suffix_bytes = usize::try_from(take_varint(rest)?).ok()?;
     let suffix = take_bytes(rest, suffix_bytes)?;
     let kind_byte = *take_bytes(rest, 1)?.first()?;
-    let kind = kind_of(kind_byte & !HAS_HASH)?;
+    let kind = kind_of(kind_byte & !(HAS_HASH | HAS_SIZE))?;
     let partition = PartitionId(take_u32(rest)?);
     let sequence = Sequence(lowest.0.checked_add(take_varint(rest)?)?);
     let offset = take_u32(rest)?.rotate_left(ROTATE_BITS);
@@ -118,7 +125,8 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
         0 => 0,
         _ => u64::from_le_bytes(take_bytes(rest, 8)?.try_into().ok()?),
     };
-    Some((shared, suffix, EntryMeta { partition, sequence, offset, length, entry_hash, kind }))
+    let content_bytes = if kind_byte & HAS_SIZE == 0 { 0 } else { take_varint(rest)? };
+    Some((shared, suffix, EntryMeta { partition, sequence, offset, length, entry_hash, content_bytes, kind }))
 }
 
 fn take_u32(rest: &mut &[u8]) -> Option<u32> {

@@ -70,6 +70,7 @@ mod tests {
             sequence: Sequence(1 << 40 | u64::from(number)),
             offset: (60 << 20) + number * 168,
             length: 168,
+            content_bytes: 0,
             entry_hash: u64::MAX - u64::from(number),
             kind: EntryKind::Live,
         };

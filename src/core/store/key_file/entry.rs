@@ -17,6 +17,8 @@ pub(crate) struct KeyEntry {
     pub(crate) length: u32,
     /// The record's contribution to its partition's hash (data-hash rule).
     pub(crate) entry_hash: u64,
+    /// The uncompressed size of the record's versions, including their chunks.
+    pub(crate) content_bytes: u64,
     pub(crate) kind: EntryKind,
 }
 
@@ -54,13 +56,14 @@ pub(super) struct EntryMeta {
     pub(super) offset: u32,
     pub(super) length: u32,
     pub(super) entry_hash: u64,
+    pub(super) content_bytes: u64,
     pub(super) kind: EntryKind,
 }
 
 impl KeyEntry {
     pub(super) fn new(key: Key, meta: EntryMeta) -> KeyEntry {
-        let EntryMeta { partition, sequence, offset, length, entry_hash, kind } = meta;
-        KeyEntry { partition, key, sequence, offset, length, entry_hash, kind }
+        let EntryMeta { partition, sequence, offset, length, entry_hash, content_bytes, kind } = meta;
+        KeyEntry { partition, key, sequence, offset, length, entry_hash, content_bytes, kind }
     }
 
     /// Compares entries in key file order: by key, then by descending sequence number, then by descending offset.

@@ -22,6 +22,8 @@ pub(crate) struct NewestEntry {
     pub(crate) location: RecordLocation,
     /// The hash of the key and its live dots. It is 0 if there are none, and in an index.
     pub(crate) entry_hash: u64,
+    /// See [`KeyEntry::content_bytes`].
+    pub(crate) content_bytes: u64,
 }
 
 /// Yields each key once, in ascending order.
@@ -36,8 +38,16 @@ pub(crate) struct NewestCursor<D: Disk> {
 impl NewestEntry {
     /// Treats `entry`, which belongs to `segment`, as the only entry of its key.
     pub(crate) fn of(entry: &KeyEntry, segment: u32) -> Self {
-        let KeyEntry { partition, sequence, kind, entry_hash, .. } = *entry;
-        NewestEntry { key: entry.key.clone(), partition, sequence, kind, location: entry.location(segment), entry_hash }
+        let KeyEntry { partition, sequence, kind, entry_hash, content_bytes, .. } = *entry;
+        NewestEntry {
+            key: entry.key.clone(),
+            partition,
+            sequence,
+            kind,
+            location: entry.location(segment),
+            entry_hash,
+            content_bytes,
+        }
     }
 
     /// Converts an entry of an index. Returns `None` if it has another term.
@@ -90,9 +100,9 @@ impl<D: Disk> NewestCursor<D> {
                 let term = self.term.as_ref().map_or(&[][..], Term::as_bytes);
                 let Some(key) = self.cursor.key().strip_prefix(term).map(key_of) else { return Ok(None) };
                 self.cursor.consume();
-                let EntryMeta { partition, sequence, offset, length, kind, entry_hash } = meta;
+                let EntryMeta { partition, sequence, offset, length, kind, entry_hash, content_bytes } = meta;
                 let location = RecordLocation { segment: self.cursor.segment(), offset, length };
-                return Ok(Some(NewestEntry { key, partition, sequence, kind, location, entry_hash }));
+                return Ok(Some(NewestEntry { key, partition, sequence, kind, location, entry_hash, content_bytes }));
             }
             self.cursor.consume();
             skipped += 1;

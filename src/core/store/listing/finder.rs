@@ -6,9 +6,14 @@ use super::page::Merge;
 use super::{IndexStatus, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError};
 use crate::store::key_file::{KeyFileError, NewestEntry};
 use crate::store::{Body, Disk, Reader, Record};
+use bytes::Bytes;
+use dunlin_model::base::Tenant;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::causal::Version;
 use dunlin_model::filter::{IndexDefinition, Matcher, Pointer, Term};
 use dunlin_model::policy::Namespaces;
 use dunlin_model::ring::PartitionId;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// An index also has entries for records that were overwritten since. A lookup with more candidates than this removes
@@ -32,7 +37,7 @@ pub struct Search<'a> {
     pub wanted: &'a dyn Fn(PartitionId) -> bool,
     /// The indexes that may be used.
     pub indexes: &'a [IndexDefinition],
-    /// Called after each key of a filtered page. The page ends when it returns `true`.
+    /// Called after each key of a filtered page, and during slow matches. The page ends when it returns `true`.
     pub is_due: &'a dyn Fn() -> bool,
 }
 
@@ -88,6 +93,40 @@ impl<D: Disk> KeyFinder<D> {
         self.indexes.status(snapshot, definitions)
     }
 
+    /// Examines up to `limit` keys of `range` in order, and passes the live ones to `visit`. Returns the exclusive end
+    /// of the examined range. The range must be within the keys of clients, or within one internal keyspace.
+    pub(crate) fn visit_live(
+        &self,
+        snapshot: &KeySnapshot,
+        range: Range<&[u8]>,
+        limit: usize,
+        mut visit: impl FnMut(&NewestEntry),
+    ) -> Result<Vec<u8>, ListError> {
+        // A bound between the keys of clients can be one byte longer than a key. Internal keys are longer still.
+        let keyspace = range.start.get(..=MAX_KEY_BYTES).filter(|_| range.end.len() > MAX_KEY_BYTES + 1);
+        let [prefix, from] = [keyspace.unwrap_or_default(), range.start].map(Bytes::copy_from_slice);
+        let query = KeyQuery { prefix, from, limit, filter: None, tenant: Tenant::SYSTEM };
+        let failed = |error| self.lister.failed(error);
+        let (mut merge, mut examined) = (self.lister.merge(snapshot, &query).map_err(failed)?, 0);
+        while let Some(entry) = merge.next_key(&query.prefix).map_err(failed)?
+            && entry.key.as_bytes() < range.end
+        {
+            if examined == limit {
+                return Ok(entry.key.as_bytes().to_vec());
+            }
+            examined += 1;
+            if entry.kind.is_live() && snapshot.keeps(&entry) {
+                visit(&entry);
+            }
+        }
+        Ok(range.end.to_vec())
+    }
+
+    /// Returns the versions in the record of `entry`, or none if it is unreadable.
+    pub(crate) fn versions(&self, entry: &NewestEntry) -> Vec<Version> {
+        self.reader.read_untracked(entry.location).map(|record| record.body.versions().to_vec()).unwrap_or_default()
+    }
+
     fn look_up(
         &self,
         snapshot: &KeySnapshot,
@@ -117,20 +156,20 @@ impl<D: Disk> KeyFinder<D> {
             Ok((search.wanted)(entry.partition)
                 && snapshot.keeps(entry)
                 && !all_keys.as_mut().map_or(Ok(false), |all_keys| all_keys.supersedes(entry))?
-                && self.may_match(matcher, entry))
+                && self.may_match(matcher, entry, search.is_due))
         };
         candidates.page(search.query, selected, search.is_due)
     }
 
     /// An unreadable record may match. The coordinator's read then gets the key from other replicas, and reports the
-    /// corruption if the record is still current.
-    fn may_match(&self, matcher: &Matcher, entry: &NewestEntry) -> bool {
+    /// corruption if the record is still current. The coordinator also decides about a value that takes too long.
+    fn may_match(&self, matcher: &Matcher, entry: &NewestEntry, is_due: &dyn Fn() -> bool) -> bool {
         match self.reader.read_untracked(entry.location) {
             Ok(Record { body: Body::Object { object, .. }, .. }) => object
                 .versions
                 .iter()
                 .filter_map(|version| version.content.inline_value())
-                .any(|value| matcher.matches(value)),
+                .any(|value| matcher.matches(value, is_due) != Some(false)),
             _ => true,
         }
     }

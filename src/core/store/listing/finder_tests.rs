@@ -55,7 +55,8 @@ impl Store {
     fn page(&self, number: u64, from: &[u8], limit: usize) -> KeyPage {
         let condition = ValueCondition { field: Some(field()), operator: Operator::Eq, operand: number.into() };
         let filter = Some(Arc::new(Filter { value: None, conditions: vec![condition] }));
-        let query = KeyQuery { prefix: "k".into(), from: from.to_vec().into(), limit, filter };
+        let query =
+            KeyQuery { tenant: Default::default(), prefix: "k".into(), from: from.to_vec().into(), limit, filter };
         let search = Search { query: &query, wanted: &|_| true, indexes: &self.indexes, is_due: &|| false };
         self.finder.page(&self.fixture.store.log.key_snapshot(), search).unwrap()
     }

@@ -131,6 +131,7 @@ impl MemoryIndex {
                 offset: location.offset,
                 length: location.length,
                 entry_hash: 0,
+                content_bytes: 0,
                 kind: EntryKind::Live,
             });
         }

@@ -3,8 +3,8 @@
 use crate::store::Disk;
 use crate::store::key_file::{EntryKind, KeyFileError, NewestCursor, NewestEntry};
 use bytes::Bytes;
-use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::base::{Key, Tenant};
 use dunlin_model::filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::cmp::{Ordering, Reverse};
@@ -29,6 +29,8 @@ pub struct KeyQuery {
     pub limit: usize,
     /// Omits keys of which no version matches. Some of them may still be listed, so the caller must confirm each key.
     pub filter: Option<Arc<Filter>>,
+    /// The tenant to which the replicas charge the work.
+    pub tenant: Tenant,
 }
 
 impl KeyQuery {
@@ -167,7 +169,7 @@ impl<D: Disk> Merge<D> {
     }
 
     /// Returns the newest entry of the next key, or `None` if that key does not start with `prefix`.
-    fn next_key(&mut self, prefix: &[u8]) -> Result<Option<NewestEntry>, KeyFileError> {
+    pub(super) fn next_key(&mut self, prefix: &[u8]) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut newest) = self.take_first()?.filter(|entry| is_in_range(&entry.key, prefix)) else {
             return Ok(None);
         };

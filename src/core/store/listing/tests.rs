@@ -68,6 +68,7 @@ fn hint(key: &str, counter: u64) -> Record {
 
 fn query(prefix: &str, from: &[u8], limit: usize) -> KeyQuery {
     KeyQuery {
+        tenant: Default::default(),
         prefix: Bytes::copy_from_slice(prefix.as_bytes()),
         from: Bytes::copy_from_slice(from),
         limit,

@@ -82,7 +82,18 @@ fn entry_of(sequence: Sequence, record: &Record, location: RecordLocation) -> Op
         Body::Complete | Body::Reset { .. } | Body::Drop | Body::Vote(_) => return None,
     };
     let RecordLocation { offset, length, .. } = location;
-    Some(KeyEntry { partition: record.partition, key: key.clone(), sequence, offset, length, entry_hash, kind })
+    let sizes = record.body.versions().iter().map(|version| version.content.total_bytes());
+    let content_bytes = sizes.fold(0, u64::saturating_add);
+    Some(KeyEntry {
+        partition: record.partition,
+        key: key.clone(),
+        sequence,
+        offset,
+        length,
+        entry_hash,
+        content_bytes,
+        kind,
+    })
 }
 
 fn kind_of(object: &Object) -> EntryKind {

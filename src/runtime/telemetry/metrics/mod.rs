@@ -4,6 +4,7 @@ mod clocks;
 mod find;
 mod large_values;
 mod memory;
+mod namespaces;
 mod partitions;
 mod peers;
 mod process;
@@ -21,9 +22,12 @@ use dunlin_api::{ClusterStatus, MemberState};
 use dunlin_core::node::NodeEvent;
 use dunlin_core::replication::Outcome;
 use dunlin_core::store::IndexStatus;
+use dunlin_model::base::KeyPrefix;
+use dunlin_model::policy::Namespaces;
 use find::FindMetrics;
 pub(crate) use large_values::LargeValueMetrics;
 use memory::MemoryMetrics;
+use namespaces::NamespaceMetrics;
 use partitions::PartitionMetrics;
 use peers::PeerMetrics;
 use process::ProcessMetrics;
@@ -35,6 +39,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use quorums::QuorumMetrics;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thread_family::{Count, Latencies, ThreadFamily};
@@ -71,6 +76,7 @@ pub struct Metrics {
     clocks: ClockMetrics,
     quorums: QuorumMetrics,
     find: FindMetrics,
+    namespaces: NamespaceMetrics,
     lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
     requests_in_flight: Family<InFlightLabels, Gauge>,
     flushes: Histogram,
@@ -164,6 +170,7 @@ impl Metrics {
             clocks: ClockMetrics::default(),
             quorums: QuorumMetrics::default(),
             find: FindMetrics::default(),
+            namespaces: NamespaceMetrics::default(),
             lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
             requests_in_flight: Family::default(),
             flushes: Histogram::new(LATENCY_BUCKETS),
@@ -221,6 +228,7 @@ impl Metrics {
         self.clocks.register(registry);
         self.quorums.register(registry);
         self.find.register(registry);
+        self.namespaces.register(registry);
         let lag = "Delay between the deadline of a timer and its thread waking up";
         registry.register("scheduler_lag_seconds", lag, self.lag.clone());
         registry.register(
@@ -265,6 +273,11 @@ impl Metrics {
         self.find.count_query(plan);
     }
 
+    /// Records the quotas of the namespaces and their usage in bytes.
+    pub fn observe_namespaces(&self, namespaces: &Namespaces, usage: &BTreeMap<KeyPrefix, u64>) {
+        self.namespaces.observe(namespaces, usage);
+    }
+
     /// Records an update of the value indexes.
     pub fn observe_indexes(&self, status: &IndexStatus) {
         self.find.observe(status);
@@ -295,6 +308,10 @@ impl Metrics {
 
     pub(crate) fn large_values(&self) -> &LargeValueMetrics {
         &self.large_values
+    }
+
+    pub(crate) fn disk_free_bytes(&self) -> u64 {
+        self.disk_free_bytes.get().unsigned_abs()
     }
 
     /// Counts a completed compaction.

@@ -16,7 +16,7 @@ pub(crate) fn node_report(
 ) -> NodeReport {
     let hints = status.hints.iter().map(|hint| HintCount { target: hint.target.to_string(), count: hint.count });
     let free_memory = status.memory.map(|memory| memory.limit_bytes.saturating_sub(memory.data_bytes));
-    let free_bytes = free_memory.unwrap_or_else(|| metrics.disk_free_bytes.get().unsigned_abs());
+    let free_bytes = free_memory.unwrap_or_else(|| metrics.disk_free_bytes());
     NodeReport {
         id: status.node.id.to_string(),
         name: status.node.name.clone(),

@@ -4,7 +4,7 @@
 use super::Target;
 use crate::support::messages::{chunk_list, key, new_content};
 use crate::support::pieces::{joined, pieces};
-use dunlin_core::large::{ChunkRanges, Entry, UploadSettings};
+use dunlin_core::large::{ChunkRanges, Entry, UploadOwner, UploadSettings};
 use dunlin_model::base::{KeyPrefix, Keyspace};
 use dunlin_model::causal::{ChunkList, UploadId};
 use dunlin_model::filter::{Filter, IndexDefinition, Matcher, Operator, Pointer, ValueCondition};
@@ -45,7 +45,8 @@ fn filter(field: Option<&Pointer>, operator: Operator, operand: &Value) -> Filte
 
 /// An invalid regular expression matches nothing.
 fn matches(field: Option<&Pointer>, operator: Operator, operand: &Value, document: &[u8]) -> bool {
-    Matcher::new(filter(field, operator, operand).into()).is_ok_and(|matcher| matcher.matches(document))
+    Matcher::new(filter(field, operator, operand).into())
+        .is_ok_and(|matcher| matcher.matches(document, &|| false) == Some(true))
 }
 
 fn check_operators(field: Option<&Pointer>, operand: &Value, document: &[u8]) {
@@ -104,8 +105,14 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     ];
     let condition = |(name, pointer, operand)| (name, joined(&[pointer, operand, document].map(Vec::from)));
     let chunk_bytes = chunk_list().chunk_bytes;
-    let settings =
-        UploadSettings { key: key("k"), attributes: new_content(), chunk_bytes, idle_ms: 1, retention_ms: 2 };
+    let settings = UploadSettings {
+        owner: UploadOwner::default(),
+        key: key("k"),
+        attributes: new_content(),
+        chunk_bytes,
+        idle_ms: 1,
+        retention_ms: 2,
+    };
     let entry = |entry: Entry| Keyspace::Uploads.name_of(&entry.key(UploadId(7))).unwrap().to_vec();
     let records = [
         ("chunk-list", rmp_serde::to_vec(&chunk_list()).unwrap()),

@@ -185,7 +185,7 @@ fn encodings_of_the_seeds_are_unchanged() {
         (hostile::POLICIES, 0x33ce_b767),
         (hostile::RECORDS, 0xfe76_62f6),
         (hostile::TOKEN, 0x6858_cb98),
-        (hostile::VALUES, 0xef5c_51d3),
+        (hostile::VALUES, 0xe244_0a8e),
     ];
     for (target, expected) in checksums {
         let bytes: Vec<u8> = BTreeMap::from_iter((target.seeds)()).into_values().flatten().collect();

@@ -142,6 +142,9 @@ pub fn messages() -> Vec<Message> {
     messages.extend([TimeMessage::Request { sent_at: 1 }, time].map(Message::Time));
     let status = ReportMessage::Response { request: 1, json: "{}".into() };
     messages.extend([ReportMessage::Request { request: 1 }, status].map(Message::Report));
+    let usage = ReportMessage::UsageResponse { request: 1, bytes: [(PartitionId(1), 2)].into() };
+    messages
+        .extend([ReportMessage::UsageRequest { request: 1, prefix: KeyPrefix::new("k") }, usage].map(Message::Report));
     messages.extend(strong_requests().into_iter().map(|request| Message::Strong(StrongMessage::Request(1, request))));
     messages.extend(strong_responses().into_iter().map(|reply| Message::Strong(StrongMessage::Response(0, reply))));
     messages
@@ -211,7 +214,7 @@ fn strong_requests() -> Vec<StrongRequest> {
         Step::Lock { key: key.clone(), attempt: ATTEMPT, writes: 2, opens_record: None },
         Step::Execute(transaction.clone().into()),
         Step::Release(key.clone(), ATTEMPT, Some(KeyChange { revision: 4, content: None })),
-        Step::LockPrefix(ATTEMPT, PrefixLock::Full(KeyPrefix::new(STRONG_PREFIX))),
+        Step::LockPrefix(ATTEMPT, PrefixLock::Full(KeyPrefix::new(STRONG_PREFIX), Default::default())),
         Step::ReleasePrefixes([ATTEMPT].into()),
         Step::Record(ATTEMPT, RecordStep::Decide([(key.clone(), None)].into())),
     ];
@@ -327,7 +330,13 @@ fn anti_entropy_messages() -> Vec<Message> {
     let (field, operand) = ("/a/0".to_owned().try_into().ok(), serde_json::json!({"b": [1.5, "c"]}));
     let filter =
         Filter { value: Some("v".into()), conditions: vec![ValueCondition { field, operator: Operator::Eq, operand }] };
-    let query = KeyQuery { prefix: b"a"[..].into(), from: b"ab"[..].into(), limit: 10, filter: Some(filter.into()) };
+    let query = KeyQuery {
+        tenant: Default::default(),
+        prefix: b"a"[..].into(),
+        from: b"ab"[..].into(),
+        limit: 10,
+        filter: Some(filter.into()),
+    };
     let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")), entry_hashes: vec![7] };
     vec![
         Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks: vec![entry] }),

@@ -3,7 +3,7 @@
 import { get, send } from '../lib/api.js';
 import { fromDisplay, fromPercent, toDisplay, toPercent } from '../lib/bytes.js';
 import { confirm, Dialog, openDialog, toast } from '../lib/dialogs.js';
-import { duration, DURATION_PATTERN, parseDuration } from '../lib/format.js';
+import { duration, DURATION_PATTERN, parseDuration, size } from '../lib/format.js';
 import { link } from '../lib/route.js';
 import { html, useResource, useState } from '../lib/view.js';
 import { Badge, Button, Card, Empty, Field, Loaded, Notice, PageHeader, Select, Table } from '../lib/widgets.js';
@@ -19,8 +19,12 @@ const nameOf = (prefix) => (prefix ? toDisplay(prefix) : 'All keys');
 const indexesOf = ({ indexes = [] }) => indexes.map((pointer) => pointer || WHOLE_VALUE);
 
 async function load() {
-  const { namespaces } = await get('admin/namespaces');
-  return namespaces.map((namespace) => ({ ...namespace, prefix: fromPercent(namespace.prefix) }));
+  const { namespaces, used_bytes } = await get('admin/namespaces');
+  return namespaces.map((namespace) => ({
+    ...namespace,
+    prefix: fromPercent(namespace.prefix),
+    used: used_bytes?.[namespace.prefix],
+  }));
 }
 
 export function NamespacesPage() {
@@ -42,6 +46,11 @@ export function NamespacesPage() {
     Prefix: ({ prefix }) => html`<a class="mono" href=${link('keys', { prefix })}>${nameOf(prefix)}</a>`,
     Consistency: ({ consistency }) =>
       consistency === 'strong' ? html`<${Badge} tone="info">Strong<//>` : html`<${Badge}>Eventual<//>`,
+    Usage: ({ used, max_bytes }) => {
+      const text = Number.isFinite(used) ? size(used) : 'Unknown';
+      if (max_bytes === undefined) return text;
+      return html`${text} of ${size(max_bytes)} ${used >= max_bytes && html`<${Badge} tone="warning">Full<//>`}`;
+    },
     Conflicts: ({ conflicts }) => conflicts,
     'Plain writes': ({ blind_writes }) => blind_writes,
     Quorums: ({ r, w, sloppy }) =>
@@ -78,7 +87,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const wasStrong = old.consistency === 'strong';
   const [consistency, setConsistency] = useState(old.consistency ?? '');
 
-  async function save({ prefix: typed, ttl, sloppy, indexes, ...settings }) {
+  async function save({ prefix: typed, ttl, sloppy, indexes, quota, ...settings }) {
     const prefix = old.prefix ?? fromDisplay(typed);
     if (!namespace && all.some((other) => other.prefix === prefix)) throw new Error('This namespace already exists.');
     const pointers = indexes
@@ -88,6 +97,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
     await send('PUT', pathOf(prefix), {
       ...Object.fromEntries(Object.entries(settings).filter(([, value]) => value)),
       ttl_ms: parseDuration(ttl),
+      max_bytes: quota ? Number(quota) : undefined,
       sloppy: sloppy ? sloppy === 'true' : undefined,
       indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : undefined,
     });
@@ -132,6 +142,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
       <${Field} label="Default TTL" name="ttl" pattern=${DURATION_PATTERN} placeholder="None"
         hint="For example 30s, 10m or 7d."
         defaultValue=${old.ttl_ms && duration(old.ttl_ms)} />
+      <${Field} label="Quota in bytes" name="quota" pattern="[0-9]+" placeholder="Unlimited"
+        defaultValue=${old.max_bytes} />
       <${Field} label="Indexes"
         hint=${`One JSON Pointer per line, such as /city, or ${WHOLE_VALUE} for the whole value.`}>
         <textarea name="indexes" rows="2" spellcheck=${false} defaultValue=${indexesOf(old).join('\n')} />

@@ -1,0 +1,7 @@
+//! Measures the bytes that one store holds under a key prefix (docs/internals/quotas.md).
+
+mod cache;
+mod scan;
+
+pub use cache::{OpenUpload, PartitionBytes, UsageCache};
+pub use scan::UsageScan;

@@ -1,0 +1,106 @@
+//! Adds up the ranges of a prefix, and reads those that are not cached.
+
+use super::cache::{OpenUpload, PartitionBytes, Range, Totals, UploadTotal, UsageCache};
+use crate::large::{Entry, UploadSettings, has_result};
+use crate::store::{Disk, KeyFinder, KeySnapshot, ListError, NewestEntry};
+use dunlin_model::base::limits::{MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
+use dunlin_model::base::{KeyPrefix, Keyspace};
+use std::sync::Arc;
+
+/// Maximum number of keys in a range. After a write, the next scan reads this many entries of the key files.
+const RANGE_KEYS: usize = 4096;
+
+/// One measurement of a store, in steps of a few milliseconds. It includes all writes from before its first step.
+#[derive(Debug)]
+pub struct UsageScan {
+    prefix: KeyPrefix,
+    /// The start and the exclusive end of the remaining key ranges. The last one is next.
+    remaining: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The bytes found so far, including those of `uploads`.
+    pub bytes: PartitionBytes,
+    /// The open uploads found so far.
+    pub uploads: Vec<OpenUpload>,
+}
+
+impl UsageScan {
+    /// Starts to find all open uploads, without reading the keys of clients.
+    pub fn of_uploads() -> UsageScan {
+        let remaining = vec![bounds(&Keyspace::Uploads.prefix(&[]), MAX_STORED_KEY_BYTES)];
+        UsageScan { prefix: KeyPrefix::default(), remaining, bytes: PartitionBytes::new(), uploads: Vec::new() }
+    }
+
+    /// Starts to measure the keys with `prefix` and their open uploads.
+    pub fn of_prefix(prefix: KeyPrefix) -> UsageScan {
+        // Uploads are read first, so that one that is completed during the scan is not missed.
+        let mut scan = UsageScan::of_uploads();
+        scan.remaining.insert(0, bounds(prefix.as_bytes(), MAX_KEY_BYTES));
+        UsageScan { prefix, ..scan }
+    }
+
+    /// Returns whether all ranges have been added.
+    pub fn is_finished(&self) -> bool {
+        self.remaining.is_empty()
+    }
+
+    /// Adds the next range. `snapshot` must take a new snapshot. A step that fails can be repeated.
+    pub fn step<D: Disk>(
+        &mut self,
+        cache: &UsageCache,
+        finder: &KeyFinder<D>,
+        snapshot: impl FnOnce() -> Result<KeySnapshot, ListError>,
+    ) -> Result<(), ListError> {
+        let Some((start, end)) = self.remaining.last_mut() else { return Ok(()) };
+        let mut range = cache.get_or_reserve(start, end);
+        if range.totals.is_none() {
+            let mut totals = Totals::default();
+            let visit = |entry: &NewestEntry| add_entry(&mut totals, finder, entry);
+            let end = finder.visit_live(&snapshot()?, start..&range.end, RANGE_KEYS, visit)?;
+            range = Range { end, totals: Some(Arc::new(totals)) };
+            cache.fill(start, range.clone());
+        }
+        *start = range.end;
+        self.remaining.pop_if(|(start, end)| start >= end);
+        range.totals.inspect(|totals| self.add(totals));
+        Ok(())
+    }
+
+    fn add(&mut self, totals: &Totals) {
+        for (partition, bytes) in &totals.bytes {
+            *self.bytes.entry(*partition).or_default() += bytes;
+        }
+        for upload in &totals.uploads {
+            let own = upload.settings.clone().filter(|open| open.key.as_bytes().starts_with(self.prefix.as_bytes()));
+            self.uploads.extend(own.map(|settings| OpenUpload { id: upload.id, settings }));
+            // The chunks of a completed upload count as part of the value.
+            self.uploads.pop_if(|open| open.id == upload.id && upload.is_complete);
+            if self.uploads.last().is_some_and(|open| open.id == upload.id) {
+                *self.bytes.entry(upload.partition).or_default() += upload.bytes;
+            }
+        }
+    }
+}
+
+/// Returns the start and the exclusive end of the keys that have `prefix` and at most `max_bytes` bytes.
+fn bounds(prefix: &[u8], max_bytes: usize) -> (Vec<u8>, Vec<u8>) {
+    let padding = vec![u8::MAX; max_bytes.saturating_sub(prefix.len())];
+    (prefix.to_vec(), [prefix, &padding, &[0]].concat())
+}
+
+fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &NewestEntry) {
+    let (partition, bytes) = (entry.partition, entry.key.as_bytes().len() as u64 + entry.content_bytes);
+    let Some((id, kind)) = Entry::parse(&entry.key) else {
+        *totals.bytes.entry(partition).or_default() += bytes;
+        return;
+    };
+    // The open record sorts first, so an upload without one is closed, unless it began in an earlier range.
+    if kind == Entry::Open || totals.uploads.is_empty() {
+        totals.uploads.push(UploadTotal { id, partition, bytes: 0, settings: None, is_complete: false });
+    }
+    let Some(upload) = totals.uploads.last_mut().filter(|upload| upload.id == id) else { return };
+    upload.bytes += bytes;
+    match kind {
+        Entry::Open => upload.settings = finder.versions(entry).iter().find_map(UploadSettings::of).map(Arc::new),
+        Entry::Completion => upload.is_complete = finder.versions(entry).iter().any(has_result),
+        Entry::Activity | Entry::Part(_) | Entry::Chunk { .. } => {}
+    }
+}

@@ -1,0 +1,152 @@
+//! The usage and the quotas of namespaces.
+
+use super::fixture::{MIB, get, metric, post, put};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong, single_node};
+use crate::support::process::{dunlin, wait_for};
+use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
+use dunlin_client::{Method, Request};
+use serde_json::{Value, json};
+
+const LONG_TIMEOUT: [&str; 2] = ["--defaults-timeout", "30s"];
+
+fn run(node: &Node, arguments: &[&str]) -> String {
+    let output = dunlin().args(arguments).args(["--url", &node.url()]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Waits for a usage of `bytes`, plus at most 1% for keys and attributes.
+#[track_caller]
+fn wait_for_usage(node: &Node, prefix: &str, bytes: usize) -> u64 {
+    let used = || node.get_json("/admin/namespaces")["used_bytes"][prefix].as_u64();
+    wait_for("the usage", || used().filter(|used| (bytes..=bytes + bytes / 100).contains(&(*used as usize))))
+}
+
+#[track_caller]
+fn expect_refused(node: &Node, request: Request) {
+    let problem = expect_problem(507, "quota_exceeded", node.send(request));
+    assert!(problem["detail"].as_str().unwrap().contains("\"q/\""), "{problem}");
+}
+
+fn begin(node: &Node, path: &str, settings: &Value) -> String {
+    expect(201, node.send(post(path, settings))).json().unwrap()["id"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn full_namespace_refuses_every_write_that_stores_bytes() {
+    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    expect(200, make_strong(&node, "q/"));
+    expect(200, node.send(set_namespace("q/inner/", &json!({"max_bytes": 100 * MIB}))));
+    expect(201, node.send(put("q/inner/large", vec![0; 2 * MIB])));
+    expect(201, node.send(put("q/lock", "owner")));
+    let upload = begin(&node, "/uploads", &json!({"key": "q/upload"}));
+    let part = |number, bytes| Request::raw(Method::PUT, format!("/uploads/{upload}/{number}")).body(vec![0; bytes]);
+    expect(204, node.send(part(1, MIB)));
+    let transaction = begin(&node, "/transactions", &json!({"ttl": "60s"}));
+    expect(201, node.send(with_header(put("q/buffered", "x"), "dunlin-transaction", &transaction)));
+    let commit = post(&format!("/transactions/{transaction}/commit"), &Value::Null);
+    wait_for_usage(&node, "q/inner/", 2 * MIB);
+    let used = wait_for_usage(&node, "q/", 3 * MIB);
+    run(&node, &["namespace", "set", "q/", "--max-bytes", "3MiB"]);
+    assert!(run(&node, &["namespace", "list"]).contains(&used.to_string()));
+    assert_eq!(metric(|request| node.send(request), "dunlin_namespace_used_bytes{namespace=\"q/\"}"), used);
+
+    let write = json!({"op": "put", "key": "q/a", "value": "x"});
+    for request in [
+        put("q/a", ""),
+        put("q/inner/a", "x"),
+        put("q/a", vec![0; MIB + 1]),
+        post("/uploads", &json!({"key": "q/a"})),
+        part(2, 1),
+        post("/txn", &json!({"then": [write]})),
+        post("/txn", &json!({"then": [{"op": "increment", "key": "q/a"}]})),
+        commit.clone(),
+        Request::raw(Method::PUT, "/compat/set?key=q/a&value=x"),
+        post("/compat/add_value", &json!({"key": "q/a", "value": "x", "finish_value": false})),
+    ] {
+        expect_refused(&node, request);
+    }
+    let batch = expect(200, node.send(post("/batch", &json!({"ops": [write]}))));
+    assert_eq!(batch.json().unwrap()["results"][0]["status"], 507);
+    expect(200, node.send(get("q/lock")));
+    expect(200, node.send(post("/txn", &json!({"then": [{"op": "touch", "key": "q/lock", "ttl": "1h"}]}))));
+    expect(201, node.send(put("other", "x")));
+    expect(204, node.send(Request::delete(b"q/inner/large")));
+    wait_for_usage(&node, "q/", MIB);
+    (0..2).for_each(|_| drop(expect(200, node.send(commit.clone()))));
+    expect(200, node.send(set_namespace("", &json!({"max_bytes": MIB}))));
+    expect_problem(507, "quota_exceeded", node.send(post("/kv", &Value::Null)));
+}
+
+#[test]
+fn parallel_writers_stop_near_the_quota_and_usage_survives_failures() {
+    const VALUE: usize = 16 << 10;
+    let names = ["a", "b", "c", "d"];
+    let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
+    let nodes = names.map(|name| cluster.serve(name, &LONG_TIMEOUT));
+    nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&names));
+    expect(200, nodes[0].send(set_namespace("q/", &json!({"max_bytes": MIB, "w": "all"}))));
+    nodes.iter().for_each(|node| _ = wait_for_usage(node, "q/", 0));
+    let fill = |writer: usize| {
+        let write = |number| nodes[writer % 4].send(put(&format!("q/{writer}-{number}"), vec![0; VALUE]));
+        (0..100)
+            .map(write)
+            .take_while(|response| response.status != 507)
+            .inspect(|response| assert_eq!(response.status, 201))
+            .count()
+    };
+    let written: usize = std::thread::scope(|scope| {
+        let writers: Vec<_> = (0..16).map(|writer| scope.spawn(move || fill(writer))).collect();
+        writers.into_iter().map(|writer| writer.join().unwrap() * VALUE).sum()
+    });
+    assert!((MIB..=MIB + MIB / 4 + 4 * VALUE).contains(&written), "{written}");
+    nodes.into_iter().for_each(Node::stop);
+    for node in &["a", "b", "c"].map(|name| cluster.serve(name, &LONG_TIMEOUT)) {
+        wait_for_usage(node.wait_ready(), "q/", written);
+        expect_refused(node, put("q/a", "x"));
+    }
+}
+
+#[test]
+fn overwritten_and_expired_values_do_not_count_in_memory() {
+    let (_cluster, node) = single_node(&["--storage-durability", "memory"]);
+    expect(200, node.send(set_namespace("q/", &json!({"max_bytes": 100_000}))));
+    (0..30).for_each(|_| assert!(node.send(put("q/a", vec![0; 60_000])).status.is_success()));
+    expect_refused(&node, put("q/b", vec![0; 100_001]));
+    expect(201, node.send(put("q/b", vec![0; 60_000]).query("ttl", "1s")));
+    wait_for_usage(&node, "q/", 60_000);
+    expect(201, node.send(put("q/c", vec![0; 60_000])));
+    expect_refused(&node, put("q/d", "x"));
+}
+
+#[test]
+fn usage_is_exact_across_cached_ranges() {
+    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    let write = |number| json!({"op": "put", "key": format!("q/{number:04}"), "value": "x", "content_type": "a/b"});
+    let expect_usage = |all: u64, inner: u64| {
+        let expected = json!({"q/": 10 * all, "q/49": 10 * inner});
+        wait_for("the usage", || (node.get_json("/admin/namespaces")["used_bytes"] == expected).then_some(()));
+    };
+    for operations in Vec::from_iter((0..5100).map(write)).chunks(500) {
+        expect(200, node.send(post("/batch", &json!({"ops": operations}))));
+    }
+    ["q/", "q/49"].iter().for_each(|prefix| drop(expect(200, node.send(set_namespace(prefix, &json!({}))))));
+    expect_usage(5100, 100);
+    for (key, all, inner) in [("q/4096", 5099, 100), ("q/4095", 5098, 100), ("q/4900", 5097, 99)] {
+        expect(204, node.send(Request::delete(key.as_bytes())));
+        expect_usage(all, inner);
+    }
+}
+
+#[test]
+fn namespace_over_its_quota_is_restored_completely() {
+    let [(cluster, source), (_cluster, target)] = [(); 2].map(|()| single_node(&LONG_TIMEOUT));
+    expect(201, source.send(put("q/small", vec![0; MIB])));
+    expect(201, source.send(put("q/large", vec![0; 2 * MIB])));
+    run(&source, &["namespace", "set", "q/", "--max-bytes", "1000"]);
+    let file = cluster.path("backup");
+    run(&source, &["backup", "--to", file.to_str().unwrap()]);
+    run(&target, &["restore", file.to_str().unwrap()]);
+    wait_for_usage(&target, "q/", 3 * MIB);
+    expect_refused(&target, put("q/a", "x"));
+}
