@@ -13,7 +13,7 @@ pub enum Role {
     /// Required by endpoints that need no authentication. Cannot be granted.
     #[serde(skip)]
     Public,
-    /// Read metrics and the cluster status.
+    /// Read metrics and the full cluster status. They describe all keys, so a grant with a prefix does not include them.
     Metrics,
     /// Read and list keys.
     Read,
@@ -68,7 +68,7 @@ impl Role {
 impl Grant {
     /// Returns whether this grant provides `role` for `key` and for all keys that start with it.
     pub fn allows(&self, role: Role, key: &[u8]) -> bool {
-        self.role >= role && (role <= Role::Metrics || key.starts_with(self.prefix.as_bytes()))
+        self.role >= role && key.starts_with(self.prefix.as_bytes())
     }
 
     /// Returns false for an admin grant with a prefix, because the admin role applies to the whole cluster.
@@ -123,7 +123,7 @@ mod tests {
         for (key, allowed) in [("logs/", true), ("logs/a", true), ("logs", false), ("log", false), ("", false)] {
             assert_eq!(reader.allows(Role::Read, key.as_bytes()), allowed, "{key}");
         }
-        assert!(!reader.allows(Role::Write, b"logs/a") && reader.allows(Role::Metrics, b""));
+        assert!(!reader.allows(Role::Write, b"logs/a") && !reader.allows(Role::Metrics, b""));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use dunlin_api::{
 use dunlin_client::{Method, key_path};
 use dunlin_model::ring::PartitionId;
 use dunlin_runtime::telemetry::progress::time_left;
+use hyper::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
@@ -38,7 +39,12 @@ impl Status {
         if self.ready {
             return self.admin.print("/readyz", |_: &Ready| "ready\n".into());
         }
-        let reports: NodeReports = self.admin.request(Method::GET, "/cluster/nodes", None)?;
+        let reports = self.admin.send(Method::GET, "/cluster/nodes", None)?;
+        if reports.status == StatusCode::FORBIDDEN {
+            let note = "hints, transfers, memory and the problems of other nodes are shown only to the metrics role\n";
+            return self.admin.print("/cluster", |status| status_table(status) + note);
+        }
+        let reports: NodeReports = self.admin.parse("/cluster/nodes", &reports)?;
         self.admin.print("/cluster", |status| status_table(status) + &problems(status, &reports))
     }
 }

@@ -1,7 +1,7 @@
 //! Health checks, metrics and the node's view of the cluster.
 
 use dunlin_api::{
-    CallerInfo, ClusterStatus, Code, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring, RingPartition,
+    CallerInfo, ClusterStatus, Code, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring, RingPartition, Role,
     text_or_base64,
 };
 use dunlin_http::protocol::path;
@@ -44,16 +44,32 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
 ))]
 pub(super) async fn get_metrics(request: ApiRequest) -> Response {
     let (service, tls) = (&request.state.service, &request.state.tls);
+    let usage = service.namespace_usage().await;
+    service.metrics().observe_namespaces(&service.authenticator().rules().namespaces, &usage);
     service.metrics().certificate("http", tls.as_ref().map(|tls| tls.expires_at()));
     response::with_body(StatusCode::OK, OPEN_METRICS, service.metrics().render(&service.core().status()))
 }
 
 /// Get this node's view of the cluster
+///
+/// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap` and `memory` are empty, because they
+/// depend on the data of other users.
 #[utoipa::path(get, path = "/cluster", tag = "status", responses(
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
 ))]
 pub(super) async fn get_cluster(request: ApiRequest) -> Response {
-    response::json(StatusCode::OK, &*request.state.service.core().status())
+    let status = request.state.service.core().status();
+    if request.caller.authorize(Role::Metrics, b"").is_ok() {
+        return response::json(StatusCode::OK, &*status);
+    }
+    let status = ClusterStatus {
+        hints: Vec::new(),
+        transfers: Vec::new(),
+        bootstrap: None,
+        memory: None,
+        ..ClusterStatus::clone(&status)
+    };
+    response::json(StatusCode::OK, &status)
 }
 
 /// Get the state and the request counters of every node

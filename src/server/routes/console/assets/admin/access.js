@@ -85,6 +85,7 @@ function Tokens() {
     Note: ({ note }) => note || null,
     Roles: ({ grants }) => html`<${Grants} grants=${grants} />`,
     Created: ({ created_at }) => html`<${Time} value=${created_at} />`,
+    'Created by': ({ created_by }) => created_by,
     Expires: ({ expires_at }) =>
       !expires_at
         ? 'Never'

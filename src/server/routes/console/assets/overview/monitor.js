@@ -1,6 +1,6 @@
 // Polls the state of the cluster, and turns the nodes' request counters into rates and percentiles.
 
-import { get } from '../lib/api.js';
+import { can, get } from '../lib/api.js';
 import { byName } from '../lib/format.js';
 import { useResource } from '../lib/view.js';
 
@@ -25,7 +25,7 @@ const COLORS = ['#1fae9f', '#7f7bea', '#eeb04a', '#4aa3e8', '#d17ac8', '#8fbf55'
 export const sum = (numbers) => numbers.reduce((total, each) => total + each, 0);
 
 /**
- * Returns a resource with `{cluster, ring, nodes, history}`.
+ * Returns a resource with `{cluster, ring, nodes, hasReports, history}`. Reports need a grant without a prefix.
  *
  * `nodes` has the members of `/cluster`. Each also has its `report` if it responded, its `traffic` since the previous
  * poll, the number of `partitions` that it owns, the `hints` that others store for it, and a CSS `color`.
@@ -34,7 +34,11 @@ export const useMonitor = () => useResource(poll, [], POLL_MS);
 
 async function poll(previous) {
   const options = { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) };
-  const [cluster, reports] = await Promise.all([get('cluster', options), get('cluster/nodes', options)]);
+  const hasReports = can('metrics');
+  const [cluster, reports] = await Promise.all([
+    get('cluster', options),
+    hasReports ? get('cluster/nodes', options) : { nodes: [] },
+  ]);
   const isRingCurrent = previous?.ring.layout_version === cluster.layout_version;
   const ring = isRingCurrent ? previous.ring : await get('cluster/ring', options);
 
@@ -53,7 +57,7 @@ async function poll(previous) {
       color: COLORS[index % COLORS.length],
     };
   });
-  return { cluster, ring, nodes, history: extend(previous?.history ?? [], nodes, reports.latency_bounds) };
+  return { cluster, ring, nodes, hasReports, history: extend(previous?.history ?? [], nodes, reports.latency_bounds) };
 }
 
 /** Returns the requests per second between two reports of one process, or undefined. */

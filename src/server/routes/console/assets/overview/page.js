@@ -19,8 +19,9 @@ export function OverviewPage({ monitor }) {
       ${(data) => html`
         <div class="stack ${monitor.error ? 'outdated' : ''}">
           ${!monitor.error && html`<${Health} data=${data} />`}
-          <${Totals} ...${data} />
-          <div class="overview"><${Ring} ...${data} /><${Charts} history=${data.history} /></div>
+          ${data.hasReports && html`
+            <${Totals} ...${data} />
+            <div class="overview"><${Ring} ...${data} /><${Charts} history=${data.history} /></div>`}
           <${Nodes} ...${data} />
         </div>`}
     <//>`;
@@ -66,7 +67,7 @@ export function NodeState({ node: { state, report } }) {
   return html`<${Badge} tone="ok">Up<//>`;
 }
 
-function Nodes({ cluster, nodes }) {
+function Nodes({ cluster, nodes, hasReports }) {
   const columns = {
     Node: (node) => html`
       <div class="node-name"><${Swatch} node=${node} /><b>${node.name}</b></div>
@@ -83,6 +84,7 @@ function Nodes({ cluster, nodes }) {
     Version: (node) => node.version || null,
   };
   const numeric = Object.keys(columns).slice(3);
+  if (!hasReports) for (const name of numeric) delete columns[name];
   return html`
     <${Card} title="Nodes">
       <${Table} rows=${nodes} rowKey=${({ id }) => id} columns=${columns} numeric=${numeric} />
