@@ -1,19 +1,21 @@
-//! `dunlin certs`: issues node, HTTPS and client certificates from the cluster CA.
+//! `dunlin certs`: issues node, HTTPS and client certificates from the cluster CA, and revokes client certificates.
 
 use super::cluster::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, HTTP_CERTIFICATE_FILE, HTTP_KEY_FILE, KEY_FILE, LAYOUT_FILE,
     NODE_FILE, member_id, replace_file,
 };
+use crate::access::table;
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
 use clap::Subcommand;
-use dunlin_api::LayoutReport;
+use dunlin_api::{CertificateRequest, LayoutReport, Timestamp};
 use dunlin_client::Method;
 use dunlin_host::settings::{NAME_RULE, is_name};
 use dunlin_host::tls::certificates::{Authority, IssuedCertificate};
+use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_model::ring::Layout;
 use serde_json::{Value, json};
@@ -24,12 +26,32 @@ use std::path::{Path, PathBuf};
 /// Subdirectory of the cluster directory that holds client certificates.
 const CLIENTS_DIRECTORY: &str = "clients";
 
-/// Issue node, HTTPS and client certificates
+/// Issue certificates, and list or revoke those of clients
 #[derive(Subcommand)]
 pub(super) enum CertsCommand {
     Issue(Issue),
     Http(Http),
-    Client(ClientCertificate),
+    Client(IssueClient),
+    /// List the client certificates that have been used or registered
+    List {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Register a client certificate before its first use
+    Register {
+        /// Certificate file (PEM)
+        file: PathBuf,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Revoke a client certificate permanently
+    Revoke {
+        /// Id from `certs list`, or a certificate file (PEM)
+        #[arg(value_name = "ID|FILE")]
+        id: String,
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
 }
 
 /// Issue an HTTPS server certificate for a node
@@ -56,13 +78,18 @@ pub(super) struct Http {
 /// Writes DIR/clients/USER/certificate.pem and key.pem, valid for 20 years. Nodes accept the certificate if
 /// tls.http_client_ca is set to the cluster's ca.pem. Grant roles with `dunlin user add --no-password`.
 #[derive(clap::Args)]
-pub(super) struct ClientCertificate {
+pub(super) struct IssueClient {
     /// Cluster directory, containing ca.pem and ca-key.pem
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// User name
     #[arg(long, value_name = "USER")]
     user: String,
+    /// Register the certificate at this node, so that it is listed before its first use
+    #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
+    url: Option<String>,
+    #[command(flatten)]
+    login: LoginArgs,
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -99,14 +126,34 @@ impl CertsCommand {
                 let saved = save(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE))?;
                 format.print(&saved, "")
             }
-            Self::Client(ClientCertificate { dir, user, format }) => {
+            Self::Client(IssueClient { dir, user, url, login, format }) => {
                 if !is_name(&user) {
                     return Err(usage(format!("invalid user name {user:?}: {NAME_RULE} are allowed")));
                 }
                 let issued = authority(&dir)?.issue_client(&user)?;
                 let home = dir.join(CLIENTS_DIRECTORY).join(&user);
                 let saved = save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))?;
+                if url.is_some()
+                    && let Err(error) = register(&AdminArgs::new(url, login, format), &home.join(CERTIFICATE_FILE))
+                {
+                    eprintln!("the certificate was not registered, so it is listed only after its first use: {error}");
+                }
                 format.print(&saved, "")
+            }
+            Self::List { admin } => admin.print("/admin/certificates", |response| {
+                table(response, "certificates", &["id", "user", "created_at", "expires_at", "revoked"])
+            }),
+            Self::Register { file, admin } => {
+                let id = register(&admin, &file)?;
+                admin.show(&json!({"id": id}), &format!("{id}\n"))
+            }
+            Self::Revoke { id, admin } => {
+                let id = if id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                    id
+                } else {
+                    register(&admin, Path::new(&id))?
+                };
+                admin.request(Method::DELETE, &format!("/admin/certificates/{id}"), None)
             }
         }
     }
@@ -173,6 +220,14 @@ fn authority(directory: &Path) -> Result<Authority> {
 fn authority_of(directory: &Path, cluster: ClusterId) -> Result<Authority> {
     let (certificate, key) = (read(&directory.join(AUTHORITY_FILE))?, read(&directory.join(AUTHORITY_KEY_FILE))?);
     Ok(Authority::from_pem(cluster, &certificate, &key)?)
+}
+
+/// Registers the client certificate in `file`, and returns its id.
+fn register(admin: &AdminArgs, file: &Path) -> Result<String> {
+    let ClientCertificate { fingerprint, user, expires_at, .. } = ClientCertificate::from_pem(&read(file)?)
+        .ok_or_else(|| anyhow!("{} contains no certificate with a common name", file.display()))?;
+    let body = serde_json::to_string(&CertificateRequest { user, expires_at: Timestamp(expires_at) })?;
+    admin.request(Method::PUT, &format!("/admin/certificates/{fingerprint}"), Some(body)).map(|()| fingerprint)
 }
 
 /// Writes the certificate and key, replacing existing files. Returns their paths for `--json`.

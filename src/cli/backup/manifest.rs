@@ -115,7 +115,7 @@ impl Manifest {
 
     /// Describes a backup with this manifest and `keys` keys.
     pub(super) fn contents(&self, keys: u64) -> Contents {
-        let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens }, .. } = self;
+        let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens, .. }, .. } = self;
         let created_at = created_at.clone();
         Contents { created_at, keys, namespaces: namespaces.len(), users: users.len(), tokens: tokens.len() }
     }

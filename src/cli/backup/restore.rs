@@ -16,6 +16,7 @@ use crate::data::entry::{Line, key_bytes};
 use crate::data::import::{Summary, import_lines};
 use crate::data::pages::{Pages, RangeArgs};
 use crate::data::session::Session;
+use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::{ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
 use dunlin_client::{Method, Request, escaped};
@@ -123,20 +124,21 @@ impl VerifiedBackup {
 
         let progress = ProgressBar::new(line_count).with_finish(ProgressFinish::AndClear);
         let lines = progress.wrap_iter(lines).filter(|line| !line.as_ref().is_ok_and(|line| is_outside(line, &prefix)));
-        let imported = import_lines(session, lines, &mut io::stderr()).await;
+        let imported = import_lines(session, lines, &mut Escaped(io::stderr())).await;
         let summary = imported.map_err(|error| incomplete(error.into()))?;
         if !summary.is_complete() {
             return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
         }
 
-        let StoredCredentials { mut users, mut tokens } = manifest.credentials;
+        let StoredCredentials { mut users, mut tokens, certificates } = manifest.credentials;
         if existing == Existing::Refuse {
             keep_existing("user", &mut users, &target.credentials.users);
             keep_existing("token", &mut tokens, &target.credentials.tokens);
         }
-        let credentials = StoredCredentials { users, tokens };
+        let credentials = StoredCredentials { users, tokens, certificates };
         send_json(session, Method::POST, "/admin/restore/complete", &credentials).await.map_err(incomplete)?;
-        if target.credentials == StoredCredentials::default() && credentials != target.credentials {
+        let is_open = |stored: &StoredCredentials| stored.users.is_empty() && stored.tokens.is_empty();
+        if is_open(&target.credentials) && !is_open(&credentials) {
             eprintln!("the cluster now requires authentication; use a user or token from the backup");
         }
         Ok(summary)

@@ -65,6 +65,12 @@ impl Policies {
         self.entries.iter().filter_map(|(name, entry)| Some((name.as_str(), entry.value.as_deref()?)))
     }
 
+    /// Returns the names and times of the tombstones.
+    pub fn removals(&self) -> impl Iterator<Item = (&str, WallTime)> {
+        let tombstones = self.entries.iter().filter(|(_, entry)| entry.value.is_none());
+        tombstones.map(|(name, entry)| (name.as_str(), entry.version.time.wall()))
+    }
+
     /// Returns the version of an entry or of its tombstone.
     pub fn version(&self, name: &str) -> Option<PolicyVersion> {
         self.entries.get(name).map(|entry| entry.version)

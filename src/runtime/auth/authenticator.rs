@@ -1,16 +1,24 @@
 //! Verifies the credentials of clients.
 
-use super::caller::{AccessDenied, Caller, RulesFreshness};
-use super::password::{PasswordCheck, PasswordVerifierCache, Requester};
-use super::rules::AccessRules;
+use super::caller::{ANONYMOUS, AccessDenied, Caller, RulesFreshness, split_credential};
+use super::password::{LoginOrigin, PasswordCheck, PasswordVerifierCache};
+use super::rules::{AccessRules, User};
 use super::token::BearerToken;
 use arc_swap::{ArcSwap, Guard};
 use dunlin_api::{Grant, Role};
-use dunlin_model::base::WallTime;
+use dunlin_core::large::UploadOwner;
+use dunlin_host::tls::client_certificate::ClientCertificate;
+use dunlin_model::base::{Key, WallTime};
 use dunlin_model::policy::{KeyPrefix, Policies};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// How often a node checks the credentials of the requests and transactions in progress.
+pub const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The name of the holder of a node's own admin token.
+const NODE_ADMIN: &str = "node admin token";
 
 /// Holds a node's current access rules and authenticates clients against them. Shared by all threads; reading the rules
 /// takes no lock.
@@ -43,10 +51,10 @@ pub struct Credentials<'a> {
     pub bearer: Option<&'a str>,
     /// A user name and password.
     pub basic: Option<(&'a str, &'a [u8])>,
-    /// The common name of a verified client certificate.
-    pub certificate: Option<&'a str>,
-    /// The client's IP address. It proves nothing, but each address gets its own share of the password checks.
-    pub address: Option<IpAddr>,
+    /// A verified client certificate.
+    pub certificate: Option<&'a ClientCertificate>,
+    /// The connection that carries the password.
+    pub origin: Option<&'a LoginOrigin>,
 }
 
 /// The reason that authentication failed.
@@ -54,7 +62,7 @@ pub struct Credentials<'a> {
 pub enum AuthError {
     /// The token or password is wrong, expired or revoked.
     InvalidCredentials,
-    /// Too many password checks are queued.
+    /// The password was not checked in time, because of other checks.
     Busy,
     /// The credentials are unknown here, but the node has just started and its peers may have newer policies.
     NotSynchronized,
@@ -104,6 +112,16 @@ impl Authenticator {
         if is_current { Ok(()) } else { Err(AccessDenied::SavedRules) }
     }
 
+    /// Returns whether this node has received its peers' policies since it started.
+    pub fn is_synchronized(&self) -> bool {
+        self.freshness() == RulesFreshness::Synchronized
+    }
+
+    /// Returns whether this node has neither received its peers' policies nor fallen back to its saved ones.
+    pub fn awaits_rules(&self) -> bool {
+        self.freshness() == RulesFreshness::PossiblyStale
+    }
+
     fn freshness(&self) -> RulesFreshness {
         if self.synchronized.load(Ordering::Acquire) {
             RulesFreshness::Synchronized
@@ -118,7 +136,7 @@ impl Authenticator {
         self.anonymous_access == AnonymousAccess::Allowed && !rules.requires_authentication
     }
 
-    /// Replaces the rules. The change applies from the next request.
+    /// Replaces the rules.
     pub fn publish(&self, policies: &Policies) {
         self.rules.store(Arc::new(AccessRules::of(policies)));
     }
@@ -155,16 +173,27 @@ impl Authenticator {
             return caller;
         }
         if let Some((name, password)) = credentials.basic {
-            let from = Requester { address: credentials.address, user: name.to_owned() };
-            return self.authenticate_user(name, password, from, freshness).await.map_err(|error| match error {
-                AuthError::InvalidCredentials => rejection,
-                other => other,
+            return self.authenticate_user(name, password, credentials.origin, freshness).await.map_err(|error| {
+                match error {
+                    AuthError::InvalidCredentials => rejection,
+                    other => other,
+                }
             });
         }
         let rules = self.rules.load();
-        let named = credentials.certificate.and_then(|name| Some((name, rules.users.get(name)?)));
-        Ok(match named {
-            Some((name, user)) => Caller::authenticated(format!("user {name}"), user.grants.clone(), freshness),
+        let holder =
+            credentials.certificate.filter(|certificate| rules.trusts_issuer(certificate)).and_then(|certificate| {
+                let ClientCertificate { user: name, fingerprint, .. } = certificate;
+                let stored = rules.certificates.get(fingerprint).cloned().unwrap_or_else(|| certificate.into());
+                let user = rules.users.get(name).filter(|user| user.accepts(&stored, now))?;
+                Some(Caller::authenticated(
+                    format!("user {name}:certificate {fingerprint}"),
+                    user.grants.clone(),
+                    freshness,
+                ))
+            });
+        Ok(match holder {
+            Some(caller) => caller,
             None if self.admits_anonymous(&rules) => {
                 if is_unsynchronized {
                     Caller::Unsynchronized
@@ -176,26 +205,54 @@ impl Authenticator {
         })
     }
 
-    /// Returns the caller of a long request with its current grants. The result is unauthenticated if its token has been
-    /// revoked or has expired, if its user was removed or has another password, or if anonymous access has ended.
-    pub fn revalidate(&self, caller: &Caller, now: WallTime) -> Caller {
-        let rules = self.rules.load();
-        let grants = match caller.name().split_once(' ') {
+    /// Returns the holder of a [`Caller::credential`] with its current grants. The result is unauthenticated if the token
+    /// or certificate has been revoked or has expired, if the user was removed or has another password, or if anonymous
+    /// access has ended.
+    pub fn resolve(&self, credential: &str, now: WallTime) -> Caller {
+        let (freshness, rules) = (self.freshness(), self.rules.load());
+        let (name, proof) = split_credential(credential);
+        let grants = match name.split_once(' ') {
             Some(("user", name)) => {
-                let user = rules.users.get(name);
-                let user = user.filter(|user| caller.password().is_none_or(|old| user.password.as_ref() == Some(old)));
-                user.map(|user| user.grants.clone())
+                let is_current = |user: &&User| match proof.split_once(' ') {
+                    Some(("password", salt)) => user.password.as_ref().is_some_and(|stored| stored.salt() == salt),
+                    Some(("certificate", id)) => {
+                        rules.certificates.get(id).is_none_or(|stored| user.accepts(stored, now))
+                    }
+                    _ => false,
+                };
+                rules.users.get(name).filter(is_current).map(|user| user.grants.clone())
             }
             Some(("token", id)) => {
                 let token = rules.tokens.get(id).filter(|token| token.expires_at.is_none_or(|at| now < at));
                 token.map(|token| token.grants.clone())
             }
-            _ if *caller == Caller::Unrestricted && !self.admits_anonymous(&rules) => None,
-            // The node's admin token is valid until the process exits.
-            _ => return caller.clone(),
+            _ if name == ANONYMOUS && !rules.requires_authentication => return Caller::Unrestricted,
+            _ if name == NODE_ADMIN => return admin(),
+            _ => None,
         };
-        let current = |grants| Caller::authenticated(caller.name().to_owned(), grants, self.freshness());
-        grants.map_or(Caller::Unauthenticated, current)
+        grants.map_or(Caller::Unauthenticated, |grants| Caller::authenticated(credential.to_owned(), grants, freshness))
+    }
+
+    /// Fails if `caller` has lost any permission since it was authenticated.
+    pub fn confirm(&self, caller: &Caller, now: WallTime) -> Result<(), AccessDenied> {
+        let current = self.resolve(caller.credential(), now);
+        let mut checks =
+            caller.grants().into_iter().flatten().map(|grant| current.authorize(grant.role, grant.prefix.as_bytes()));
+        checks.find(|check| !matches!(check, Ok(()) | Err(AccessDenied::NotSynchronized))).unwrap_or(Ok(()))
+    }
+
+    /// Returns the owner to record with an upload that `caller` begins.
+    pub(crate) fn upload_owner(&self, caller: &Caller) -> UploadOwner {
+        UploadOwner {
+            credential: caller.credential().to_owned(),
+            version: self.rules().version_of(caller.credential()),
+        }
+    }
+
+    /// Returns whether `owner` may no longer write `key`. Rules from before the upload began cannot show that.
+    pub(crate) fn is_revoked(&self, owner: &UploadOwner, key: &Key, now: WallTime) -> bool {
+        self.rules().version_of(&owner.credential) >= owner.version
+            && self.resolve(&owner.credential, now).authorize(Role::Write, key.as_bytes()).is_err()
     }
 
     fn authenticate_token(&self, text: &str, now: WallTime, freshness: RulesFreshness) -> Option<Caller> {
@@ -215,15 +272,19 @@ impl Authenticator {
         &self,
         name: &str,
         password: &[u8],
-        from: Requester,
+        origin: Option<&LoginOrigin>,
         freshness: RulesFreshness,
     ) -> Result<Caller, AuthError> {
-        let user_entry = self.rules.load().users.get(name).cloned();
-        let stored = user_entry.as_ref().and_then(|user| user.password.clone());
-        let check = self.passwords.check(stored.as_ref(), password, from).await;
-        match (check, user_entry.zip(stored)) {
-            (PasswordCheck::Valid, Some((user, stored))) => {
-                Ok(Caller::with_password(format!("user {name}"), user.grants, freshness, stored))
+        let stored = self.rules.load().users.get(name).and_then(|user| user.password.clone());
+        let check =
+            self.passwords.check(stored.as_ref(), name, password, origin.unwrap_or(&LoginOrigin::default())).await;
+        match (check, stored) {
+            // The user may have changed during the check.
+            (PasswordCheck::Valid, Some(stored)) => {
+                let user =
+                    self.rules.load().users.get(name).filter(|user| user.password.as_ref() == Some(&stored)).cloned();
+                let grants = user.ok_or(AuthError::InvalidCredentials)?.grants;
+                Ok(Caller::authenticated(format!("user {name}:password {}", stored.salt()), grants, freshness))
             }
             (PasswordCheck::Busy, _) => Err(AuthError::Busy),
             _ => Err(AuthError::InvalidCredentials),
@@ -235,8 +296,28 @@ impl Authenticator {
 /// secret.
 fn admin() -> Caller {
     Caller::authenticated(
-        "node admin token".into(),
+        NODE_ADMIN.into(),
         vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }],
         RulesFreshness::Synchronized,
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_model::base::NodeId;
+
+    #[test]
+    fn upload_is_revoked_only_by_rules_that_are_at_least_as_new() {
+        let (mut policies, now, key) = (Policies::default(), WallTime(1), Key::new("k").unwrap());
+        let unaware = Authenticator::new(&policies, AnonymousAccess::Denied, None);
+        let [before, granted, reduced, removed] = [Some("read"), Some("write"), Some("read"), None].map(|role| {
+            let user = role.map(|role| serde_json::json!({"grants": [{"role": role}]}).to_string());
+            policies.write(now, NodeId(1), "user/eve", user).unwrap();
+            Authenticator::new(&policies, AnonymousAccess::Denied, None)
+        });
+        let owner = granted.upload_owner(&granted.resolve("user eve:certificate f", now));
+        let revoked = [unaware, before, granted, reduced, removed].map(|node| node.is_revoked(&owner, &key, now));
+        assert_eq!(revoked, [false, false, false, true, true]);
+    }
 }

@@ -15,12 +15,12 @@ mod rules;
 mod setup;
 mod token;
 
-pub use authenticator::{AnonymousAccess, AuthError, Authenticator, Credentials};
+pub use authenticator::{ACCESS_CHECK_INTERVAL, AnonymousAccess, AuthError, Authenticator, Credentials};
 pub use caller::{AccessDenied, Caller};
 pub use compression::NamespaceCompression;
 pub use dunlin_host::data_dir::ADMIN_TOKEN_FILE;
-pub use password::{MAX_PASSWORD_BYTES, PasswordHash};
-pub use rules::{AccessRules, Token, User};
-pub(super) use rules::{RESTORE_POLICY, policy_of_token, policy_of_user};
+pub use password::{LoginOrigin, MAX_PASSWORD_BYTES, PasswordHash};
+pub use rules::{AccessRules, Certificate, Token, User};
+pub(super) use rules::{RESTORE_POLICY, policies_of_certificate, policy_of_token, policy_of_user};
 pub use setup::{create_authenticator, write_admin_token};
 pub use token::BearerToken;

@@ -1,16 +1,24 @@
 //! The users, tokens and namespaces parsed from the cluster's policies.
 
+use super::caller::split_credential;
 use super::password::PasswordHash;
 use dunlin_api::{Grant, Role};
+use dunlin_host::tls::client_certificate::ClientCertificate;
+use dunlin_host::tls::inspect::is_signed_by;
 use dunlin_model::base::WallTime;
-use dunlin_model::policy::{KeyPrefix, Namespaces, Policies, parse_namespaces};
+use dunlin_model::policy::{KeyPrefix, Namespaces, PeerRules, Policies, PolicyVersion, parse_namespaces};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The name prefixes of user and token policies.
 const USER: &str = "user/";
 const TOKEN: &str = "token/";
+
+/// The name prefixes of client certificates. A revocation has its own entry, so that a node that has missed it cannot
+/// overwrite it by recording the certificate.
+const CERTIFICATE: &str = "certificate/";
+const REVOKED_CERTIFICATE: &str = "revoked-certificate/";
 
 /// The name of the policy that holds the id of a backup while it is being restored.
 pub(crate) const RESTORE_POLICY: &str = "restore";
@@ -24,12 +32,20 @@ pub struct AccessRules {
     pub users: BTreeMap<String, User>,
     /// Tokens by id.
     pub tokens: BTreeMap<String, Token>,
+    /// Recorded and revoked client certificates by fingerprint.
+    pub certificates: BTreeMap<String, Certificate>,
+    /// The removal time of each user whose tombstone still exists.
+    pub(crate) removed_users: BTreeMap<String, WallTime>,
     /// Whether any user or token policy exists, including one that could not be parsed.
     pub requires_authentication: bool,
     /// The id of the backup whose restore has started but not completed.
     pub restoring: Option<String>,
-    /// The names of all policies, including those that could not be parsed.
-    policy_names: BTreeSet<String>,
+    /// Whether any namespace has a quota.
+    pub has_quotas: bool,
+    /// The source of these rules, including invalid and removed entries.
+    policies: Policies,
+    /// The certificates (PEM) of the cluster's current CAs, once its CA has been rotated.
+    authorities: Option<String>,
 }
 
 /// A user, who authenticates with a password or with a client certificate that has the user's name.
@@ -40,6 +56,42 @@ pub struct User {
     pub password: Option<PasswordHash>,
     /// The user's permissions.
     pub grants: Vec<Grant>,
+    /// When an earlier user with this name was removed. Certificates that were issued before are rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificates_from: Option<WallTime>,
+}
+
+/// The stored form of a client certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate {
+    /// The user that it names.
+    pub user: String,
+    /// When it was issued, or registered by an admin.
+    pub created_at: WallTime,
+    /// The time from which it is rejected.
+    pub expires_at: WallTime,
+    /// Whether it has been revoked, which is permanent.
+    pub revoked: bool,
+}
+
+impl From<&ClientCertificate> for Certificate {
+    fn from(parsed: &ClientCertificate) -> Certificate {
+        Certificate {
+            user: parsed.user.clone(),
+            created_at: parsed.issued_at,
+            expires_at: parsed.expires_at,
+            revoked: false,
+        }
+    }
+}
+
+impl User {
+    /// Returns whether `certificate`, which names this user, is valid at `now`.
+    pub(super) fn accepts(&self, certificate: &Certificate, now: WallTime) -> bool {
+        !certificate.revoked
+            && now < certificate.expires_at
+            && self.certificates_from.is_none_or(|from| from <= certificate.created_at)
+    }
 }
 
 /// The stored form of a bearer token. It does not contain the secret.
@@ -51,6 +103,9 @@ pub struct Token {
     pub grants: Vec<Grant>,
     /// The creation time.
     pub created_at: WallTime,
+    /// The name of the caller that created the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<String>,
     /// The time from which the token is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<WallTime>,
@@ -60,27 +115,50 @@ pub struct Token {
 }
 
 impl AccessRules {
+    /// Returns false for an unrecorded certificate from a replaced CA, whose key may be on a discarded disk.
+    pub(super) fn trusts_issuer(&self, certificate: &ClientCertificate) -> bool {
+        let rotated = certificate.from_cluster_authority.as_ref().zip(self.authorities.as_ref());
+        self.certificates.contains_key(&certificate.fingerprint)
+            || rotated.is_none_or(|(der, pem)| is_signed_by(der, pem))
+    }
+
     /// Parses the policies. An invalid user or token has no permissions, and an invalid namespace is ignored.
     pub fn of(policies: &Policies) -> AccessRules {
         let restoring = policies.get(RESTORE_POLICY).map(str::to_owned);
-        let mut rules = AccessRules { restoring, ..AccessRules::default() };
+        let mut rules = AccessRules { restoring, policies: policies.clone(), ..AccessRules::default() };
+        let peers = PeerRules::default().with(policies.iter());
+        rules.authorities = peers.generation().map(|_| peers.authorities().into_values().collect());
         for (name, text) in policies.iter() {
-            rules.policy_names.insert(name.to_owned());
             rules.requires_authentication |= name.starts_with(USER) || name.starts_with(TOKEN);
             if let Some(user) = name.strip_prefix(USER) {
                 rules.users.extend(parse_policy(name, text).map(|value| (unescaped(user), value)));
             } else if let Some(id) = name.strip_prefix(TOKEN) {
                 rules.tokens.extend(parse_policy(name, text).map(|value| (unescaped(id), value)));
+            } else if let Some(id) = name.strip_prefix(CERTIFICATE).or(name.strip_prefix(REVOKED_CERTIFICATE)) {
+                // The names are sorted, so a revocation replaces the other entry.
+                rules.certificates.extend(parse_policy(name, text).map(|value| (id.to_owned(), value)));
             }
         }
+        let removed_user = |(name, at): (&str, WallTime)| Some((unescaped(name.strip_prefix(USER)?), at));
+        rules.removed_users = policies.removals().filter_map(removed_user).collect();
         rules.namespaces =
             parse_namespaces(policies, |name, error| tracing::warn!(name, %error, "ignoring an invalid namespace"));
+        rules.has_quotas = rules.namespaces.iter().any(|(_, namespace)| namespace.max_bytes.is_some());
         rules
+    }
+
+    /// Returns the version of the user or token of a credential, or of its removal.
+    pub(super) fn version_of(&self, credential: &str) -> Option<PolicyVersion> {
+        match split_credential(credential).0.split_once(' ')? {
+            ("user", name) => self.policies.version(&policy_of_user(name)),
+            ("token", id) => self.policies.version(&policy_of_token(id)),
+            _ => None,
+        }
     }
 
     /// Returns whether a policy with this name exists, even if it could not be parsed.
     pub(crate) fn has_policy(&self, policy: &str) -> bool {
-        self.policy_names.contains(policy)
+        self.policies.get(policy).is_some()
     }
 
     /// Returns whether there is an admin user or a non-expiring admin token other than the policy named `except`.
@@ -121,6 +199,11 @@ fn unescaped(text: &str) -> String {
 /// Returns the name of the policy that stores a user.
 pub(crate) fn policy_of_user(name: &str) -> String {
     format!("{USER}{}", KeyPrefix::new(name))
+}
+
+/// Returns the names of the policies that store a client certificate before and after its revocation.
+pub(crate) fn policies_of_certificate(fingerprint: &str) -> [String; 2] {
+    [CERTIFICATE, REVOKED_CERTIFICATE].map(|kind| format!("{kind}{fingerprint}"))
 }
 
 /// Returns the name of the policy that stores a token.
@@ -165,6 +248,14 @@ mod tests {
         let rules = AccessRules::of(&policies(&entries));
         assert_eq!(rules.expired_tokens(WallTime(99)), ["b", "c", "a"]);
         assert_eq!(rules.expired_tokens(WallTime(9)), ["b", "c"]);
+    }
+
+    #[test]
+    fn client_certificate_stays_revoked_if_a_stale_node_records_it() {
+        let [recorded, revoked] = policies_of_certificate("f");
+        let text = |revoked| format!(r#"{{"user":"a","created_at":1,"expires_at":2,"revoked":{revoked}}}"#);
+        let rules = AccessRules::of(&policies(&[(&revoked, &text(true)), (&recorded, &text(false))]));
+        assert!(rules.certificates["f"].revoked);
     }
 
     #[test]

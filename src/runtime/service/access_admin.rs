@@ -2,12 +2,13 @@
 
 use super::attributes::MAX_TTL_MS;
 use crate::auth::{
-    AccessRules, Authenticator, BearerToken, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Token, User,
-    policy_of_token, policy_of_user,
+    AccessRules, Authenticator, BearerToken, Certificate, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Token,
+    User, policies_of_certificate, policy_of_token, policy_of_user,
 };
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
 use dunlin_api::{Grant, NewToken, Role, TokenRequest, UserRequest};
+use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::WallTime;
 use dunlin_model::filter::Pointer;
 use dunlin_model::policy::{KeyPrefix, Namespace, PolicyError, namespace_entry_name};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use utoipa::ToSchema;
 
 /// Maximum number of indexes per namespace. Each one reads every record of the namespace once more.
@@ -36,6 +37,11 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of tokens removed per sweep. Each removal is replicated to every node.
 const MAX_TOKENS_PER_SWEEP: usize = 64;
 
+/// Limits on the unrevoked certificates that are recorded at their first use, in total and per user. They keep clients
+/// from filling the policy document.
+const MAX_CERTIFICATES: usize = 1024;
+const MAX_CERTIFICATES_PER_USER: usize = 64;
+
 /// Maximum length of a token's note in bytes.
 const MAX_NOTE_BYTES: usize = 200;
 
@@ -43,6 +49,8 @@ const MAX_NOTE_BYTES: usize = 200;
 /// nodes within seconds.
 #[derive(Debug)]
 pub struct AccessAdmin {
+    /// Held while a certificate is recorded, so that concurrent requests cannot exceed the limits.
+    recording: Mutex<()>,
     control: ControlHandle,
     authenticator: Arc<Authenticator>,
 }
@@ -57,6 +65,10 @@ pub struct StoredCredentials {
     /// Tokens by id.
     #[schema(value_type = Object)]
     pub tokens: BTreeMap<String, Token>,
+    /// Client certificates by fingerprint, including the revoked ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = Object)]
+    pub certificates: BTreeMap<String, Certificate>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +100,7 @@ pub enum AccessError {
 impl AccessAdmin {
     /// Creates the service, which changes policies through `control`.
     pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>) -> AccessAdmin {
-        AccessAdmin { control, authenticator }
+        AccessAdmin { recording: Mutex::new(()), control, authenticator }
     }
 
     /// Checks the limits of a namespace's settings.
@@ -131,22 +143,69 @@ impl AccessAdmin {
         let grants = grants.or_else(|| before.as_ref().map(|user| user.grants.clone()));
         let grants = grants.ok_or_else(|| AccessError::Invalid("a new user needs grants: [{\"role\": ...}]".into()))?;
         self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
+        let removed_at = self.authenticator.rules().removed_users.get(name).copied();
+        let certificates_from = before.as_ref().map_or(removed_at, |user| user.certificates_from);
         let password = match password {
-            Some(password) => Some(hash_password(password).await?),
+            Some(password) => {
+                Some(hash_password(password, before.as_ref().and_then(|user| user.password.clone())).await?)
+            }
             None => before.and_then(|user| user.password),
         };
-        self.set(policy_of_user(name), &User { password, grants }).await
+        self.set(policy_of_user(name), &User { password, grants, certificates_from }).await
     }
 
-    /// Removes a user. Requests that are already in progress are not aborted.
+    /// Removes a user, and revokes its recorded certificates.
     pub async fn remove_user(&self, name: &str) -> Result<(), AccessError> {
         let policy = policy_of_user(name);
         self.check_last_admin(&policy, name)?;
-        self.remove(policy, || format!("user {name:?}")).await
+        self.remove(policy, || format!("user {name:?}")).await?;
+        self.revoke_certificates(|_, certificate| certificate.user == name).await
+    }
+
+    /// Records a client certificate that has authenticated a request, unless it is known or a limit has been reached.
+    pub async fn record_certificate(&self, used: &ClientCertificate) -> Result<(), AccessError> {
+        let is_needed = || {
+            let rules = self.authenticator.rules();
+            let valid = || rules.certificates.values().filter(|stored| !stored.revoked);
+            !rules.certificates.contains_key(&used.fingerprint)
+                && valid().count() < MAX_CERTIFICATES
+                && valid().filter(|stored| stored.user == used.user).count() < MAX_CERTIFICATES_PER_USER
+        };
+        if !is_needed() {
+            return Ok(());
+        }
+        let _recording = self.recording.lock().await;
+        if is_needed() { self.register_certificate(&used.fingerprint, &used.into()).await } else { Ok(()) }
+    }
+
+    /// Stores a client certificate. A revoked one stays revoked.
+    pub async fn register_certificate(&self, fingerprint: &str, certificate: &Certificate) -> Result<(), AccessError> {
+        self.set_all(certificate_entries(fingerprint, certificate)?).await
+    }
+
+    /// Revokes a stored client certificate.
+    pub async fn revoke_certificate(&self, fingerprint: &str) -> Result<(), AccessError> {
+        if !self.authenticator.rules().certificates.contains_key(fingerprint) {
+            return Err(AccessError::NotFound(format!("certificate {fingerprint:?}")));
+        }
+        self.revoke_certificates(|id, _| id == fingerprint).await
+    }
+
+    async fn revoke_certificates(&self, matches: impl Fn(&str, &Certificate) -> bool) -> Result<(), AccessError> {
+        let mut entries = Vec::new();
+        for (id, stored) in self.authenticator.rules().certificates.iter().filter(|(id, stored)| matches(id, stored)) {
+            entries.extend(certificate_entries(id, &Certificate { revoked: true, ..stored.clone() })?);
+        }
+        self.set_all(entries).await
     }
 
     /// Creates a token. Its lifetime starts at `now`.
-    pub async fn create_token(&self, request: TokenRequest, now: WallTime) -> Result<NewToken, AccessError> {
+    pub async fn create_token(
+        &self,
+        request: TokenRequest,
+        created_by: Option<String>,
+        now: WallTime,
+    ) -> Result<NewToken, AccessError> {
         let TokenRequest { grants, ttl_ms, note } = request;
         if note.len() > MAX_NOTE_BYTES {
             return Err(AccessError::Invalid(format!("the note must be at most {MAX_NOTE_BYTES} bytes")));
@@ -155,7 +214,8 @@ impl AccessAdmin {
         let lifetime = if ttl_ms.is_none() { Lifetime::Permanent } else { Lifetime::Expiring };
         self.check_grants(&policy_of_token(token.id()), &grants, lifetime)?;
         let expires_at = ttl_ms.map(|ttl_ms| WallTime(now.0.saturating_add(ttl_ms)));
-        let stored = Token { hash: token.hash().to_hex().to_string(), grants, created_at: now, expires_at, note };
+        let stored =
+            Token { hash: token.hash().to_hex().to_string(), grants, created_at: now, created_by, expires_at, note };
         self.set(policy_of_token(token.id()), &stored).await?;
         Ok(NewToken { id: token.id().into(), token: token.reveal() })
     }
@@ -194,11 +254,14 @@ impl AccessAdmin {
         if entries.len() > 1 && !after.has_other_admin("") {
             return Err(AccessError::Invalid("the cluster would have no admin; create an admin user first".into()));
         }
-        Ok(self.control.set_policies(entries).await.ok_or(AccessError::ShuttingDown)??)
+        for (id, certificate) in &credentials.certificates {
+            entries.extend(certificate_entries(id, certificate)?);
+        }
+        self.set_all(entries).await
     }
 
-    /// Periodically removes tokens that expired more than a day ago. Never returns. Every node runs this; a removal by
-    /// one node replicates to the others.
+    /// Periodically removes tokens and certificates that expired more than a day ago. Never returns. Every node runs this;
+    /// a removal by one node replicates to the others.
     pub async fn sweep_expired_tokens(&self, clock: &ClusterClock) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -212,6 +275,13 @@ impl AccessAdmin {
                 if let Err(error) = self.remove(policy_of_token(&id), || format!("token {id:?}")).await {
                     tracing::debug!(id, %error, "failed to remove an expired token");
                 }
+            }
+            let rules = Arc::clone(&self.authenticator.rules());
+            let expired = rules.certificates.iter().filter(|(_, certificate)| certificate.expires_at < before);
+            let names = expired.take(MAX_TOKENS_PER_SWEEP).flat_map(|(id, _)| policies_of_certificate(id));
+            let removals = names.map(|name| (name, None)).collect();
+            if let Err(error) = self.set_all(removals).await {
+                tracing::debug!(%error, "failed to remove expired certificates");
             }
         }
     }
@@ -248,6 +318,13 @@ impl AccessAdmin {
         Ok(self.control.set_policy(name, Some(to_text(value)?)).await.ok_or(AccessError::ShuttingDown)??)
     }
 
+    async fn set_all(&self, entries: Vec<(String, Option<String>)>) -> Result<(), AccessError> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        Ok(self.control.set_policies(entries).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
     async fn remove(&self, name: String, describe: impl FnOnce() -> String) -> Result<(), AccessError> {
         if !self.authenticator.rules().has_policy(&name) {
             return Err(AccessError::NotFound(describe()));
@@ -258,6 +335,18 @@ impl AccessAdmin {
 
 fn to_text(value: &impl Serialize) -> Result<String, AccessError> {
     serde_json::to_string(value).map_err(|error| AccessError::Invalid(error.to_string()))
+}
+
+/// Returns the policy changes that store `certificate`.
+fn certificate_entries(
+    fingerprint: &str,
+    certificate: &Certificate,
+) -> Result<Vec<(String, Option<String>)>, AccessError> {
+    check_user_name(&certificate.user)?;
+    let hash = blake3::Hash::from_hex(fingerprint)
+        .map_err(|_| AccessError::Invalid("a fingerprint must be 64 hexadecimal digits".into()))?;
+    let ([recorded, revoked], text) = (policies_of_certificate(&hash.to_hex()), Some(to_text(certificate)?));
+    Ok(if certificate.revoked { vec![(recorded, None), (revoked, text)] } else { vec![(recorded, text)] })
 }
 
 fn check_grant_list(grants: &[Grant]) -> Result<(), AccessError> {
@@ -285,14 +374,15 @@ fn check_user_name(name: &str) -> Result<(), AccessError> {
     Err(AccessError::Invalid(allowed))
 }
 
-async fn hash_password(password: String) -> Result<PasswordHash, AccessError> {
+/// Keeps `current` if it is the hash of the same password, because a new hash ends the work of the old one.
+async fn hash_password(password: String, current: Option<PasswordHash>) -> Result<PasswordHash, AccessError> {
     /// Each hash takes 19 MiB, so they are computed one at a time.
     static HASHING: Semaphore = Semaphore::const_new(1);
     let permit = HASHING.acquire().await;
     let hash = move || {
         // Hashing continues if the client disconnects, so the permit is held by this closure.
         let _permit = permit;
-        PasswordHash::of(password.as_bytes())
+        current.filter(|current| current.verify(password.as_bytes())).or_else(|| PasswordHash::of(password.as_bytes()))
     };
     let hashed = tokio::task::spawn_blocking(hash).await;
     let allowed = || AccessError::Invalid(format!("a password must be 1 to {MAX_PASSWORD_BYTES} bytes long"));

@@ -2,8 +2,11 @@
 
 mod access;
 mod api;
+mod client_certificates;
 mod hanging_clients;
 mod host_names;
+mod isolation;
+mod leaks;
 mod openapi;
 #[cfg(feature = "otlp")]
 mod traces;

@@ -1,9 +1,9 @@
-//! `/admin/namespaces`, `/admin/users` and `/admin/tokens`.
+//! `/admin/namespaces`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
 
 use super::strong;
 use dunlin_api::{
-    Code, NamespaceInfo, NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo,
-    UserRequest, Users,
+    CertificateInfo, CertificateRequest, Certificates, Code, NamespaceInfo, NamespaceRequest, Namespaces, NewToken,
+    Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo, UserRequest, Users,
 };
 use dunlin_core::replication::Failure;
 use dunlin_http::audit::with_change;
@@ -12,6 +12,7 @@ use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_model::policy::{KeyPrefix, Namespace};
+use dunlin_runtime::auth::Certificate;
 use dunlin_runtime::service::AccessAdmin;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
@@ -26,7 +27,8 @@ const MAX_BODY_BYTES: usize = 64 << 10;
     (status = 200, description = "All namespaces", body = Namespaces),
 ))]
 pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
-    response::json(StatusCode::OK, &Namespaces { namespaces: strong::namespaces(&request.state.service) })
+    let used_bytes = request.state.service.namespace_usage().await;
+    response::json(StatusCode::OK, &Namespaces { namespaces: strong::namespaces(&request.state.service), used_bytes })
 }
 
 /// Create or replace a namespace
@@ -134,6 +136,7 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
         grants: token.grants.clone(),
         note: token.note.clone(),
         created_at: Timestamp(token.created_at),
+        created_by: token.created_by.clone(),
         expires_at: token.expires_at.map(Timestamp),
     });
     response::json(StatusCode::OK, &Tokens { tokens: tokens.collect() })
@@ -148,7 +151,8 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
 pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
     let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
     let settings: TokenRequest = parse_json(&body.value)?;
-    let token = admin.create_token(settings.clone(), request.state.service.now()).await?;
+    let token =
+        admin.create_token(settings.clone(), Some(request.caller.name().into()), request.state.service.now()).await?;
     let mut response = response::json(StatusCode::CREATED, &token);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     Ok(with_change(response, json!({"token": token.id, "created": settings})))
@@ -164,6 +168,52 @@ pub(super) async fn revoke_token(request: ApiRequest) -> Result<Response, Proble
     let (admin, id) = (credential_admin(&request)?, name(&request)?);
     admin.revoke_token(&id).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"token": id, "revoked": true})))
+}
+
+/// List client certificates
+#[utoipa::path(get, path = "/admin/certificates", tag = "access", responses(
+    (status = 200, description = "The certificates that have been used or registered", body = Certificates),
+))]
+pub(super) async fn list_certificates(request: ApiRequest) -> Response {
+    let rules = request.state.service.authenticator().rules();
+    let certificates = rules.certificates.iter().map(|(id, certificate)| CertificateInfo {
+        id: id.clone(),
+        user: certificate.user.clone(),
+        created_at: Timestamp(certificate.created_at),
+        expires_at: Timestamp(certificate.expires_at),
+        revoked: certificate.revoked,
+    });
+    response::json(StatusCode::OK, &Certificates { certificates: certificates.collect() })
+}
+
+/// Register a client certificate
+///
+/// The certificate can then be listed and revoked before its first use. A revoked certificate stays revoked.
+#[utoipa::path(
+    put, path = "/admin/certificates/{fingerprint}", tag = "access",
+    params(("fingerprint" = String, Path, description = "The id of the certificate", example = json!("4f".repeat(32)))),
+    request_body(content = CertificateRequest, example = json!({"user": "alice", "expires_at": "2099-01-01T00:00:00Z"})),
+    responses((status = 204, description = "The certificate is registered")),
+)]
+pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let (id, CertificateRequest { user, expires_at: Timestamp(expires_at) }) =
+        (name(&request)?, parse_json(&body.value)?);
+    let certificate = Certificate { user, created_at: request.state.service.now(), expires_at, revoked: false };
+    admin.register_certificate(&id, &certificate).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "user": certificate.user})))
+}
+
+/// Revoke a client certificate
+#[utoipa::path(
+    delete, path = "/admin/certificates/{fingerprint}", tag = "access",
+    params(("fingerprint" = String, Path, description = "The id of the certificate", example = json!("4f".repeat(32)))),
+    responses((status = 204, description = "The certificate is permanently revoked, also on open connections")),
+)]
+pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, Problem> {
+    let (admin, id) = (credential_admin(&request)?, name(&request)?);
+    admin.revoke_certificate(&id).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "revoked": true})))
 }
 
 /// Like [`admin`], for a request that changes users or tokens.
@@ -196,7 +246,7 @@ fn prefix(request: &ApiRequest) -> Result<KeyPrefix, Problem> {
         .map_err(|error| Problem::new(Code::KeyEncoding, error.to_string()))
 }
 
-fn name(request: &ApiRequest) -> Result<String, Problem> {
+pub(super) fn name(request: &ApiRequest) -> Result<String, Problem> {
     let decoded = path::percent_decoded(request.raw_path_parameter()).and_then(|bytes| String::from_utf8(bytes).ok());
     decoded.ok_or_else(|| Problem::new(Code::KeyEncoding, "the name in the path is not percent-encoded UTF-8"))
 }

@@ -25,7 +25,11 @@ const MAX_RESTORE_REQUEST_BYTES: usize = 1 << 10;
 ))]
 pub(super) async fn export_credentials(request: ApiRequest) -> Response {
     let rules = request.state.service.authenticator().rules();
-    let credentials = StoredCredentials { users: rules.users.clone(), tokens: rules.tokens.clone() };
+    let credentials = StoredCredentials {
+        users: rules.users.clone(),
+        tokens: rules.tokens.clone(),
+        certificates: rules.certificates.clone(),
+    };
     let mut response = response::json(StatusCode::OK, &credentials);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     with_change(response, json!({"exported": "credentials"}))
