@@ -6,6 +6,7 @@ use super::role::Grant;
 use super::timestamp::Timestamp;
 use dunlin_model::policy::{KeyPrefix, Namespace};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
@@ -49,6 +50,10 @@ pub struct NamespaceInfo {
 pub struct Namespaces {
     /// The namespaces, sorted by prefix.
     pub namespaces: Vec<NamespaceInfo>,
+    /// The size of one uncompressed copy of each namespace's data, by prefix. Omits namespaces that are not measured yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, u64>)]
+    pub used_bytes: BTreeMap<KeyPrefix, u64>,
 }
 
 /// A user without the password.
@@ -80,6 +85,9 @@ pub struct TokenInfo {
     pub note: String,
     /// When the token was created.
     pub created_at: Timestamp,
+    /// The caller that created the token, such as `user alice`. Null if a node created it at startup.
+    #[schema(required)]
+    pub created_by: Option<String>,
     /// The expiry time, if there is one.
     #[schema(required)]
     pub expires_at: Option<Timestamp>,
@@ -90,6 +98,38 @@ pub struct TokenInfo {
 pub struct Tokens {
     /// The tokens, sorted by id.
     pub tokens: Vec<TokenInfo>,
+}
+
+/// The registration of a client certificate.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CertificateRequest {
+    /// The common name of the certificate.
+    pub user: String,
+    /// The end of its validity. A day later, the cluster forgets the certificate and its revocation.
+    pub expires_at: Timestamp,
+}
+
+/// A client certificate.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct CertificateInfo {
+    /// The fingerprint: the BLAKE3 hash of the signed fields (`tbsCertificate`), as 64 hexadecimal digits.
+    pub id: String,
+    /// The user that the certificate names.
+    pub user: String,
+    /// When it was issued or registered.
+    pub created_at: Timestamp,
+    /// The end of its validity.
+    pub expires_at: Timestamp,
+    /// Whether it has been revoked.
+    pub revoked: bool,
+}
+
+/// The client certificates that have been used or registered.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Certificates {
+    /// The certificates, sorted by id.
+    pub certificates: Vec<CertificateInfo>,
 }
 
 /// The start of a restore.
@@ -187,6 +227,8 @@ pub struct TicketRequest {
 /// A newly created ticket.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct NewTicket {
+    /// The id with which the ticket can be revoked. A ticket that was created without a running node has none.
+    pub id: Option<String>,
     /// The value to pass to `dunlin serve --join`. Treat it like a password.
     pub ticket: String,
     /// The name of the node that accepts the ticket.
@@ -195,6 +237,58 @@ pub struct NewTicket {
     pub issuer_address: String,
     /// The ticket's lifetime in seconds.
     pub valid_seconds: u64,
+}
+
+/// The tickets that can still be used.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Tickets {
+    /// The tickets, sorted by id.
+    pub tickets: Vec<TicketInfo>,
+}
+
+/// A ticket without its secret.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct TicketInfo {
+    /// The ticket's id.
+    pub id: String,
+    /// The name of the node that accepts the ticket.
+    pub issuer: String,
+    /// The name of the only node that may join, if there is one.
+    pub name: Option<String>,
+    /// The caller that created the ticket, as in the audit log.
+    pub creator: String,
+    /// The end of the ticket's lifetime.
+    pub expires_at: Timestamp,
+}
+
+/// The nodes that may not connect.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RevokedNodes {
+    /// The nodes, sorted by id.
+    pub nodes: Vec<RevokedNode>,
+}
+
+/// A node that may not connect.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct RevokedNode {
+    /// The node's id.
+    pub id: String,
+    /// The node's name, or its id if it has never connected.
+    pub name: String,
+    /// Whether it was declared dead. Such a node cannot be readmitted.
+    pub dead: bool,
+    /// Whether it has `tls.self_issued` set, so that a new node with its name has the same id.
+    pub self_issued: bool,
+    /// Whether the CA has been rotated because of its revocation, or null if it had no CA key.
+    #[schema(required)]
+    pub authority_rotated: Option<bool>,
+}
+
+/// The result of a rotation.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Rotated {
+    /// Whether the CA was replaced too. It is not if nodes have `tls.self_issued` set.
+    pub authority: bool,
 }
 
 impl ToSchema for NamespaceRequest {}
@@ -220,6 +314,7 @@ fn namespace_schema() -> ObjectBuilder {
     let one_of = |values: &[&str], description| field(Type::String, description).enum_values(Some(values.to_vec()));
     ObjectBuilder::new()
         .description(Some("Settings for the keys with a prefix. An omitted setting takes the node's default."))
+        .property("max_bytes", field(Type::Integer, "Quota in bytes, which also covers longer prefixes"))
         .property(
             "conflicts",
             one_of(

@@ -3,6 +3,7 @@
 //! [`run`] starts and stops all components. This crate also has the control thread, joins, layout changes and the routes
 //! for operators. No request for a key runs through it.
 
+mod admission;
 mod control;
 pub mod join;
 mod layouts;

@@ -4,6 +4,7 @@ use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use super::join::JoinServer;
 use super::strong::StrongAdmin;
+use crate::admission::{AdmissionService, AdmissionTask, revocation};
 use crate::layouts::service::LayoutService;
 use crate::routes::api;
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
@@ -19,22 +20,23 @@ use dunlin_host::process::open_files::OpenFiles;
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_host::settings::Settings;
 use dunlin_host::tls::certificates::{Authority, TlsFiles};
+use dunlin_host::tls::inspect::key_hash;
 use dunlin_host::tls::watcher::CertificateWatcher;
 use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_model::causal::{Actor, TokenSecret};
-use dunlin_model::policy::KeyPrefix;
+use dunlin_model::policy::{KeyPrefix, PeerRules};
 use dunlin_runtime::auth::{
     ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token,
 };
 use dunlin_runtime::cluster::clock::ClusterClock;
-use dunlin_runtime::cluster::control_handle::control_channel;
+use dunlin_runtime::cluster::control_handle::{ControlHandle, control_channel};
 use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use dunlin_runtime::executor::polled_when_woken;
 use dunlin_runtime::maintenance::unknown_files;
 use dunlin_runtime::memory::fit_settings;
-use dunlin_runtime::service::{AccessAdmin, CoreHandle, KeyValueService, ServiceConfig, TokenSecrets};
+use dunlin_runtime::service::{AccessAdmin, KeyValueService, ServiceConfig, TokenSecrets};
 use dunlin_runtime::shard::builder::{DriverParts, Drivers};
 use dunlin_runtime::shard::driver::DriverExit;
 use dunlin_runtime::storage::backend::{open_disk, open_store};
@@ -56,30 +58,25 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let settings = fit_settings(settings);
     OpenFiles::raise().report(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
-    let boot_id: u64 = rand::random();
-    let certificates = CertificateWatcher::new(&settings.tls);
+    let (boot_id, certificates) = (rand::random::<u64>(), CertificateWatcher::new(&settings.tls));
     let tls = load_tls(&settings, identity.node, identity.layout.cluster)?;
-    let disk = open_disk(&settings)?;
-    unknown_files::report(&disk);
+    tls.admission().rules.send_replace(Arc::new(PeerRules::default().with(identity.policies.iter())));
+    let disk = open_disk(&settings).inspect(|disk| unknown_files::report(disk))?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
-    let compression = namespace_compression(&settings, &authenticator);
-    let store = open_store(&settings, Arc::clone(&disk), Arc::new(compression), &identity)?;
+    let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards.per_node(1));
     let (transport, received) = bind_transport(&settings, &identity, &tls, boot_id, sharding)?;
     let (http, http_address) = listen(settings.node.http_address)?;
 
     let me = own_identity(&settings, &identity, store.recovered.actor, http_address)?;
-    let lifecycle = watch::Sender::new(Lifecycle::Running);
     let (layouts, runs) = start_run(&settings, &identity, &store, boot_id)?;
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
     let view = Arc::new(View::initial(identity.node, &layouts).with_namespaces(&identity.policies));
-    let (snapshots, cluster) = watch::channel(Arc::new(ClusterSnapshot::initial(Arc::clone(&view))));
-    let transport = Arc::new(transport);
-    let (control, inbox) = control_channel();
-    let metrics = Arc::new(Metrics::new());
+    let (snapshots, cluster) = watch::channel(initial_snapshot(&view, &identity));
+    let (transport, metrics, (control, inbox)) = (Arc::new(transport), Arc::new(Metrics::new()), control_channel());
     write_admin_token(&settings, &admin)?;
     let http_tls = HttpTls::from_settings(&settings.tls)?;
-    let clock = ClusterClock::new(clock);
+    let (clock, lifecycle) = (ClusterClock::new(clock), watch::Sender::new(Lifecycle::Running));
     let context = ControlContext {
         clock: clock.clone(),
         links: transport.connected(),
@@ -90,10 +87,12 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         authenticator: Arc::clone(&authenticator),
         metrics: Arc::clone(&metrics),
     };
-    let issuer = start_issuer(&settings, &identity, &cluster, &transport)?;
+    let (admission, secrets) = start_admission(&settings, &tls, &control, &context)?;
+    let issuer = start_issuer(&settings, &identity, &admission, &transport)?;
     let (thread, detector) =
         ControlThread::start(&settings, &identity, me, &tls, (layouts, runs), sharding.shards(), context)?;
-    let endpoints = (Arc::clone(&transport), detector);
+    let revoked = revocation(tls.admission().clone(), Arc::clone(&admission), transport.connected());
+    let endpoints = (Arc::clone(&transport), detector, Arc::clone(&admission));
     tokio::spawn(renew_certificates(certificates, settings.clone(), tls, endpoints, Arc::clone(&metrics)));
 
     let drivers = Drivers::new(DriverParts {
@@ -111,7 +110,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         store,
         metrics: Arc::clone(&metrics),
     })?;
-    let mut state = http_state(&settings, clock.clone(), drivers.core.clone(), metrics, Arc::clone(&authenticator))?;
+    let mut state = http_state(&settings, secrets, &clock, &drivers, metrics, &authenticator);
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
     secure_remote_access(&settings, &identity, &authenticator, &access, &clock).await?;
     state.tls = http_tls;
@@ -120,13 +119,45 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     services.insert(Arc::new(StrongAdmin::new(control.clone(), cluster.clone(), &settings)));
     services.insert(Arc::new(LayoutService::new(control, cluster, &drivers, &settings)));
     services.insert(Arc::clone(&drivers.reports));
+    services.insert(admission);
     issuer.map(|issuer| services.insert(issuer));
     log_serving(&settings, identity.node, http_address);
-    serve_unless_refused(shutdown, drivers, http, Arc::new(state), lifecycle, thread).await
+    serve_unless_refused(shutdown, revoked, drivers, http, Arc::new(state), lifecycle, thread).await
 }
 
-fn namespace_compression(settings: &Settings, authenticator: &Arc<Authenticator>) -> NamespaceCompression {
-    NamespaceCompression { authenticator: Arc::clone(authenticator), settings: settings.storage.compression.clone() }
+fn initial_snapshot(view: &Arc<View>, identity: &NodeIdentity) -> Arc<ClusterSnapshot> {
+    Arc::new(ClusterSnapshot {
+        policies: Arc::new(identity.policies.clone()),
+        ..ClusterSnapshot::initial(Arc::clone(view))
+    })
+}
+
+/// Starts to maintain the rules for peers. Also returns the context token secrets, which follow those rules.
+fn start_admission(
+    settings: &Settings,
+    tls: &TlsFiles,
+    control: &ControlHandle,
+    context: &ControlContext,
+) -> Result<(Arc<AdmissionService>, TokenSecrets), ServeError> {
+    let mut files = settings.cluster.secret_file.iter().map(|path| token_secret(path));
+    let current = files.next().ok_or_else(|| ServeError::Refused("cluster.secret_file is empty".into()))??;
+    let secrets = TokenSecrets::new(current, files.next().transpose()?);
+    let service = Arc::new(AdmissionService {
+        control: control.clone(),
+        cluster: context.snapshots.subscribe(),
+        authenticator: Arc::clone(&context.authenticator),
+        own_key: watch::Sender::new(tls.certificate().and_then(key_hash)),
+    });
+    let (admission, settings, clock) = (tls.admission().clone(), Arc::new(settings.clone()), context.clock.clone());
+    AdmissionTask { service: Arc::clone(&service), admission, secrets: secrets.clone(), settings, clock }.start();
+    Ok((service, secrets))
+}
+
+fn compression(settings: &Settings, authenticator: &Arc<Authenticator>) -> Arc<NamespaceCompression> {
+    Arc::new(NamespaceCompression {
+        authenticator: Arc::clone(authenticator),
+        settings: settings.storage.compression.clone(),
+    })
 }
 
 fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
@@ -135,9 +166,10 @@ fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
     tracing::info!(%node, name = settings.node.name, %http, %console, "serving");
 }
 
-/// Like [`serve_until`], but also shuts down if the setting `cluster.consistency` cannot take effect.
+/// Like [`serve_until`], but also shuts down if this node is revoked or `cluster.consistency` cannot take effect.
 async fn serve_unless_refused(
     shutdown: impl Future<Output = ()>,
+    revoked: impl Future<Output = ServeError>,
     drivers: Drivers,
     http: TcpListener,
     state: Arc<HttpState>,
@@ -148,6 +180,7 @@ async fn serve_unless_refused(
     let stop = async {
         tokio::select! {
             () = shutdown => {}
+            error = revoked => refusal = Some(error),
             Some(error) = async { Some(state.admin_service::<StrongAdmin>().ok()?.apply_setting(&state.service).await) } => refusal = Some(error),
         }
     };
@@ -159,10 +192,10 @@ async fn serve_unless_refused(
 fn start_issuer(
     settings: &Settings,
     identity: &NodeIdentity,
-    cluster: &watch::Receiver<Arc<ClusterSnapshot>>,
+    admission: &Arc<AdmissionService>,
     transport: &Transport,
 ) -> Result<Option<Arc<JoinServer>>, ServeError> {
-    let issuer = JoinServer::open(settings, (identity.node, identity.layout.cluster), cluster.clone())?;
+    let issuer = JoinServer::open(settings, (identity.node, identity.layout.cluster), Arc::clone(admission))?;
     if let Some(issuer) = &issuer {
         transport.set_join_handler(Arc::clone(issuer).handler());
     }
@@ -199,7 +232,7 @@ async fn secure_remote_access(
     }
     let grants = vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }];
     let request = TokenRequest { grants, ttl_ms: None, note: "generated at startup".into() };
-    let created = access.create_token(request, clock.now()).await;
+    let created = access.create_token(request, None, clock.now()).await;
     let token = created.map_err(|error| ServeError::Failed(format!("cannot create an admin token: {error}")))?.token;
     // Not a log event, so that the log level cannot suppress it.
     eprintln!(
@@ -316,7 +349,7 @@ fn load_tls(settings: &Settings, node: NodeId, expected: ClusterId) -> Result<Tl
             "{error} ({ca}); restore the matching files from `dunlin cluster init`, `dunlin certs issue` or the join"
         ));
     }
-    Ok(files.with_banned(settings.cluster.banned.iter().copied()))
+    Ok(files)
 }
 
 /// Returns the data endpoint's TLS configuration, which accepts join requests if this node has the CA key.
@@ -332,7 +365,7 @@ async fn renew_certificates(
     watch: CertificateWatcher,
     settings: Settings,
     tls: TlsFiles,
-    (transport, detector): (Arc<Transport>, DetectorCertificates),
+    (transport, detector, admission): (Arc<Transport>, DetectorCertificates, Arc<AdmissionService>),
     metrics: Arc<Metrics>,
 ) {
     let observe = |[peer, authority]: [Option<i64>; 2]| {
@@ -342,11 +375,12 @@ async fn renew_certificates(
     observe(tls.expiries());
     let (Ok(node), Ok(cluster)) = (tls.node(), tls.cluster()) else { return };
     let renew = || {
-        let tls = load_tls(&settings, node, cluster)?;
-        let expiries = tls.expiries();
+        let tls = load_tls(&settings, node, cluster)?.with_admission(tls.admission().clone());
+        let (expiries, key) = (tls.expiries(), tls.certificate().and_then(key_hash));
         let replaced = detector.replace(&tls).and_then(|()| transport.replace_tls(&for_data(&settings, tls)));
         replaced.map_err(|error| ServeError::Refused(error.to_string()))?;
         observe(expiries);
+        admission.own_key.send_replace(key);
         Ok(())
     };
     watch.run(renew).await;
@@ -408,32 +442,32 @@ fn own_identity(
 
 fn http_state(
     settings: &Settings,
-    clock: ClusterClock,
-    core: CoreHandle,
+    secrets: TokenSecrets,
+    clock: &ClusterClock,
+    drivers: &Drivers,
     metrics: Arc<Metrics>,
-    authenticator: Arc<Authenticator>,
-) -> Result<HttpState, ServeError> {
-    let mut secrets = settings.cluster.secret_file.iter().map(|path| token_secret(path));
-    let current = secrets.next().ok_or_else(|| ServeError::Refused("cluster.secret_file is empty".into()))??;
-    let previous = secrets.next().transpose()?;
+    authenticator: &Arc<Authenticator>,
+) -> HttpState {
     let max_connections = OpenFiles::current().budget(settings).connections;
     let limits = HttpLimits { max_connections, ..HttpLimits::from(&settings.limits) };
     let service = KeyValueService::new(ServiceConfig {
-        core,
-        secrets: TokenSecrets::new(current, previous),
-        authenticator,
+        core: drivers.core.clone(),
+        usage: Some(drivers.reports.usage()),
+        secrets,
+        authenticator: Arc::clone(authenticator),
         defaults: settings.defaults.options(),
         metrics,
-        clock,
+        clock: clock.clone(),
         max_value_bytes: limits.max_value_bytes,
         max_listings: limits.max_listings,
     });
     let mut state = HttpState::new(settings.node.name.clone(), service, limits);
     state.set_durability(settings.storage.durability);
     tokio::spawn(state.large.collect(settings.storage.chunk_grace));
+    tokio::spawn(state.large.discard_revoked(drivers.reports.usage()));
     let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());
     state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
-    Ok(state)
+    state
 }
 
 fn token_secret(path: &std::path::Path) -> Result<TokenSecret, ServeError> {

@@ -20,7 +20,6 @@ fn flag_of(spec: &SettingSpec, size: u64) -> String {
         "node.allowed_hosts" | "cluster.secret_file" | "storage.encryption_key_file" => {
             items(|number| number.to_string())
         }
-        "cluster.banned" => items(|number| format!("{number:016x}")),
         "storage.compression" => items(|number| format!("{number}=lz4")),
         _ => size.to_string(),
     }

@@ -1,5 +1,6 @@
 //! `dunlin cluster apply`: commits a layout change and optionally waits for it.
 
+use super::admission::REVOKED_NODES;
 use super::confirm::confirm;
 use super::progress::Progress;
 use super::sharding::ShardingFile;
@@ -8,7 +9,7 @@ use super::stage_shards::Members;
 use crate::process::exit::usage;
 use crate::remote::admin::AdminArgs;
 use anyhow::{Result, anyhow, bail};
-use dunlin_api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, MemberState, Staged};
+use dunlin_api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, MemberState, RevokedNode, RevokedNodes, Staged};
 use dunlin_client::{Method, StatusCode};
 use dunlin_host::settings::{duration_text, parse_duration};
 use dunlin_model::ring::{Change, ChangePlan};
@@ -28,6 +29,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// How long `--wait` retries a node that is unreachable or not ready.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long `--wait` waits for the revocation of removed nodes. A removed node may never learn of its own.
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 const FORCE_WARNING: &str = "\
 A forced change continues without the nodes that it declares dead, even if they are a majority.
@@ -53,6 +57,9 @@ pub(crate) struct Apply {
     /// omits. With --wait, first wait for the new nodes to start
     #[arg(long, value_name = "FILE", conflicts_with_all = ["add", "remove"])]
     sharding: Option<PathBuf>,
+    /// Keep the nodes that leave the layout as gateways, instead of revoking them
+    #[arg(long)]
+    keep: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -90,6 +97,7 @@ struct ChangeArgs {
 impl Apply {
     pub(super) fn run(self) -> Result<()> {
         let started = Instant::now();
+        self.readmit_self_issued()?;
         if let Some(path) = &self.sharding {
             self.stage_shards(path, started)?;
         }
@@ -108,8 +116,7 @@ impl Apply {
             }
         }
         self.change.confirm_plan()?;
-        let response: Applied =
-            self.change.admin.request(Method::POST, &self.change.path("apply"), Some(String::new()))?;
+        let response: Applied = self.change.admin.request(Method::POST, &self.path(), Some(String::new()))?;
         let version = response.layout_version;
         let text = format!("applied layout {version}; follow its progress with `dunlin cluster apply --wait`\n");
         self.change.admin.show(&response, &text)
@@ -143,6 +150,7 @@ impl Apply {
         let mut report = self.wait_for_new_nodes(started)?;
         self.stage_named(&report)?;
         report = self.change.report()?;
+        let before: Vec<String> = report.nodes.iter().map(|node| node.name.clone()).collect();
         let adds_all = !self.names_nodes() && !has_staged(&report);
         let mut has_changed = report.live.len() > 1;
         let mut has_work = has_staged(&report) || (adds_all && !report.waiting.is_empty());
@@ -156,6 +164,7 @@ impl Apply {
                 break;
             }
         }
+        self.wait_for_revocations(before, &report);
         if adds_all && !has_changed && !report.layout.groups.is_empty() {
             eprintln!("this cluster has static shards, so new nodes are added only by --sharding FILE");
         }
@@ -198,6 +207,57 @@ impl Apply {
         Ok(report)
     }
 
+    fn path(&self) -> String {
+        let keep = match (self.keep, self.change.force) {
+            (false, _) => "",
+            (true, false) => "?keep=true",
+            (true, true) => "&keep=true",
+        };
+        self.change.path("apply") + keep
+    }
+
+    /// Waits briefly until those of `nodes` that have left the layout are revoked.
+    fn wait_for_revocations(&self, mut nodes: Vec<String>, report: &LayoutReport) {
+        nodes.retain(|name| !self.keep && report.layout.node_named(name).is_none());
+        let started = Instant::now();
+        while !nodes.is_empty()
+            && started.elapsed() < REVOCATION_TIMEOUT
+            && let Ok(revoked) = self.revoked()
+        {
+            for RevokedNode { name, authority_rotated, .. } in
+                revoked.nodes.iter().filter(|node| nodes.contains(&node.name))
+            {
+                match authority_rotated {
+                    Some(true) => eprintln!(
+                        "{name} had a CA key, so the CA was rotated. For `dunlin certs`, use ca.pem and ca-key.pem \
+                         from the data directory of an issuer"
+                    ),
+                    Some(false) => {
+                        eprintln!("{name} had the CA key, which stays valid because nodes set tls.self_issued")
+                    }
+                    None => {}
+                }
+            }
+            nodes.retain(|name| revoked.nodes.iter().all(|node| node.name != *name));
+            sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn revoked(&self) -> Result<RevokedNodes> {
+        self.change.admin.request(Method::GET, REVOKED_NODES, None)
+    }
+
+    /// Readmits the nodes in `--add` whose ids follow from their names, because they cannot join under new ids.
+    fn readmit_self_issued(&self) -> Result<()> {
+        if self.add.is_empty() {
+            return Ok(());
+        }
+        for node in self.revoked()?.nodes.iter().filter(|node| node.self_issued && self.add.contains(&node.name)) {
+            self.change.admin.request::<()>(Method::DELETE, &format!("{REVOKED_NODES}/{}", node.id), None)?;
+        }
+        Ok(())
+    }
+
     fn is_alive(&self, name: &str) -> Result<bool> {
         let status: ClusterStatus = self.change.admin.request(Method::GET, "/cluster", None)?;
         Ok(status.members.iter().any(|member| member.name == name && member.state == MemberState::Alive))
@@ -218,7 +278,8 @@ impl Apply {
             let id = report.layout.node_named(name).map(|node| node.id);
             let is_staged = staged().any(|change| matches!(change, Change::Leave { node, .. } if Some(*node) == id));
             // An unknown name is sent on, so that the node reports it.
-            let has_left = id.is_none() && self.is_alive(name)?;
+            let has_left =
+                id.is_none() && (self.is_alive(name)? || self.revoked()?.nodes.iter().any(|node| node.name == *name));
             if !is_staged && !has_left {
                 changes.push(ChangeRequest::Leave { node: name.clone(), dead: false });
             }
@@ -233,7 +294,7 @@ impl Apply {
     /// Applies the change, after any earlier change that prevents it has finished. Returns the new layout version.
     fn commit(&self, started: Instant) -> Result<u64> {
         self.change.confirm_plan()?;
-        let (path, mut first_attempt, mut announced) = (&self.change.path("apply"), Instant::now(), String::new());
+        let (path, mut first_attempt, mut announced) = (&self.path(), Instant::now(), String::new());
         loop {
             let response = self.change.admin.send(Method::POST, path, Some(String::new()))?;
             let may_retry =

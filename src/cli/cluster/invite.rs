@@ -24,7 +24,7 @@ use std::time::Duration;
 ///
 /// Start each new node with `dunlin serve --join TICKET`, then run `dunlin cluster apply --wait`.
 ///
-/// Treat the ticket like a password: until it expires, anyone who has it can add nodes.
+/// Treat the ticket like a password: until it expires or is revoked, anyone who has it can add nodes.
 #[derive(clap::Args)]
 pub(crate) struct Invite {
     /// Limit the ticket to one node with this name [default: any number of nodes]
@@ -40,7 +40,8 @@ pub(crate) struct Invite {
     /// supplies the current addresses
     #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
     url: Option<String>,
-    /// Create the ticket without a running node, from a directory that contains ca.pem, ca-key.pem and layout.json
+    /// Create the ticket without a running node, from a directory that contains ca.pem, ca-key.pem and layout.json.
+    /// Such a ticket cannot be listed, and works only until the CA is first rotated
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// With --dir, the node that accepts the ticket; it must have tls.authority_key set [default: the first node]

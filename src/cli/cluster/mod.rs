@@ -1,5 +1,6 @@
 //! `dunlin cluster`: commands that create a cluster, show its state and change its layout.
 
+mod admission;
 mod apply;
 mod change;
 mod confirm;
@@ -52,6 +53,8 @@ pub(super) enum ClusterCommand {
     Resume(change::Resume),
     Layout(change::ShowLayout),
     Recover(recover::Recover),
+    #[command(flatten)]
+    Admission(admission::AdmissionCommand),
 }
 
 impl ClusterCommand {
@@ -76,6 +79,7 @@ impl ClusterCommand {
             Self::Resume(resume) => resume.run(),
             Self::Layout(layout) => layout.run(),
             Self::Recover(recover) => recover.run(),
+            Self::Admission(command) => command.run(),
         }
     }
 }

@@ -5,9 +5,12 @@ use crate::cluster::{
 };
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::Consistency;
+use dunlin_host::data_dir::identity::load_node_id;
+use dunlin_host::data_dir::policies::load_policies;
 use dunlin_host::process::reserved_port::ReservedPort;
 use dunlin_host::settings::{Durability, HostPort, Settings, ShardCount, Sources};
 use dunlin_model::base::NodeId;
+use dunlin_model::policy::{PeerRules, Policies};
 use dunlin_model::ring::Partitioning;
 use dunlin_runtime::auth::ADMIN_TOKEN_FILE;
 use dunlin_runtime::storage::disk::RealDisk;
@@ -136,7 +139,11 @@ impl DevDirectory {
             }
             create(&plan, &self.directory)?;
         }
-        http.into_iter().enumerate().map(|(index, http)| self.node(index, http)).collect()
+        http.into_iter()
+            .enumerate()
+            .map(|(index, http)| self.node(index, http))
+            .collect::<Result<_>>()
+            .map(without_revoked)
     }
 
     /// Returns the number of nodes in the directory. Fails if one of them is running.
@@ -187,6 +194,15 @@ impl DevDirectory {
         let addresses = [Some(settings.node.peer_address), settings.membership_address()].into_iter().flatten();
         self.ports.extend(addresses.filter_map(|address| ReservedPort::at(address.port()).ok()));
     }
+}
+
+/// Leaves out the nodes that were removed from the cluster, because they would exit. Nodes report unreadable files.
+fn without_revoked(mut nodes: Vec<DevNode>) -> Vec<DevNode> {
+    let (data, mut policies) = (|node: &DevNode| node.directory.join(DATA_DIRECTORY), Policies::default());
+    nodes.iter().flat_map(|node| load_policies(&data(node))).for_each(|saved| policies.merge(&saved.policies));
+    let revoked = PeerRules::default().with(policies.iter()).revoked;
+    nodes.retain(|node| !matches!(load_node_id(&data(node)), Ok(Some((id, _))) if revoked.contains_key(&id)));
+    nodes
 }
 
 impl Drop for DevDirectory {

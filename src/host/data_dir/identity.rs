@@ -281,12 +281,6 @@ fn node_of(settings: &Settings, layout: &Layout, directory: &Path) -> Result<Nod
             )));
         }
     };
-    if settings.cluster.banned.contains(&node) {
-        return Err(ServeError::Refused(format!(
-            "node {node} is banned by cluster.banned. To readmit it, remove its id from that setting on all \
-             nodes. To reuse the machine as a new node, empty the data directory and join with a ticket"
-        )));
-    }
     Ok(node)
 }
 

@@ -8,15 +8,12 @@ use dunlin_core::membership::{DetectorConfig, MAX_NAME_BYTES, MAX_ZONE_BYTES};
 use dunlin_core::node::NodeConfig;
 use dunlin_core::replication::{Options, Quorum, Sloppiness};
 use dunlin_core::store::{CompressionRules, Durability};
+use dunlin_model::base::ClusterId;
 use dunlin_model::base::limits::{MAX_OPEN_COMMANDS, MAX_TIMEOUT_MS};
-use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_model::ring::{MAX_REPLICAS, Partitioning};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-
-/// Maximum number of banned nodes. The list is checked for every connection.
-const MAX_BANNED: u64 = 1024;
 
 /// Maximum number of compression rules. They are searched for every record written.
 const MAX_COMPRESSION_RULES: u64 = 64;
@@ -89,10 +86,7 @@ settings! {
         /// Files with the 32-byte secret that signs context tokens, identical on all nodes. With two files, the first
         /// signs new tokens and both are accepted.
         secret_file: Vec<PathBuf> = "secret", Bounds::between(1, 2);
-        "To rotate the secret, roll out [old, new], then [new, old], then [new] to all nodes."
-        /// Ids of nodes that are refused even though they have a valid certificate.
-        banned: Vec<NodeId> = "", Bounds::between(0, MAX_BANNED);
-        "Add a node whose disk or key was compromised. Set it on all nodes and restart them one at a time."
+        "Rarely needs changing. `dunlin cluster rotate` derives a new secret without changing the files."
     }
 
     /// Defaults for requests that do not set these options.

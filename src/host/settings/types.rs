@@ -8,7 +8,7 @@ use super::{Bounds, Shape};
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Quorum, Sloppiness};
 use dunlin_core::store::{Compression, CompressionRules, Durability};
-use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::base::ClusterId;
 use std::net::SocketAddr;
 
 /// Upper limit for [`ShardCount::Auto`]. All shards share one storage thread and one QUIC endpoint.
@@ -189,18 +189,6 @@ impl Setting for ClusterId {
 
     fn allowed(_: Bounds) -> String {
         "32 hexadecimal digits".into()
-    }
-}
-
-impl Setting for NodeId {
-    const SHAPE: Shape = Shape::Quoted;
-
-    fn read(input: &Input) -> Option<Self> {
-        input.text()?.parse().ok()
-    }
-
-    fn allowed(_: Bounds) -> String {
-        "16 hexadecimal digits".into()
     }
 }
 

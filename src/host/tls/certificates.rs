@@ -1,5 +1,7 @@
 //! The cluster's certificate authority (CA), node certificates, and the mutual TLS configuration built from them.
 
+use super::admission::{PeerAdmission, PeerVerifier};
+use super::inspect::{identity_of, key_hash};
 use dunlin_model::base::{ClusterId, NodeId};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rcgen::{
@@ -13,13 +15,17 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{CipherSuite, RootCertStore};
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use super::client_certificate::ISSUED_AT;
+
 /// A time in the past (January 2025), since the Unix epoch. A clock that shows an earlier time is wrong.
 const EARLIEST_ISSUE: Duration = Duration::from_secs(1_735_689_600);
+
+/// Maximum number of trusted CAs that an issuer sends in a handshake. Each rotation adds one to the front of its list.
+const MAX_SENT_AUTHORITIES: usize = 4;
 
 /// Validity of all certificates: 20 years, because nodes do not renew them automatically.
 const VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
@@ -48,7 +54,7 @@ pub struct TlsFiles {
     chain: Vec<CertificateDer<'static>>,
     key: Arc<PrivateKeyDer<'static>>,
     anonymous: AnonymousPolicy,
-    banned: Arc<BTreeSet<NodeId>>,
+    admission: PeerAdmission,
 }
 
 /// How to treat clients without a certificate.
@@ -64,7 +70,7 @@ enum AnonymousPolicy {
 pub struct SignedCertificate {
     /// The certificate (PEM).
     pub certificate_pem: String,
-    /// Hash of the public key, used to recognize a retried request.
+    /// The [`key_hash`] of the certificate.
     pub key_hash: [u8; 32],
 }
 
@@ -123,21 +129,15 @@ impl Authority {
         Ok(Self { cluster, certificate_pem, issuer: Issuer::new(params, key) })
     }
 
-    /// Loads a CA from its certificate and private key. Fails if they do not match.
+    /// Loads a CA from its private key and the trusted certificates. Fails unless one of them matches the key.
     pub fn from_pem(cluster: ClusterId, certificate_pem: &str, key_pem: &str) -> Result<Self, CertificateError> {
         let key = KeyPair::from_pem(key_pem)?;
-        let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes())?;
-        let public = webpki::EndEntityCert::try_from(&der)
-            .map(|certificate| certificate.subject_public_key_info())
-            .map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
-        if public.as_ref() != key.subject_public_key_info().as_slice() {
-            return Err(CertificateError::KeyMismatch);
-        }
+        let der = certificate_of(&key, certificate_pem)?;
         let issuer = Issuer::from_ca_cert_der(&der, key)?;
         Ok(Self { cluster, certificate_pem: certificate_pem.into(), issuer })
     }
 
-    /// Like [`Self::from_pem`], but from files. The key must belong to the first certificate in `ca`.
+    /// Like [`Self::from_pem`], but from files.
     pub fn load(cluster: ClusterId, ca: &Path, key: &Path) -> Result<Self, CertificateError> {
         Self::from_pem(cluster, &read(ca)?, &read(key)?)
     }
@@ -161,6 +161,8 @@ impl Authority {
     pub fn issue_client(&self, user: &str) -> Result<IssuedCertificate, CertificateError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, user);
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{ISSUED_AT}{now_ms}"));
         self.issue_for(params, ExtendedKeyUsagePurpose::ClientAuth)
     }
 
@@ -181,7 +183,7 @@ impl Authority {
     /// its signature has been verified.
     pub fn sign(&self, node: NodeId, request: &[u8]) -> Result<SignedCertificate, CertificateError> {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))?;
-        let key_hash = *blake3::hash(request.public_key.der_bytes()).as_bytes();
+        let key_hash = *blake3::hash(&request.public_key.subject_public_key_info()).as_bytes();
         let certificate_pem = self.params(node)?.signed_by(&request.public_key, &self.issuer)?.pem();
         Ok(SignedCertificate { certificate_pem, key_hash })
     }
@@ -203,7 +205,7 @@ impl Authority {
 
     /// Returns the fingerprint of the CA certificate.
     pub fn fingerprint(&self) -> Result<[u8; 32], CertificateError> {
-        Ok(fingerprint(&CertificateDer::from_pem_slice(self.certificate_pem.as_bytes())?))
+        Ok(fingerprint(&certificate_of(self.issuer.key(), &self.certificate_pem)?))
     }
 
     /// Returns the CA certificate (PEM).
@@ -215,6 +217,12 @@ impl Authority {
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
+}
+
+fn certificate_of(key: &KeyPair, certificates: &str) -> Result<CertificateDer<'static>, CertificateError> {
+    let wanted = Some(blake3::hash(&key.subject_public_key_info()));
+    let all = CertificateDer::pem_slice_iter(certificates.as_bytes()).collect::<Result<Vec<_>, _>>()?;
+    all.into_iter().find(|certificate| key_hash(certificate) == wanted).ok_or(CertificateError::KeyMismatch)
 }
 
 fn read(path: &Path) -> Result<String, CertificateError> {
@@ -242,8 +250,8 @@ impl TlsFiles {
         authorities.iter().try_for_each(|root| roots.add(root.clone()))?;
         let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
         let key = Arc::new(PrivateKeyDer::from_pem_slice(key.as_bytes())?);
-        let (roots, anonymous, banned) = (Arc::new(roots), AnonymousPolicy::Refused, Arc::default());
-        let tls = Self { roots, authorities, chain, key, anonymous, banned };
+        let (roots, anonymous, admission) = (Arc::new(roots), AnonymousPolicy::Refused, PeerAdmission::default());
+        let tls = Self { roots, authorities, chain, key, anonymous, admission };
         tls.client(b"")?;
         tls.server(b"")?;
         Ok(tls)
@@ -259,9 +267,9 @@ impl TlsFiles {
         self.identity().map(|(_, cluster)| cluster)
     }
 
-    /// Rejects these nodes even if their certificates are valid.
-    pub fn with_banned(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        self.banned = Arc::new(nodes.into_iter().collect());
+    /// Applies the cluster's rules to the peers' certificates.
+    pub fn with_admission(mut self, admission: PeerAdmission) -> Self {
+        self.admission = admission;
         self
     }
 
@@ -272,9 +280,14 @@ impl TlsFiles {
         self
     }
 
-    /// Returns the nodes whose certificates are rejected.
-    pub fn banned(&self) -> &Arc<BTreeSet<NodeId>> {
-        &self.banned
+    /// Returns the rules for the peers' certificates.
+    pub fn admission(&self) -> &PeerAdmission {
+        &self.admission
+    }
+
+    /// Returns the node's certificate.
+    pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
+        self.chain.first()
     }
 
     /// Checks that a trusted CA signed the node's certificate. Otherwise the problem would appear only in the peers'
@@ -297,11 +310,6 @@ impl TlsFiles {
         [self.chain.iter().filter_map(expires_at).min(), self.authorities.iter().filter_map(expires_at).max()]
     }
 
-    /// Returns whether the CA with this fingerprint is trusted.
-    pub fn trusts(&self, authority: &[u8; 32]) -> bool {
-        self.authorities.iter().any(|certificate| fingerprint(certificate) == *authority)
-    }
-
     fn identity(&self) -> Result<(NodeId, ClusterId), CertificateError> {
         self.chain.first().and_then(identity_of).ok_or(CertificateError::NoNodeIdentity)
     }
@@ -314,9 +322,11 @@ impl TlsFiles {
     /// Returns the configuration for outgoing connections: TLS 1.3 without session resumption, so that every connection
     /// is authenticated.
     pub fn client(&self, protocol: &[u8]) -> Result<Arc<QuicClientConfig>, CertificateError> {
+        let configured = WebPkiServerVerifier::builder_with_provider(Arc::clone(&self.roots), provider()).build()?;
         let mut config = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_root_certificates(Arc::clone(&self.roots))
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(PeerVerifier { configured, admission: self.admission.clone() }))
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = vec![protocol.to_vec()];
         config.resumption = Resumption::disabled();
@@ -332,13 +342,16 @@ impl TlsFiles {
             AnonymousPolicy::Refused => verifier.build()?,
             AnonymousPolicy::AllowedFor(protocol) => {
                 protocols.push(protocol.to_vec());
-                chain.extend(self.authorities.iter().cloned());
+                chain.extend(self.authorities.iter().take(MAX_SENT_AUTHORITIES).cloned());
                 verifier.allow_unauthenticated().build()?
             }
         };
         let mut config = rustls::ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::new(PeerVerifier {
+                configured: verifier,
+                admission: self.admission.clone(),
+            }))
             .with_single_cert(chain, self.key.clone_key())?;
         config.alpn_protocols = protocols;
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -355,17 +368,6 @@ pub fn node_name(node: NodeId, cluster: ClusterId) -> String {
 /// Returns the TLS server name shared by all nodes of a cluster, used when the peer's id is not known yet.
 pub fn cluster_name(cluster: ClusterId) -> String {
     format!("{cluster}.dunlin")
-}
-
-/// Returns the node and cluster that a certificate names, or `None` unless it names exactly one node.
-pub fn identity_of(certificate: &CertificateDer<'_>) -> Option<(NodeId, ClusterId)> {
-    let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
-    let mut identities = parsed.valid_dns_names().filter_map(|name| {
-        let (node, cluster) = name.strip_suffix(".dunlin")?.split_once('.')?;
-        Some((node.parse().ok()?, cluster.parse().ok()?))
-    });
-    let identity = identities.next()?;
-    identities.next().is_none().then_some(identity)
 }
 
 /// Returns the expiry time of a certificate in Unix seconds.

@@ -44,6 +44,12 @@ pub enum TokenError {
 }
 
 impl TokenSecret {
+    /// Derives another secret from this one and `salt`.
+    #[must_use]
+    pub fn salted(&self, salt: &str) -> Self {
+        Self(blake3::derive_key("dunlin 1 rotated context token secret", &[&self.0, salt.as_bytes()].concat()))
+    }
+
     /// Creates a secret from its raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)

@@ -14,6 +14,7 @@ mod compression;
 mod document;
 mod entry;
 mod namespace;
+mod peers;
 mod quorum;
 
 pub use crate::base::{KeyPrefix, PrefixError, PrefixMap};
@@ -21,4 +22,5 @@ pub use compression::Compression;
 pub use document::{MAX_DOCUMENT_BYTES, MAX_ENTRIES, MAX_TOMBSTONES, Policies, PolicyError};
 pub use entry::{MAX_NAME_BYTES, MAX_VALUE_BYTES, PolicyEntry, PolicyVersion};
 pub use namespace::{BlindWrites, Conflicts, Namespace, Namespaces, namespace_entry_name, parse_namespaces};
+pub use peers::{AfterRemoval, NodeKeys, PeerRules, PolicyChange, Revocation, StoredTicket};
 pub use quorum::Quorum;

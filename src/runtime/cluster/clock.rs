@@ -28,7 +28,7 @@ impl ClusterClock {
     }
 
     /// Returns the cluster time if it is reliable enough to delete expired data.
-    pub(crate) fn confirmed_now(&self) -> Option<WallTime> {
+    pub fn confirmed_now(&self) -> Option<WallTime> {
         let (estimate, now) = (self.estimate.load(), self.uncorrected());
         estimate.is_confirmed(now.time).then(|| estimate.correct(now).wall)
     }

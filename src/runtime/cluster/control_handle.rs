@@ -109,7 +109,7 @@ impl ControlHandle {
     }
 
     /// Like [`Self::set_policy`], for several policies that change together or not at all.
-    pub(crate) async fn set_policies(&self, entries: Vec<(String, Option<String>)>) -> Option<Result<(), PolicyError>> {
+    pub async fn set_policies(&self, entries: Vec<(String, Option<String>)>) -> Option<Result<(), PolicyError>> {
         let (response, receiver) = oneshot::channel();
         self.messages.send(ControlRequest::SetPolicies { entries, response }).await.ok()?;
         receiver.await.ok()

@@ -40,4 +40,6 @@ pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
 pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 pub use token_secrets::TokenSecrets;
-pub use transactions::{TransactionRequest, TransactionResponse, TransactionStep, Transactions};
+pub use transactions::{
+    TransactionRequest, TransactionResponse, TransactionStep, Transactions, abort_revoked_transactions,
+};

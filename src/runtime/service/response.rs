@@ -5,6 +5,7 @@ use super::error::ServiceError;
 use super::key_view::{KeyView, Sibling};
 use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
+use super::token_secrets::TokenSecrets;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Explanation, WriteResult};
 use dunlin_model::base::{Key, WallTime};
@@ -83,7 +84,7 @@ pub struct ReadResponse<'a> {
     pub view: KeyView,
     /// The replicas that responded.
     pub acks: Acks,
-    pub(super) secret: &'a TokenSecret,
+    pub(super) secrets: &'a TokenSecrets,
 }
 
 /// The result of evaluating the conditions of a read.
@@ -172,7 +173,7 @@ impl ReadResponse<'_> {
 
     /// Returns a context token that covers `returned`. Pass only the siblings whose values the client receives.
     pub fn context<'s>(&self, returned: impl IntoIterator<Item = &'s Sibling>) -> String {
-        self.view.token(self.secret, &self.key, returned.into_iter())
+        self.view.token(&self.secrets.signing(), &self.key, returned.into_iter())
     }
 
     pub(super) fn evaluate(&self, conditions: &VerifiedPreconditions) -> ReadStatus {

@@ -1,28 +1,45 @@
 //! The secrets that sign and verify context tokens.
 
+use arc_swap::{ArcSwap, Guard};
 use dunlin_model::causal::TokenSecret;
+use std::sync::Arc;
 
-/// The cluster's current token secret and, during a rotation, the previous one.
+/// The cluster's current token secret and, during a rotation, the previous ones. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct TokenSecrets {
-    signing: TokenSecret,
-    accepted: Vec<TokenSecret>,
+    configured: (TokenSecret, Option<TokenSecret>),
+    signing: Arc<ArcSwap<TokenSecret>>,
+    accepted: Arc<ArcSwap<Vec<TokenSecret>>>,
 }
 
 impl TokenSecrets {
     /// Signs new tokens with `signing`, and also accepts tokens signed with `previous`.
     pub fn new(signing: TokenSecret, previous: Option<TokenSecret>) -> TokenSecrets {
-        let accepted = std::iter::once(signing.clone()).chain(previous).collect();
-        TokenSecrets { signing, accepted }
+        let configured = (signing.clone(), previous);
+        let secrets =
+            TokenSecrets { configured, signing: Arc::new(ArcSwap::from_pointee(signing)), accepted: Arc::default() };
+        secrets.set_salts(None, &[None]);
+        secrets
+    }
+
+    /// Switches to the secrets that derive from the configured ones and these salts. `None` leaves a secret unchanged.
+    pub fn set_salts(&self, signing: Option<&str>, accepted: &[Option<&str>]) {
+        let derive = |secret: &TokenSecret, salt: Option<&str>| salt.map_or(secret.clone(), |salt| secret.salted(salt));
+        let (current, previous) = &self.configured;
+        let all = std::iter::once(current)
+            .chain(previous)
+            .flat_map(|secret| accepted.iter().map(move |salt| derive(secret, *salt)));
+        self.accepted.store(Arc::new(all.collect()));
+        self.signing.store(Arc::new(derive(current, signing)));
     }
 
     /// Returns the secret that signs new tokens.
-    pub fn signing(&self) -> &TokenSecret {
-        &self.signing
+    pub fn signing(&self) -> TokenSecret {
+        TokenSecret::clone(&self.signing.load())
     }
 
     /// Returns the secrets that tokens are verified against.
-    pub fn accepted(&self) -> &[TokenSecret] {
-        &self.accepted
+    pub fn accepted(&self) -> Guard<Arc<Vec<TokenSecret>>> {
+        self.accepted.load()
     }
 }

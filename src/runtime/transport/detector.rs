@@ -3,6 +3,7 @@
 //! Two nodes share one connection, regardless of which of them dialed. There are no keep-alives, so unused connections
 //! time out.
 
+use super::quic::admission::{admit_or_close, while_admitted};
 use super::{
     Acceptor, Close, Counters, DialError, DualStackEndpoint, EndpointKeys, Purpose, TransportCounters, TransportError,
     advice, configs, dial_any, dial_at, limits, open, peer_of, resolve,
@@ -11,10 +12,11 @@ use bytes::Bytes;
 use dunlin_core::control::ControlInput;
 use dunlin_core::membership::{DetectorInput, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES};
 use dunlin_host::process::log_throttle::LogThrottle;
+use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles, cluster_name};
 use dunlin_model::base::{ClusterId, NodeId};
 use quinn::{ClientConfig, Connection};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -110,7 +112,7 @@ struct Network {
     name: String,
     node: NodeId,
     cluster: ClusterId,
-    banned: Arc<BTreeSet<NodeId>>,
+    admission: PeerAdmission,
     counters: Arc<Counters>,
     contacts: Mutex<Contacts>,
     /// Weak, so that the receive channel closes when the accept and listen tasks end.
@@ -167,14 +169,14 @@ impl DetectorEndpoint {
             name: cluster_name(cluster),
             node,
             cluster,
-            banned: Arc::clone(tls.banned()),
+            admission: tls.admission().clone(),
             counters: Arc::default(),
             contacts: Mutex::default(),
             packets: sender.downgrade(),
         });
         let listener = Arc::clone(&network);
         let serve = move |peer, connection| Arc::clone(&listener).listen(peer, connection, sender.clone());
-        let acceptor = Acceptor::new(node, cluster, Purpose::Detection, Arc::clone(&network.counters), tls.banned());
+        let acceptor = Acceptor::new(node, cluster, Purpose::Detection, Arc::clone(&network.counters), tls.admission());
         let accepting = tokio::spawn(acceptor.run(network.endpoint.listening().clone(), serve)).abort_handle();
         Ok(Self { network, packets, accepting })
     }
@@ -380,7 +382,7 @@ impl Network {
         self.counters.connected.add(1);
         let (close, error) = match peer_of(&connection, self.cluster) {
             Some(peer) if peer == self.node => (Close::Refused, DialError::OwnAddress),
-            Some(peer) if self.banned.contains(&peer) => (Close::Banned, DialError::RejectedPeer),
+            Some(_) if !admit_or_close(&self.admission, &connection) => return Err(DialError::RejectedPeer),
             Some(peer) => return Ok(self.register(name, peer, connection)),
             None => (Close::Refused, DialError::RejectedPeer),
         };
@@ -420,7 +422,7 @@ impl Network {
 
     async fn listen_to_dialled(self: Arc<Self>, address: String, peer: NodeId, connection: Connection) {
         let Some(packets) = self.packets.upgrade() else { return };
-        Arc::clone(&self).listen(peer, connection.clone(), packets).await;
+        while_admitted(&self.admission, &connection, Arc::clone(&self).listen(peer, connection.clone(), packets)).await;
         if let Some(contact) = lock(&self.contacts).by_address.get_mut(&address) {
             log_refusal_once(&mut contact.logged_advice, &address, connection.close_reason().as_ref());
         }

@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use dunlin_core::replication::Message;
 
 /// The wire protocol version. Peers with another version are disconnected.
-pub const PROTOCOL_VERSION: u16 = 10;
+pub const PROTOCOL_VERSION: u16 = 11;
 
 /// The size of a preamble in bytes.
 pub const PREAMBLE_BYTES: usize = 16;

@@ -3,6 +3,7 @@
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::peer_names::PeerNames;
 use super::queue::{Pushed, Queue};
+use super::quic::admission::while_admitted;
 use super::quic::close::Close;
 use super::quic::counters::Counters;
 use super::quic::dual_stack::DualStackEndpoint;
@@ -14,6 +15,7 @@ use super::quic::limits::{
 use bytes::{Bytes, BytesMut};
 use dunlin_host::process::aligned_timer::next_tick;
 use dunlin_host::process::log_throttle::LogThrottle;
+use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_model::base::NodeId;
 use quinn::{ClientConfig, Connection, ConnectionError, SendStream, WriteError};
 use std::collections::BTreeMap;
@@ -47,6 +49,7 @@ pub(crate) struct Dialler {
     /// The TLS server name of the peer.
     pub(crate) name: String,
     pub(crate) names: PeerNames,
+    pub(crate) admission: PeerAdmission,
     pub(crate) boot_id: u64,
     pub(crate) counters: Arc<Counters>,
     /// The strongest evidence that another process has this node's identity.
@@ -219,7 +222,7 @@ impl Peer {
         tokio::select! {
             biased;
             () = process_stalled() => self.wake.notify_one(),
-            () = in_use => {}
+            _ = while_admitted(&dialler.admission, connection, in_use) => {}
         }
         let reason = connection.close_reason();
         if reason == Some(ConnectionError::Reset) {
@@ -266,7 +269,8 @@ impl Dialler {
     async fn connect(&self, address: &str) -> Result<(Connection, u64), DialError> {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let connection = dial(&self.endpoint, &client, address, &self.name).await?;
-        let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection)).await;
+        let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection));
+        let hello = while_admitted(&self.admission, &connection, hello).await.ok_or(DialError::RejectedPeer)?;
         let hello = hello.map_err(|_| DialError::Timeout(connection.remote_address()))??;
         Ok((connection, hello.boot_id))
     }

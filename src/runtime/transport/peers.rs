@@ -16,10 +16,11 @@ use super::received::Received;
 use bytes::Bytes;
 use dunlin_core::node::Sharding;
 use dunlin_core::replication::{AntiEntropyMessage, Message, ReplicateRequest, RequestId};
+use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles, node_name};
 use dunlin_model::base::{ClusterId, NodeId};
 use quinn::ClientConfig;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{mpsc, watch};
@@ -60,7 +61,7 @@ pub struct Transport {
     peers: Peers,
     names: PeerNames,
     links: Arc<watch::Sender<Links>>,
-    banned: Arc<BTreeSet<NodeId>>,
+    admission: PeerAdmission,
     acceptor: Arc<Acceptor>,
     duplicate: watch::Sender<Option<Duplicate>>,
     accepting: AbortHandle,
@@ -117,8 +118,7 @@ impl Transport {
         );
         let stream_reader = Arc::new(stream_reader);
         let serve = move |peer, connection| Arc::clone(&stream_reader).serve(peer, connection);
-        let acceptor = Acceptor::new(node, cluster, Purpose::Data, Arc::clone(&counters), tls.banned());
-        let banned = Arc::clone(tls.banned());
+        let acceptor = Acceptor::new(node, cluster, Purpose::Data, Arc::clone(&counters), tls.admission());
         let accepting =
             tokio::spawn(Arc::clone(&acceptor).run(opened.endpoint.listening().clone(), serve)).abort_handle();
         let transport = Self {
@@ -133,7 +133,7 @@ impl Transport {
             peers,
             names,
             links: Arc::new(watch::Sender::default()),
-            banned,
+            admission: tls.admission().clone(),
             acceptor,
             duplicate: watch::Sender::new(None),
             accepting,
@@ -159,9 +159,9 @@ impl Transport {
     /// Sets a peer's `host:port` and keeps a connection to it until the peer is removed. The host is resolved on every
     /// dial.
     ///
-    /// Setting an unchanged address only ends the backoff delay. This node itself and banned nodes are ignored.
+    /// Setting an unchanged address only ends the backoff delay. This node itself is ignored.
     pub fn set_address(&self, node: NodeId, address: String) {
-        if node == self.node || self.banned.contains(&node) {
+        if node == self.node {
             return;
         }
         let mut peers = lock(&self.peers);
@@ -263,6 +263,7 @@ impl Transport {
             boot_id: self.boot_id,
             counters: Arc::clone(&self.counters),
             duplicate: self.duplicate.clone(),
+            admission: self.admission.clone(),
         }
     }
 

@@ -350,7 +350,8 @@ impl ControlTask {
                     tracing::info!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);
                     self.policy_writer.on_published(policies);
-                    needs_publish = true;
+                    // Publish now, so that a writer sees its change once it has the response.
+                    self.publish();
                 }
                 ControlEffect::PoliciesSynced => {
                     self.on_policies_synced();

@@ -258,9 +258,6 @@ impl Candidate {
         let tls = tls.map_err(|error| invalid(error.to_string()))?;
         let checked = tls.check(self.node, cluster).and_then(|()| tls.check_signed());
         checked.map_err(|error| invalid(error.to_string()))?;
-        if !tls.trusts(&self.ticket.authority) {
-            return Err(invalid("the ticket's certificate authority is missing".into()));
-        }
         let is_secret = |secret: &ByteBuf| secret.len() == 32;
         if !(1..=SECRET_FILES.len()).contains(&token_secrets.len()) || !token_secrets.iter().all(is_secret) {
             return Err(invalid("expected one or two secrets of 32 bytes".into()));

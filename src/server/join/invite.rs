@@ -6,6 +6,7 @@ use dunlin_core::membership::MAX_ZONE_BYTES;
 use dunlin_host::settings::{NAME_RULE, is_name};
 use dunlin_host::tls::certificates::{Authority, CertificateError};
 use dunlin_model::base::{ClusterId, NodeId, WallTime};
+use dunlin_runtime::service::AccessError;
 
 /// Default lifetime of a ticket.
 const DEFAULT_VALID_SECONDS: u64 = 3600;
@@ -38,11 +39,13 @@ pub enum InviteError {
     Validity,
     #[error(
         "this node cannot admit new nodes because its tls.authority_key is not set; send the request to the first \
-         node of `dunlin cluster init`, or run `dunlin cluster invite --dir DIR`"
+         node of `dunlin cluster init`, or set it on this node"
     )]
     NotAnIssuer,
     #[error("cannot use the certificate authority: {0}")]
     Authority(#[from] CertificateError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
 }
 
 impl TicketIssuer {
@@ -52,9 +55,26 @@ impl TicketIssuer {
         authority: &Authority,
         cluster: ClusterId,
         request: &TicketRequest,
-        mut seeds: Vec<String>,
+        seeds: Vec<String>,
         now: WallTime,
     ) -> Result<NewTicket, InviteError> {
+        Ok(self.describe(&self.ticket(authority, cluster, request, seeds, now)?, now))
+    }
+
+    pub(super) fn describe(&self, ticket: &Ticket, now: WallTime) -> NewTicket {
+        let valid_seconds = ticket.invitation.expires.saturating_sub(now.0 / 1000);
+        let (issuer, issuer_address) = (self.name.clone(), self.address.clone());
+        NewTicket { id: None, ticket: ticket.to_string(), issuer, issuer_address, valid_seconds }
+    }
+
+    pub(super) fn ticket(
+        &self,
+        authority: &Authority,
+        cluster: ClusterId,
+        request: &TicketRequest,
+        mut seeds: Vec<String>,
+        now: WallTime,
+    ) -> Result<Ticket, InviteError> {
         let valid_seconds = request.valid_seconds.unwrap_or(DEFAULT_VALID_SECONDS);
         if request.name.as_deref().is_some_and(|name| !is_name(name)) {
             return Err(InviteError::Name);
@@ -74,7 +94,6 @@ impl TicketIssuer {
             expires: now.0 / 1000 + valid_seconds,
         };
         seeds.truncate(MAX_SEEDS);
-        let ticket = Ticket::new(authority, invitation, self.address.clone(), seeds)?.to_string();
-        Ok(NewTicket { ticket, issuer: self.name.clone(), issuer_address: self.address.clone(), valid_seconds })
+        Ok(Ticket::new(authority, invitation, self.address.clone(), seeds)?)
     }
 }

@@ -1,6 +1,7 @@
-//! TLS server verification for a client that has only the fingerprint of the cluster's CA.
+//! TLS server verification for a client that has only the fingerprint of the cluster's CA or of the issuer's key.
 
 use dunlin_host::tls::certificates::{fingerprint, provider};
+use dunlin_host::tls::inspect::key_hash;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Accepts a server if its chain includes the CA with the pinned fingerprint, that CA signed its certificate, and the
-/// certificate matches the server name.
+/// certificate matches the server name. Also accepts a server whose public key has the pinned hash.
 #[derive(Debug)]
 pub(super) struct PinnedVerifier {
     authority: [u8; 32],
@@ -38,6 +39,9 @@ impl ServerCertVerifier for PinnedVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if key_hash(end_entity).is_some_and(|key| key == self.authority) {
+            return Ok(ServerCertVerified::assertion());
+        }
         let Some(authority) = intermediates.iter().find(|shown| fingerprint(shown) == self.authority) else {
             self.mismatch.store(true, Ordering::Relaxed);
             return Err(CertificateError::UnknownIssuer.into());

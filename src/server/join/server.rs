@@ -7,12 +7,16 @@ use super::message::{
 };
 use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
+use crate::admission::AdmissionService;
 use dunlin_api::{NewTicket, TicketRequest};
+use dunlin_host::data_dir::join_files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Durability, Settings, is_name};
 use dunlin_host::tls::certificates::{Authority, CertificateError};
 use dunlin_model::base::{ClusterId, NodeId, WallTime};
+use dunlin_model::policy::{NodeKeys, PeerRules, PolicyChange, StoredTicket};
 use dunlin_model::ring::Layout;
+use dunlin_runtime::auth::Caller;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use dunlin_runtime::transport::{Close, JoinHandler, Slots};
 use quinn::{Connection, VarInt};
@@ -20,7 +24,6 @@ use serde_bytes::ByteBuf;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, fs};
-use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Maximum concurrent join connections, which are unauthenticated. A further one closes the oldest, whose client retries.
@@ -37,9 +40,12 @@ pub(crate) struct JoinServer {
     authority_files: (PathBuf, PathBuf),
     shares_authority_key: bool,
     token_secrets: Vec<PathBuf>,
-    banned: Vec<NodeId>,
+    /// The data directory, which has this node's CA after a rotation.
+    directory: PathBuf,
+    /// Whether this node's key changes at every start.
+    self_issued: bool,
     durability: Durability,
-    members: watch::Receiver<Arc<ClusterSnapshot>>,
+    service: Arc<AdmissionService>,
     used_tickets: Mutex<UsedTickets>,
     slots: Slots,
 }
@@ -70,14 +76,12 @@ impl JoinServer {
     pub(crate) fn open(
         settings: &Settings,
         (node, cluster): (NodeId, ClusterId),
-        members: watch::Receiver<Arc<ClusterSnapshot>>,
+        service: Arc<AdmissionService>,
     ) -> Result<Option<Arc<JoinServer>>, ServeError> {
         let Some(key_file) = &settings.tls.authority_key else { return Ok(None) };
         Authority::load(cluster, &settings.tls.ca, key_file).map_err(|error| {
             let (key, ca) = (key_file.display(), settings.tls.ca.display());
-            ServeError::Refused(format!(
-                "tls.authority_key {key} must be the key of the first certificate in {ca}: {error}"
-            ))
+            ServeError::Refused(format!("tls.authority_key {key} must be the key of a certificate in {ca}: {error}"))
         })?;
         Ok(Some(Arc::new(JoinServer {
             me: TicketIssuer { id: node, name: settings.node.name.clone(), address: settings.advertised_address() },
@@ -86,20 +90,43 @@ impl JoinServer {
             shares_authority_key: settings.tls.share_authority_key,
             token_secrets: settings.cluster.secret_file.clone(),
             durability: settings.storage.durability,
-            banned: settings.cluster.banned.clone(),
-            members,
+            directory: settings.node.data_dir.clone(),
+            self_issued: settings.tls.self_issued,
+            service,
             used_tickets: Mutex::new(UsedTickets::open(&settings.node.data_dir)?),
             slots: Slots::new(MAX_CONCURRENT_JOINS),
         })))
     }
 
     /// Creates a ticket that this node accepts. Its lifetime starts at `now`.
-    pub(crate) fn invite(&self, request: &TicketRequest, now: WallTime) -> Result<NewTicket, InviteError> {
-        let seeds = seeds(&self.members.borrow());
-        self.me.issue(&self.authority()?, self.cluster, request, seeds, now)
+    pub(crate) async fn invite(
+        &self,
+        request: &TicketRequest,
+        creator: &Caller,
+        now: WallTime,
+    ) -> Result<NewTicket, InviteError> {
+        let ticket = self.me.ticket(&self.authority()?, self.cluster, request, seeds(&self.service.snapshot()), now)?;
+        let ticket = ticket.for_storing(self.service.own_key.borrow().filter(|_| !self.self_issued));
+        let (invitation, id) = (&ticket.invitation, ticket.invitation.id());
+        let stored = StoredTicket {
+            issuer: self.me.id,
+            name: request.name.clone(),
+            creator: creator.credential().into(),
+            expires_at: WallTime(invitation.expires.saturating_mul(1000)),
+            hash: invitation.hash(&ticket.secret()).to_string(),
+        };
+        self.service.write(vec![PeerRules::set_ticket(&id, Some(&stored))]).await?;
+        Ok(NewTicket { id: Some(id), ..self.me.describe(&ticket, now) })
     }
 
     fn authority(&self) -> Result<Authority, CertificateError> {
+        if self.service.rules().authorities().contains_key(&self.me.id) {
+            return Authority::load(
+                self.cluster,
+                &self.directory.join(AUTHORITY_FILE),
+                &self.directory.join(AUTHORITY_KEY_FILE),
+            );
+        }
         Authority::load(self.cluster, &self.authority_files.0, &self.authority_files.1)
     }
 
@@ -144,9 +171,14 @@ impl JoinServer {
 
     fn respond(&self, request: &JoinRequest, from: &str) -> JoinResponse {
         let JoinRequest { node, name, invitation, .. } = request;
-        let view = Arc::clone(&self.members.borrow().view);
+        let view = Arc::clone(&self.service.snapshot().view);
         let skew_seconds = view.time.skews_ms.get(&view.me).map_or(0, |skew_ms| skew_ms / 1_000);
-        match self.admit(request, unix_seconds().saturating_add_signed(-skew_seconds)) {
+        let record =
+            |(admission, keys)| match tokio::runtime::Handle::current().block_on(self.service.write(vec![keys])) {
+                Ok(()) => Ok::<Admission, _>(admission),
+                Err(error) => Err(Denial::Later(format!("the issuer cannot record the node's key: {error}"))),
+            };
+        match self.admit(request, unix_seconds().saturating_add_signed(-skew_seconds)).and_then(record) {
             Ok(admission) => {
                 tracing::info!(%node, name = admission.name, from, "admitted a node with a ticket");
                 JoinResponse::Admitted(Box::new(admission))
@@ -162,7 +194,8 @@ impl JoinServer {
         }
     }
 
-    fn admit(&self, request: &JoinRequest, now: u64) -> Result<Admission, Denial> {
+    /// Returns the response, and the change that must record the node's key first.
+    fn admit(&self, request: &JoinRequest, now: u64) -> Result<(Admission, PolicyChange), Denial> {
         let authority =
             self.authority().map_err(|error| Denial::Later(format!("the issuer cannot load its CA: {error}")))?;
         self.check_ticket(request, &authority, now)?;
@@ -170,7 +203,7 @@ impl JoinServer {
         let signed = authority.sign(request.node, &request.signing_request).map_err(unsigned)?;
         let mut tickets = self.used_tickets.lock().unwrap_or_else(PoisonError::into_inner);
         let earlier_name = tickets.check(&request.invitation, request.node, signed.key_hash)?;
-        let members = self.members.borrow().clone();
+        let members = self.service.snapshot();
         let name = match (request.name.as_str(), earlier_name) {
             ("", None) => unused_name(&members, &tickets),
             ("", Some(name)) | (name, _) => name.to_owned(),
@@ -188,7 +221,18 @@ impl JoinServer {
             .map_err(|error| Denial::Later(format!("the issuer cannot serialize its layout: {error}")))?;
         tickets.redeem(&request.invitation, request.node, &name, signed.key_hash, now)?;
         drop(tickets);
-        Ok(Admission {
+        let key = blake3::Hash::from(signed.key_hash).to_string();
+        if self.service.rules().nodes.get(&request.node).is_some_and(|known| known.key != key) {
+            return Err(RedeemError::OtherKey(request.node).into());
+        }
+        let keys = NodeKeys {
+            name: name.clone(),
+            key,
+            had_authority_key: self.shares_authority_key,
+            ticket: Some(request.invitation.id()),
+            ..NodeKeys::default()
+        };
+        let admission = Admission {
             name,
             authority_key: self.shares_authority_key.then(|| authority.key_pem()),
             certificate: signed.certificate_pem,
@@ -198,7 +242,8 @@ impl JoinServer {
             seeds: seeds(&members),
             policies: Arc::clone(&members.policies),
             durability: self.durability,
-        })
+        };
+        Ok((admission, PeerRules::set_keys(request.node, &keys)))
     }
 
     fn check_ticket(&self, request: &JoinRequest, authority: &Authority, now: u64) -> Result<(), Denial> {
@@ -213,14 +258,6 @@ impl JoinServer {
             let (issuer, me) = (invitation.issuer, self.me.id);
             return refused(format!("this ticket must be redeemed at node {issuer}, but the contacted node is {me}"));
         }
-        // `blake3::Hash` compares in constant time.
-        if blake3::Hash::from(invitation.secret(authority)) != request.secret {
-            return refused(
-                "this ticket was not issued with this cluster's authority key; get one with `dunlin cluster \
-                 invite`"
-                    .into(),
-            );
-        }
         if invitation.is_expired(now) {
             let since = now.saturating_sub(invitation.expires);
             return refused(format!(
@@ -228,15 +265,42 @@ impl JoinServer {
                  clock of the machine that runs it)"
             ));
         }
-        Ok(())
+        self.check_secret(request, authority, WallTime(now.saturating_mul(1000)))
+    }
+
+    /// Checks that the ticket is stored and has not ended, or that it was created with the key of a CA that is still valid.
+    fn check_secret(&self, request: &JoinRequest, authority: &Authority, now: WallTime) -> Result<(), Denial> {
+        let (invitation, authenticator) = (&request.invitation, &self.service.authenticator);
+        let unsynchronized = || Denial::Later("the issuer is waiting for its peers' users and tickets".into());
+        if authenticator.awaits_rules() {
+            return Err(unsynchronized());
+        }
+        let rules = self.service.rules();
+        // `blake3::Hash` compares in constant time.
+        if rules.generation().is_none() && blake3::Hash::from(invitation.secret(authority)) == request.secret {
+            return Ok(());
+        }
+        let stored = rules
+            .tickets
+            .get(&invitation.id())
+            .filter(|stored| stored.hash == invitation.hash(&request.secret).to_string());
+        match stored.and_then(|stored| self.service.creator(&rules, stored, now)) {
+            Some(Caller::Unrestricted) => Ok(()),
+            Some(creator) => authenticator.authorize_credential_change(&creator).map_err(|_| unsynchronized()),
+            None => refused(
+                "this ticket was revoked, has ended with its creator's access or a rotation, or was not issued with \
+                 this cluster's authority key; get one from a running node with `dunlin cluster invite`"
+                    .into(),
+            ),
+        }
     }
 
     /// Checks that the id is new. Ids are random, so a known id means that the directory was copied or reused.
     fn check_id(&self, request: &JoinRequest, members: &ClusterSnapshot) -> Result<(), Denial> {
         let node = request.node;
         let advice = "empty the data directory and join again to generate a new id";
-        if self.banned.contains(&node) {
-            return refused(format!("node {node} is banned (cluster.banned); {advice}"));
+        if self.service.rules().revoked.contains_key(&node) {
+            return refused(format!("node {node} is revoked; {advice}"));
         }
         if node == self.me.id || layouts(members).iter().any(|layout| layout.node(node).is_some()) {
             return refused(format!("node {node} is already in the layout; {advice}"));
@@ -316,8 +380,11 @@ mod tests {
     use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, View};
     use dunlin_model::policy::Policies;
     use dunlin_model::ring::{LayoutNode, Partitioning};
+    use dunlin_runtime::auth::{AnonymousAccess, Authenticator};
+    use dunlin_runtime::cluster::control_handle::control_channel;
     use rcgen::{CertificateParams, KeyPair};
     use std::path::Path;
+    use tokio::sync::watch;
 
     const ISSUER: NodeId = NodeId(7);
 
@@ -346,6 +413,18 @@ mod tests {
             layouts,
             peers: Default::default(),
         });
+        let mut policies = Policies::default();
+        policies.write(WallTime(1), ISSUER, "revoked/000000000000000d", Some(r#""dead""#.into())).unwrap();
+        let service = AdmissionService {
+            control: control_channel().0,
+            authenticator: Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None)),
+            cluster: watch::channel(Arc::new(ClusterSnapshot {
+                policies: Arc::new(policies),
+                ..ClusterSnapshot::initial(view)
+            }))
+            .1,
+            own_key: watch::Sender::new(None),
+        };
         let secret = directory.join("secret");
         fs::write(&secret, [5; 32]).unwrap();
         let authority = Authority::generate(CLUSTER).unwrap();
@@ -359,8 +438,9 @@ mod tests {
             shares_authority_key: false,
             token_secrets: vec![secret],
             durability: Durability::Fsync,
-            banned: vec![NodeId(13)],
-            members: watch::channel(Arc::new(ClusterSnapshot::initial(view))).1,
+            directory: directory.into(),
+            self_issued: false,
+            service: Arc::new(service),
             used_tickets: Mutex::new(UsedTickets::open(directory).unwrap()),
             slots: Slots::new(MAX_CONCURRENT_JOINS),
         }
@@ -380,7 +460,7 @@ mod tests {
     /// Returns the outcome of `request` at time `now` as text.
     fn outcome(server: &JoinServer, request: &JoinRequest, now: u64) -> String {
         match server.admit(request, now) {
-            Ok(admission) => format!("admitted under layout {}", admission.layout.len()),
+            Ok((admission, _)) => format!("admitted under layout {}", admission.layout.len()),
             Err(Denial::Refused(reason)) => reason,
             Err(Denial::Later(reason)) => format!("later: {reason}"),
         }
@@ -389,17 +469,10 @@ mod tests {
     #[test]
     fn admission_includes_the_policies() {
         let directory = tempfile::tempdir().unwrap();
-        let mut server = server(directory.path());
-        let mut policies = Policies::default();
-        policies.write(WallTime(1), ISSUER, "user/root", Some("{}".into())).unwrap();
-        let members = ClusterSnapshot {
-            policies: Arc::new(policies.clone()),
-            ..ClusterSnapshot::clone(&server.members.borrow())
-        };
-        server.members = watch::channel(Arc::new(members)).1;
+        let server = server(directory.path());
         let request = request(&server, invitation(1), &KeyPair::generate().unwrap());
         let admission = server.admit(&request, unix_seconds()).ok().unwrap();
-        assert_eq!(*admission.policies, policies);
+        assert_eq!(admission.0.policies, server.service.snapshot().policies);
     }
 
     #[test]
@@ -436,7 +509,7 @@ mod tests {
                 "\"a\" is already node 0000000000000007 in the layout",
             ),
             (renewed(Invitation { name: "../x".into(), ..invitation(1) }), now, "is not a valid node name"),
-            (JoinRequest { node: NodeId(13), ..good() }, now, "node 000000000000000d is banned"),
+            (JoinRequest { node: NodeId(13), ..good() }, now, "node 000000000000000d is revoked"),
             (JoinRequest { node: ISSUER, ..good() }, now, "node 0000000000000007 is already in the layout"),
             (
                 JoinRequest { signing_request: ByteBuf::from(vec![0x30; 80]), ..good() },
@@ -463,7 +536,7 @@ mod tests {
         let (server, key, now) = (server(directory.path()), KeyPair::generate().unwrap(), unix_seconds());
         let unnamed = request(&server, Invitation { name: String::new(), ..invitation(1) }, &key);
         let from = |node| JoinRequest { node: NodeId(node), ..unnamed.clone() };
-        let admit = |node| server.admit(&from(node), now).ok().unwrap();
+        let admit = |node| server.admit(&from(node), now).ok().unwrap().0;
         assert_eq!([20, 21, 20].map(|node| admit(node).name), ["node1", "node2", "node1"]);
         assert_eq!(admit(20).authority_key, None);
         let duplicate = JoinRequest { name: "node2".into(), ..from(22) };

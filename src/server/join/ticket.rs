@@ -42,9 +42,9 @@ pub struct Invitation {
 pub struct Ticket {
     /// The invitation that the ticket grants.
     pub invitation: Invitation,
-    /// A MAC of the invitation, keyed with a secret derived from the CA key.
+    /// Random, or for a ticket that no node has stored, a MAC of the invitation under a key derived from the CA key.
     secret: [u8; 32],
-    /// Fingerprint of the cluster's CA.
+    /// Fingerprint of the cluster's CA, or hash of the issuer's public key.
     pub(super) authority: [u8; 32],
     /// The issuer's peer address, as `host:port`.
     pub issuer_address: String,
@@ -83,8 +83,17 @@ impl Invitation {
 
     /// Computes the MAC that authenticates this invitation.
     pub(super) fn secret(&self, authority: &Authority) -> [u8; 32] {
-        let bytes = rmp_serde::to_vec(self).expect("serializing to a Vec cannot fail");
-        *blake3::keyed_hash(&authority.derived_secret(SECRET_CONTEXT), &bytes).as_bytes()
+        self.hash(&authority.derived_secret(SECRET_CONTEXT)).into()
+    }
+
+    /// Returns the keyed hash of this invitation.
+    pub(super) fn hash(&self, key: &[u8; 32]) -> blake3::Hash {
+        blake3::keyed_hash(key, &rmp_serde::to_vec(self).expect("serializing to a Vec cannot fail"))
+    }
+
+    /// Returns the id under which the ticket is stored.
+    pub(super) fn id(&self) -> String {
+        format!("{:016x}", self.number)
     }
 }
 
@@ -98,6 +107,11 @@ impl Ticket {
     ) -> Result<Self, CertificateError> {
         let (secret, fingerprint) = (invitation.secret(authority), authority.fingerprint()?);
         Ok(Self { invitation, secret, authority: fingerprint, issuer_address, seeds })
+    }
+
+    /// Makes the ticket independent of the CA: it gets a random secret, and pins `issuer_key` if that is given.
+    pub(super) fn for_storing(self, issuer_key: Option<blake3::Hash>) -> Self {
+        Self { secret: rand::random(), authority: issuer_key.map_or(self.authority, Into::into), ..self }
     }
 
     /// Parses a ticket, ignoring surrounding whitespace. Does not check expiry.

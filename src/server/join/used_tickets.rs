@@ -44,7 +44,7 @@ pub(super) enum RedeemError {
     /// The single-use ticket was used by another node.
     #[error(
         "this ticket was already used by node {name:?} ({node}), and a ticket with a name admits one node. Get a new one \
-         with `dunlin cluster invite`. If you do not recognize that node, add it to cluster.banned"
+         with `dunlin cluster invite`. If you do not recognize that node, run `dunlin cluster revoke`"
     )]
     Used {
         /// The node that used the ticket.

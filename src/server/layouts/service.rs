@@ -11,6 +11,7 @@ use dunlin_host::process::error::ServeError;
 use dunlin_host::process::wall_clock::system_wall_clock;
 use dunlin_host::settings::Settings;
 use dunlin_model::base::NodeId;
+use dunlin_model::policy::{AfterRemoval, PeerRules};
 use dunlin_model::register::revision_at;
 use dunlin_model::ring::{
     ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, ReplicaGroup, StagedChanges,
@@ -66,6 +67,8 @@ pub(crate) enum LayoutServiceError {
     /// The change is invalid.
     #[error(transparent)]
     Change(#[from] ChangeError),
+    #[error("{0:?} was removed or declared dead, and is revoked; join a new node, or run `dunlin cluster readmit`")]
+    Revoked(String),
     /// The change could not finish.
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
@@ -185,13 +188,29 @@ impl LayoutService {
         ChangePlan::of(layout, next, &now)
     }
 
+    async fn prepare_removals(
+        &self,
+        current: &Layout,
+        next: &Layout,
+        after: AfterRemoval,
+    ) -> Result<(), LayoutServiceError> {
+        let changes = PeerRules::default().with(self.members().policies.iter()).prepare_removals(current, next, after);
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let written = self.control.set_policies(changes).await.ok_or(LayoutServiceError::ShuttingDown)?;
+        written.map_err(|error| LayoutServiceError::DiskFull(error.to_string()))
+    }
+
     /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
     /// staged. Waits for a round of actor GC that is in the way.
-    pub(crate) async fn apply(&self, force: Force) -> Result<u64, LayoutServiceError> {
+    pub(crate) async fn apply(&self, force: Force, after: AfterRemoval) -> Result<u64, LayoutServiceError> {
         self.plan(force).await?;
         let mut retries = 0;
         loop {
-            match self.propose(self.planned()?.1, force).await {
+            let (current, next) = self.planned()?;
+            self.prepare_removals(&current, &next, after).await?;
+            match self.propose(next, force).await {
                 Ok(version) => {
                     if let Err(error) = self.abort().await {
                         tracing::warn!(%error, "the applied changes are still staged; run `dunlin cluster abort`");
@@ -261,6 +280,11 @@ impl LayoutService {
             }
         }
         let next = staged.plan(&layout)?;
+        let is_revoked =
+            |id| layout.node(id).is_none() && members.policies.get(&PeerRules::revocation_name(id)).is_some();
+        if let Some(node) = next.nodes.iter().find(|node| is_revoked(node.id)) {
+            return Err(LayoutServiceError::Revoked(node.name.clone()));
+        }
         Ok((layout, next))
     }
 
@@ -402,6 +426,8 @@ fn waiting_nodes(members: &ClusterSnapshot) -> Vec<LayoutNode> {
     let reachable = members.members.values().filter(|member| member.state.is_reachable());
     let mut nodes: Vec<LayoutNode> = reachable.map(|member| layout_node(&member.identity)).collect();
     nodes.retain(|node| node.capacity > 0 && layout.node(node.id).is_none() && !layout.departed.contains(&node.id));
+    let revoked = PeerRules::default().with(members.policies.iter()).revoked;
+    nodes.retain(|node| !revoked.contains_key(&node.id));
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     nodes
 }
@@ -410,7 +436,8 @@ fn waiting_nodes(members: &ClusterSnapshot) -> Vec<LayoutNode> {
 fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> Result<LayoutNode, LayoutServiceError> {
     let id = name.parse::<NodeId>().ok();
     let mut all: Vec<_> = members.members.values().collect();
-    all.sort_by_key(|member| !member.state.is_reachable());
+    let revoked = PeerRules::default().with(members.policies.iter()).revoked;
+    all.sort_by_key(|member| (revoked.contains_key(&member.identity.node), !member.state.is_reachable()));
     let all: Vec<&Identity> = all.into_iter().map(|member| &*member.identity).collect();
     let fits = |identity: &Identity| identity.name == name || Some(identity.node) == id;
     let outside: Vec<&Identity> = all.iter().copied().filter(|identity| layout.node(identity.node).is_none()).collect();
@@ -422,6 +449,9 @@ fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> 
             if known.is_empty() { "none (every known node is already in the layout)".into() } else { known.join(", ") };
         LayoutServiceError::Unknown { name: name.into(), known }
     })?;
+    if revoked.contains_key(&identity.node) {
+        return Err(LayoutServiceError::Revoked(name.into()));
+    }
     Ok(layout_node(identity))
 }
 

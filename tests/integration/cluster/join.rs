@@ -250,7 +250,7 @@ fn joined_node_can_get_a_new_certificate() {
 }
 
 #[test]
-fn banned_node_is_rejected_and_logs_why() {
+fn revoked_gateway_exits_and_logs_why() {
     let (cluster, a, _) = single_node_cluster();
     let (data_dir, port) = (cluster.path("d"), free_port_pair());
     let d = cluster.serve_in(&data_dir, port, &["--join", &cluster.invite(&["--name", "d"])]);
@@ -260,16 +260,10 @@ fn banned_node_is_rejected_and_logs_why() {
     a.stop();
     let a = cluster.serve("a", &[]);
     a.wait_for_members(&["a", "d"]);
-    a.stop();
-    let a = cluster.serve("a", &["--cluster-banned", &id]);
-    let message = d.wait_for_log("this node is banned");
-    assert!(message.contains("cluster.banned") && message.contains("dunlin cluster invite"), "{message}");
-    a.wait_for_members(&["a"]);
+    assert!(dunlin().args(["cluster", "revoke", &id, "--url", &a.url()]).status().unwrap().success());
+    d.wait_for_log("this node was removed");
     drop(d);
-    assert_refused(
-        cluster.serve_until_exit("d", &["--cluster-banned", &id]),
-        &["is banned", "remove its id from that setting"],
-    );
+    assert_refused(cluster.serve_until_exit("d", &[]), &["was removed", "dunlin cluster invite"]);
 }
 
 #[test]

@@ -182,7 +182,8 @@ fn join_leave_and_replace_under_load_lose_no_data() {
     read_everything(&[&a, &d, &e]);
     operate(&d, &["leave", "a"]);
     operate(&d, &["replace", "c", "e"]);
-    apply(&d, 3, &[&a, &b, &c, &d, &e]);
+    operate(&d, &["apply", "--keep"]);
+    wait_for_layout(3, &[&a, &b, &c, &d, &e]);
     writer.end();
     read_everything(&[&a, &b, &c, &d, &e]);
 

@@ -286,6 +286,10 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
         let request_for = |token: &str| match operation.path.starts_with("/transactions/") {
             true => operation.example(&explorer.begin("")),
             false if operation.path.starts_with("/uploads/") => operation.example(&explorer.begin_upload()),
+            false if operation.path == "/admin/tickets/{id}" => {
+                let created = explorer.send(Request::raw(Method::POST, "/admin/tickets").body("{}"));
+                operation.example(&text(&created.json().unwrap()["id"]))
+            }
             // It uses up the staged change, so its one request includes its one parameter.
             false if operation.path == APPLY => with(operation.example(token), "query", "force", "false"),
             false => operation.example(token),

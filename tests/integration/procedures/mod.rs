@@ -4,3 +4,4 @@ mod backup;
 mod commands;
 mod import;
 mod restarts;
+mod revocation;

@@ -12,13 +12,13 @@ const TEST_CRATES: &[&str] = &["chaos/sim", "chaos/src"];
 /// may use only lower layers.
 const LAYERS: &[&[&str]] = &[
     &["src/model/base"],
-    &["src/model/causal", "src/model/ring", "src/model/policy", "src/model/filter"],
-    &["src/model/register"],
+    &["src/model/causal", "src/model/ring", "src/model/filter"],
+    &["src/model/register", "src/model/policy"],
     &["src/api", "src/core/membership"],
     &["src/client", "src/core/store"],
     &["src/bench", "src/core/replication"],
     &["src/core/control", "src/core/large"],
-    &["src/core/node"],
+    &["src/core/node", "src/core/usage"],
     &["src/host"],
     &["src/runtime"],
     &["src/http"],

@@ -19,6 +19,9 @@ const CERTIFICATE_EXPIRY: &str = "dunlin_certificate_expiration_timestamp_second
 /// Parts of the errors that `cluster apply` prints when a concurrent change won or is already applied.
 const CONFLICT_MESSAGES: [&str; 2] = ["another change came first", "plan the change again"];
 
+/// Removed nodes stay members, because clients keep using them and later rounds add them again.
+const APPLY: [&str; 2] = ["apply", "--keep"];
+
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts new nodes that join with tickets. They own no partitions yet.
@@ -45,7 +48,7 @@ pub(crate) async fn measure_change(harness: &mut Harness, changes: &[&[&str]]) -
     harness.log_event(&format!("{what}: {moves} of {copies} partition replicas move"));
     let before = transferred(harness).await?;
     let (begun, first) = (Instant::now(), harness.load.with_stats(|stats| stats.latencies_us.len()));
-    operator.cluster_command(&url, &["apply"]).await?;
+    operator.cluster_command(&url, &APPLY).await?;
     poll_layouts(harness.probe(), harness.cluster.nodes.len(), planned.version.after)
         .await
         .map_err(|why| harness.fail_cluster(why))?;
@@ -71,7 +74,7 @@ pub(crate) async fn apply(harness: &mut Harness, at: usize, words: &[&str]) -> R
     let (operator, url) = (harness.cluster.operator(), harness.cluster.nodes[at].url());
     operator.cluster_command(&url, words).await?;
     let version = harness.probe().plan(at).await?.version.after;
-    operator.cluster_command(&url, &["apply"]).await?;
+    operator.cluster_command(&url, &APPLY).await?;
     harness.log_event(&format!("{}: applied layout {version}", words.join(" ")));
     Ok(version)
 }
@@ -103,7 +106,7 @@ pub(crate) async fn race_changes(harness: &mut Harness) -> Result<String, String
         operator.cluster_command(url, &["leave", name]).await?;
     }
     let version = harness.probe().plan(at_nodes[0]).await?.version.after;
-    let [one, other] = [&urls[0], &urls[1]].map(|url| operator.cluster_command(url, &["apply"]));
+    let [one, other] = [&urls[0], &urls[1]].map(|url| operator.cluster_command(url, &APPLY));
     let (one, other) = tokio::join!(one, other);
     let (winner, message) = match (one, other) {
         (Ok(()), Err(message)) => (0, message),

@@ -1,12 +1,18 @@
 //! Decides when a node that has just started has seen enough peers to rely on its policies.
 
 use dunlin_model::base::{NodeId, Time};
-use std::collections::BTreeSet;
+use dunlin_model::policy::{PeerRules, Policies};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use crate::replication::PolicyMessage;
 
 /// How long a majority of starting nodes waits for the rest. A cluster that restarts with a node missing must still
 /// become available.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
+
+/// How long a document with changes waits for the responses of other peers, which may revoke its sender.
+const HOLD_TIME: Duration = Duration::from_secs(1);
 
 /// Tracks responses from peers that have just started too. The sync completes when all of them have responded, or a
 /// majority has and the grace period is over. A response from a synced peer completes it without this type.
@@ -19,13 +25,30 @@ pub(super) struct InitialSync {
     starting: BTreeSet<NodeId>,
     /// From this time on, a majority is enough.
     grace_ends: Time,
+    /// The last document of each sender that has not been merged yet, and the time until which they wait.
+    held: BTreeMap<NodeId, PolicyMessage>,
+    hold_ends: Time,
+}
+
+pub(super) fn document_of(message: &PolicyMessage) -> Option<&Policies> {
+    match message {
+        PolicyMessage::Document(document) | PolicyMessage::UnsyncedDocument(document) => Some(document),
+        _ => None,
+    }
 }
 
 impl InitialSync {
     /// Returns `None` if there are no other nodes.
     pub(super) fn with(me: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Option<InitialSync> {
         let others: BTreeSet<NodeId> = nodes.into_iter().filter(|node| *node != me).collect();
-        let sync = InitialSync { me, others, starting: BTreeSet::new(), grace_ends: Time::NEVER };
+        let sync = InitialSync {
+            me,
+            others,
+            starting: BTreeSet::new(),
+            grace_ends: Time::NEVER,
+            held: BTreeMap::new(),
+            hold_ends: Time::NEVER,
+        };
         (!sync.others.is_empty()).then_some(sync)
     }
 
@@ -37,6 +60,28 @@ impl InitialSync {
         if self.has_majority() {
             self.grace_ends = self.grace_ends.min(now + GRACE_PERIOD);
         }
+    }
+
+    /// Keeps a document for [`Self::release`]. Its sender may have been removed while this node was down.
+    pub(super) fn hold(&mut self, now: Time, from: NodeId, document: PolicyMessage) {
+        self.held.insert(from, document);
+        self.hold_ends = self.hold_ends.min(now + HOLD_TIME);
+    }
+
+    /// Returns the held documents once most other nodes have responded or the time is over, except those of revoked nodes.
+    pub(super) fn release(&mut self, now: Time) -> BTreeMap<NodeId, PolicyMessage> {
+        let responded = self.others.iter().filter(|node| self.held.contains_key(node) || self.starting.contains(node));
+        if now < self.hold_ends && 2 * responded.count() <= self.others.len() {
+            return BTreeMap::new();
+        }
+        let (mut held, mut all) = (std::mem::take(&mut self.held), Policies::default());
+        held.values().filter_map(document_of).for_each(|document| all.merge(document));
+        held.retain(|node, _| all.get(&PeerRules::revocation_name(*node)).is_none());
+        held
+    }
+
+    pub(super) fn is_holding(&self) -> bool {
+        !self.held.is_empty()
     }
 
     pub(super) fn is_complete(&self, now: Time) -> bool {

@@ -1,9 +1,9 @@
 //! The policy replication state machine.
 
-use super::initial_sync::InitialSync;
+use super::initial_sync::{InitialSync, document_of};
 use crate::replication::PolicyMessage;
 use dunlin_model::base::{NodeId, Now, Random, Time};
-use dunlin_model::policy::{Policies, PolicyError};
+use dunlin_model::policy::{PeerRules, Policies, PolicyError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -156,13 +156,16 @@ impl PolicyReplicator {
     /// Handles one input and all expired timers, and appends the resulting effects.
     pub fn handle(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<PolicyEffect>) {
         match input {
-            PolicyInput::Message { from, message } => self.receive(now.time, from, message, effects),
+            PolicyInput::Message { from, message } => self.screen(now.time, from, message, effects),
             PolicyInput::Write { request, name, value } => self.write(now, request, vec![(name, value)], effects),
             PolicyInput::WriteAll { request, entries } => self.write(now, request, entries, effects),
             PolicyInput::Persisted => self.persisted(effects),
             PolicyInput::DiskFull => self.on_disk_full(effects),
             PolicyInput::Peers(peers) => self.set_peers(peers, effects),
             PolicyInput::Tick => {}
+        }
+        for (from, document) in self.initial_sync.as_mut().map(|sync| sync.release(now.time)).unwrap_or_default() {
+            self.receive(now.time, from, document, effects);
         }
         if self.initial_sync.as_ref().is_some_and(|sync| sync.is_complete(now.time)) {
             self.defer(Deferred::Synced);
@@ -174,6 +177,20 @@ impl PolicyReplicator {
     /// Returns the latest time at which [`Self::handle`] must be called again.
     pub fn deadline(&self) -> Time {
         self.next_digest
+    }
+
+    /// Keeps the changes of revoked nodes out. During the initial sync, this node may not know all of those yet.
+    fn screen(&mut self, now: Time, from: NodeId, message: PolicyMessage, effects: &mut Vec<PolicyEffect>) {
+        if self.state.get(&PeerRules::revocation_name(from)).is_some() {
+            return;
+        }
+        match (&mut self.initial_sync, document_of(&message)) {
+            (Some(sync), Some(theirs)) if sync.is_holding() || *theirs != *self.state => sync.hold(now, from, message),
+            (Some(_), None) if matches!(message, PolicyMessage::Delta(_)) => {
+                send(vec![from], PolicyMessage::Request, effects)
+            }
+            _ => self.receive(now, from, message, effects),
+        }
     }
 
     fn receive(&mut self, now: Time, from: NodeId, message: PolicyMessage, effects: &mut Vec<PolicyEffect>) {

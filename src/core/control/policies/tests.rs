@@ -149,6 +149,17 @@ fn stale_node_catches_up_and_restores_no_removed_entry() {
 }
 
 #[test]
+fn starting_node_takes_no_changes_from_a_node_that_was_revoked_meanwhile() {
+    let mut cluster = Cluster::new(4, 1.0);
+    cluster.write(0, "user/evil", Some("admin"));
+    [1, 2].into_iter().for_each(|node| cluster.write(node, &format!("revoked/{}", NodeId(0)), Some("dead")));
+    cluster.loss = 0.0;
+    cluster.restart(3);
+    cluster.pass(5);
+    assert_eq!((cluster.synced.len(), cluster.values("user/evil")), (1, vec![Some("admin"), None, None, None]));
+}
+
+#[test]
 fn synced_is_reported_only_after_peer_state_is_durable() {
     for loss in [0.0, 0.6] {
         let mut cluster = Cluster::new(5, loss);

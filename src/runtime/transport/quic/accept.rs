@@ -1,5 +1,6 @@
 //! Accepts incoming connections and authenticates each peer as a node of this cluster.
 
+use super::admission::{admit_or_close, certificate_of, while_admitted};
 use super::close::Close;
 use super::counters::Counters;
 use super::endpoint::{JOIN_PROTOCOL, Purpose};
@@ -8,12 +9,12 @@ use super::limits::{
 };
 use super::slots::Slots;
 use dunlin_core::membership::MAX_MEMBERS;
-use dunlin_host::tls::certificates::identity_of;
+use dunlin_host::tls::admission::PeerAdmission;
+use dunlin_host::tls::inspect::identity_of;
 use dunlin_model::base::{ClusterId, NodeId};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Endpoint, Incoming};
-use rustls::pki_types::CertificateDer;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +34,7 @@ pub(crate) struct Acceptor {
     /// The current connection of each peer, for at most [`MAX_MEMBERS`] peers. A new connection from a peer replaces
     /// its old one, unless it comes from a duplicate of a running process.
     newest: Mutex<BTreeMap<NodeId, Connection>>,
-    banned: Arc<BTreeSet<NodeId>>,
+    admission: PeerAdmission,
     /// The handler for join connections. Without one they are refused.
     join_handler: Arc<OnceLock<JoinHandler>>,
 }
@@ -55,12 +56,22 @@ impl Acceptor {
         cluster: ClusterId,
         purpose: Purpose,
         counters: Arc<Counters>,
-        banned: &Arc<BTreeSet<NodeId>>,
+        admission: &PeerAdmission,
     ) -> Arc<Self> {
         let handshakes = Slots::new(MAX_HANDSHAKES);
-        let (banned, join_handler) = (Arc::clone(banned), Arc::default());
+        let (admission, join_handler) = (admission.clone(), Arc::default());
         let (awaits_own_dial, newest) = (AtomicBool::new(false), Mutex::default());
-        Arc::new(Self { node, cluster, purpose, awaits_own_dial, counters, handshakes, newest, banned, join_handler })
+        Arc::new(Self {
+            node,
+            cluster,
+            purpose,
+            awaits_own_dial,
+            counters,
+            handshakes,
+            newest,
+            admission,
+            join_handler,
+        })
     }
 
     /// Announces that this process is about to dial its own address.
@@ -99,7 +110,7 @@ impl Acceptor {
             tasks.spawn(async move {
                 match handshake.await.flatten() {
                     Some(Admitted::Peer(peer, connection)) => {
-                        serve(peer, connection.clone()).await;
+                        while_admitted(&acceptor.admission, &connection, serve(peer, connection.clone())).await;
                         acceptor.forget(peer, &connection);
                     }
                     Some(Admitted::Joining(connection)) => acceptor.serve_join(connection).await,
@@ -144,9 +155,7 @@ impl Acceptor {
             Close::Refused.close(&connection);
             return None;
         };
-        if self.banned.contains(&peer) {
-            tracing::debug!(%from, %peer, "refused a connection from a banned node");
-            Close::Banned.close(&connection);
+        if !admit_or_close(&self.admission, &connection) {
             return None;
         }
         if self.is_connected_elsewhere(peer, &connection).await {
@@ -208,8 +217,6 @@ fn is_join_connection(connection: &Connection) -> bool {
 
 /// Returns the node named by the connection's verified certificate, if it belongs to `cluster`.
 pub(crate) fn peer_of(connection: &Connection, cluster: ClusterId) -> Option<NodeId> {
-    let identity = connection.peer_identity()?;
-    let chain = identity.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    let (node, theirs) = identity_of(chain.first()?)?;
+    let (node, theirs) = identity_of(&certificate_of(connection)?)?;
     (theirs == cluster).then_some(node)
 }

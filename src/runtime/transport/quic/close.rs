@@ -17,8 +17,10 @@ pub enum Close {
     Redialling,
     /// The connection is no longer in use.
     Idle,
-    /// The peer is listed in `cluster.banned`.
-    Banned,
+    /// The peer was removed from the cluster.
+    Revoked,
+    /// The peer's key is unknown, and its certificate is from a CA that has been replaced.
+    ReplacedAuthority,
     /// Another process with the peer's identity is connected.
     Duplicate,
     /// The dialing side has the identity of the accepting side.
@@ -35,9 +37,10 @@ impl Close {
             Close::Replaced => 3,
             Close::Redialling => 4,
             Close::Idle => 5,
-            Close::Banned => 6,
+            Close::Revoked => 6,
             Close::Duplicate => 7,
             Close::OwnIdentity => 8,
+            Close::ReplacedAuthority => 9,
         })
     }
 
@@ -50,7 +53,8 @@ impl Close {
             Close::Replaced => b"replaced",
             Close::Redialling => b"redialling",
             Close::Idle => b"idle",
-            Close::Banned => b"banned",
+            Close::Revoked => b"revoked",
+            Close::ReplacedAuthority => b"replaced authority",
             Close::Duplicate => b"duplicate",
             Close::OwnIdentity => b"own identity",
         }

@@ -87,7 +87,7 @@ pub enum DialError {
     #[error("the address belongs to this node")]
     OwnAddress,
     /// The peer's identity is not accepted.
-    #[error("the address belongs to a banned node or to another cluster")]
+    #[error("the address belongs to a node that this cluster does not admit")]
     RejectedPeer,
     /// The peer's hello stream is invalid.
     #[error("invalid hello from the peer: {0}")]

@@ -3,6 +3,7 @@
 
 pub(crate) mod accept;
 mod ack_frequency;
+pub(crate) mod admission;
 pub(crate) mod close;
 pub(crate) mod counters;
 pub(crate) mod dual_stack;

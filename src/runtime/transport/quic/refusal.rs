@@ -14,12 +14,10 @@ pub const NO_SUCH_PROTOCOL: u8 = 120;
 
 /// Returns the cause of a permanent refusal and its remedy, or `None` if dialing again may succeed.
 pub(crate) fn advice(error: &ConnectionError) -> Option<&'static str> {
-    if let ConnectionError::ApplicationClosed(close) = error {
-        let banned = close.error_code == Close::Banned.code();
-        return banned.then_some(
-            "this node is banned by the peer's cluster.banned setting. To readmit it, remove its id from that \
-             setting on all nodes and restart them. Otherwise empty its data directory and join under a new \
-             name with a ticket from `dunlin cluster invite`",
+    if Close::ReplacedAuthority.is_cause_of(error) {
+        return Some(
+            "the cluster has replaced the authority that signed this node's certificate. Run `dunlin certs issue` with \
+             the ca.pem and ca-key.pem in the data directory of an issuer, or join with a ticket",
         );
     }
     match alert_of(error)? {
@@ -58,7 +56,7 @@ mod tests {
                 reason: Default::default(),
             }))
         };
-        assert!(closed(Close::Banned).is_some_and(|text| text.contains("cluster.banned")));
+        assert!(closed(Close::ReplacedAuthority).is_some_and(|text| text.contains("certs issue")));
         assert_eq!(closed(Close::Refused), None);
         let alert = |code| {
             let error = quinn::ConnectionClose {

@@ -10,6 +10,7 @@ use dunlin_http::protocol::endpoint::{Endpoint, Example, Kind, Location, Paramet
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
+use dunlin_model::policy::AfterRemoval;
 use dunlin_model::ring::ChangeError;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
@@ -18,6 +19,14 @@ use serde_json::json;
 const MAX_BODY_BYTES: usize = 64 << 10;
 
 pub(super) const FORCEABLE: Endpoint = Endpoint { parameters: &[FORCE], ..Endpoint::new("admin", Role::Admin) };
+
+pub(super) const APPLY: Endpoint = Endpoint { parameters: &[FORCE, KEEP], ..FORCEABLE };
+
+const KEEP: Parameter = Parameter {
+    name: "keep",
+    description: "Keeps the nodes that leave the layout as gateways, instead of revoking them.",
+    ..FORCE
+};
 
 const FORCE: Parameter = Parameter {
     name: "force",
@@ -43,10 +52,11 @@ pub(super) async fn create_ticket(request: ApiRequest) -> Result<Response, Probl
         .state
         .admin_service::<JoinServer>()
         .or(Err(InviteError::NotAnIssuer))?
-        .invite(&wanted, request.state.service.now())?;
+        .invite(&wanted, &request.caller, request.state.service.now())
+        .await?;
     let mut response = response::json(StatusCode::CREATED, &ticket);
     response::set(&mut response, CACHE_CONTROL, "no-store");
-    Ok(with_change(response, json!({"invited": wanted})))
+    Ok(with_change(response, json!({"ticket": ticket.id, "invited": wanted})))
 }
 
 /// Get the layout and the progress of a change
@@ -108,9 +118,10 @@ fn reclaim_if_needed(request: &ApiRequest, error: &LayoutServiceError) {
     (status = 200, description = "The new layout is committed. Data is transferred in the background.", body = Applied),
 ))]
 pub(super) async fn apply_changes(request: ApiRequest) -> Result<Response, Problem> {
+    let (force, after) = options(&request, &APPLY)?;
     let applied = Applied {
         layout_version: layouts(&request)?
-            .apply(force(&request)?)
+            .apply(force, after)
             .await
             .inspect_err(|error| reclaim_if_needed(&request, error))?,
     };
@@ -132,16 +143,21 @@ pub(super) async fn revert_change(request: ApiRequest) -> Result<Response, Probl
 }
 
 fn force(request: &ApiRequest) -> Result<Force, Problem> {
-    let mut force = Force::No;
-    FORCEABLE.visit_query(request.head.uri.query(), |name, value| {
-        force = match value {
-            "true" => Force::Yes,
-            "false" => Force::No,
+    Ok(options(request, &FORCEABLE)?.0)
+}
+
+fn options(request: &ApiRequest, endpoint: &Endpoint) -> Result<(Force, AfterRemoval), Problem> {
+    let (mut force, mut after) = (Force::No, AfterRemoval::Revoke);
+    endpoint.visit_query(request.head.uri.query(), |name, value| {
+        match value {
+            "true" if name == KEEP.name => after = AfterRemoval::Keep,
+            "true" => force = Force::Yes,
+            "false" => {}
             _ => return Err(Problem::invalid_parameter(name, "is not a boolean", &["true", "false"])),
-        };
+        }
         Ok(())
     })?;
-    Ok(force)
+    Ok((force, after))
 }
 
 /// Pause data transfers in the whole cluster
@@ -173,6 +189,7 @@ fn layouts(request: &ApiRequest) -> Result<&LayoutService, Problem> {
 impl From<InviteError> for Problem {
     fn from(error: InviteError) -> Problem {
         let code = match error {
+            InviteError::Access(error) => return error.into(),
             InviteError::Name | InviteError::Zone | InviteError::Validity => Code::ParameterInvalid,
             InviteError::NotAnIssuer | InviteError::Authority(_) => Code::PreconditionFailed,
         };
@@ -184,7 +201,8 @@ impl From<LayoutServiceError> for Problem {
     fn from(error: LayoutServiceError) -> Problem {
         use LayoutServiceError as Error;
         let code = match &error {
-            Error::Change(ChangeError::Outdated { .. } | ChangeError::NothingToRevert)
+            Error::Revoked(_)
+            | Error::Change(ChangeError::Outdated { .. } | ChangeError::NothingToRevert)
             | Error::Obstacle(Obstacle::NoMajority { .. }) => Code::PreconditionFailed,
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
             Error::DiskFull(_) | Error::Obstacle(Obstacle::NoSpace(_)) => Code::DiskFull,

@@ -1,6 +1,7 @@
 //! The endpoints for operators: health, metrics and cluster state, layout changes, and access control.
 
 mod access;
+mod admission;
 mod backup;
 mod layout;
 mod routes;

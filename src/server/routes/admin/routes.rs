@@ -1,20 +1,23 @@
 //! The operator routes, with their roles and error codes.
 
-use super::{access, backup, layout, status, strong};
+use super::{access, admission, backup, layout, status, strong};
 use dunlin_api::{Code, Role};
-use dunlin_http::protocol::endpoint::{Endpoint, KEY};
+use dunlin_http::protocol::endpoint::{Endpoint, KEY, Scope};
 use dunlin_http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
 use utoipa_axum::routes;
 
 const HEALTH: Endpoint = Endpoint::new("health", Role::Public);
 const METRICS: Endpoint = Endpoint::new("metrics", Role::Metrics);
 const CLUSTER: Endpoint = Endpoint::new("cluster", Role::Metrics);
+/// Clients need these routes to find the nodes of a key, so any grant admits them.
+const DISCOVERY: Endpoint = Endpoint { scope: Scope::PerKey, ..CLUSTER };
 const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
 
 const LAYOUT_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed];
 const PERSIST_ERRORS: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
 const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull];
 const STRONG_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::PreconditionFailed, Code::OutcomeUnknown];
+const NODE_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 const NAME_ERRORS: &[Code] = &[Code::KeyEncoding];
 const REMOVE_ADMIN_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 
@@ -23,19 +26,25 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(HEALTH, routes!(status::get_liveness)),
         Route::new(HEALTH, routes!(status::get_readiness)),
         Route::new(METRICS, routes!(status::get_metrics)),
-        Route::new(CLUSTER, routes!(status::get_cluster)),
+        Route::new(DISCOVERY, routes!(status::get_cluster)),
         Route::new(CLUSTER, routes!(status::get_node_reports)),
-        Route::new(CLUSTER, routes!(status::get_caller)),
-        Route::new(CLUSTER, routes!(status::get_ring)),
-        Route::new(Endpoint { parameters: &[KEY], ..CLUSTER }, routes!(status::get_key_placement))
+        Route::new(DISCOVERY, routes!(status::get_caller)),
+        Route::new(DISCOVERY, routes!(status::get_ring)),
+        Route::new(Endpoint { parameters: &[KEY], ..DISCOVERY }, routes!(status::get_key_placement))
             .errors(&[KEY_ERRORS]),
         Route::new(CLUSTER, routes!(status::get_partitions)),
-        Route::new(ADMIN, routes!(layout::create_ticket)).errors(&[BODY_ERRORS, LAYOUT_ERRORS]),
+        Route::new(ADMIN, routes!(layout::create_ticket)).errors(&[BODY_ERRORS, LAYOUT_ERRORS, &[Code::DiskFull]]),
+        Route::new(ADMIN, routes!(admission::list_tickets)),
+        Route::new(ADMIN, routes!(admission::revoke_ticket)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
+        Route::new(ADMIN, routes!(admission::list_revoked_nodes)),
+        Route::new(ADMIN, routes!(admission::revoke_node)).errors(&[NAME_ERRORS, POLICY_ERRORS, NODE_ERRORS]),
+        Route::new(ADMIN, routes!(admission::readmit_node)).errors(&[NAME_ERRORS, POLICY_ERRORS, NODE_ERRORS]),
+        Route::new(ADMIN, routes!(admission::rotate_secrets)).errors(&[POLICY_ERRORS, &[Code::PreconditionFailed]]),
         Route::new(ADMIN, routes!(layout::get_layout)),
         Route::new(ADMIN, routes!(layout::stage_change)).errors(&[BODY_ERRORS, LAYOUT_ERRORS, &[Code::DiskFull]]),
         Route::new(ADMIN, routes!(layout::discard_changes)).errors(&[&[Code::DiskFull]]),
         Route::new(layout::FORCEABLE, routes!(layout::get_plan)).errors(&[LAYOUT_ERRORS, &[Code::DiskFull]]),
-        Route::new(layout::FORCEABLE, routes!(layout::apply_changes)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
+        Route::new(layout::APPLY, routes!(layout::apply_changes)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(layout::FORCEABLE, routes!(layout::revert_change)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::pause_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::resume_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
@@ -55,6 +64,9 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(access::list_tokens)),
         Route::new(ADMIN, routes!(access::create_token)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(access::revoke_token)).errors(&[NAME_ERRORS, POLICY_ERRORS, REMOVE_ADMIN_ERRORS]),
+        Route::new(ADMIN, routes!(access::list_certificates)),
+        Route::new(ADMIN, routes!(access::register_certificate)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(access::revoke_certificate)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(backup::export_credentials)),
         Route::new(ADMIN, routes!(backup::get_restore)),
         Route::new(ADMIN, routes!(backup::start_restore)).errors(&[BODY_ERRORS, POLICY_ERRORS]),

@@ -1,0 +1,32 @@
+//! Reads the node, key and signer of a certificate.
+
+use dunlin_model::base::{ClusterId, NodeId};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, UnixTime};
+
+/// Returns the node and cluster that a certificate names, or `None` unless it names exactly one node.
+pub fn identity_of(certificate: &CertificateDer<'_>) -> Option<(NodeId, ClusterId)> {
+    let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
+    let mut identities = parsed.valid_dns_names().filter_map(|name| {
+        let (node, cluster) = name.strip_suffix(".dunlin")?.split_once('.')?;
+        Some((node.parse().ok()?, cluster.parse().ok()?))
+    });
+    let identity = identities.next()?;
+    identities.next().is_none().then_some(identity)
+}
+
+/// Returns the hash of a certificate's public key, or `None` if the certificate is malformed.
+pub fn key_hash(certificate: &CertificateDer<'_>) -> Option<blake3::Hash> {
+    Some(blake3::hash(&webpki::EndEntityCert::try_from(certificate).ok()?.subject_public_key_info()))
+}
+
+/// Returns whether `certificate` is an unexpired node or client certificate from one of `authorities` (PEM).
+pub fn is_signed_by(certificate: &CertificateDer<'_>, authorities: &str) -> bool {
+    let authorities: Vec<_> = CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten().collect();
+    let anchors: Vec<_> = authorities.iter().flat_map(webpki::anchor_from_trusted_cert).collect();
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    webpki::EndEntityCert::try_from(certificate).is_ok_and(|leaf| {
+        leaf.verify_for_usage(algorithms, &anchors, &[], UnixTime::now(), webpki::KeyUsage::client_auth(), None, None)
+            .is_ok()
+    })
+}

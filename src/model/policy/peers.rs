@@ -1,0 +1,297 @@
+//! The policy entries that decide which nodes may connect. See docs/internals/wire-protocol.md.
+
+use crate::base::{NodeId, WallTime};
+use crate::ring::Layout;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+use std::sync::Arc;
+
+/// How long a new context token secret is only accepted, so that all nodes have it before any signs with it.
+const SECRET_DELAY_MS: u64 = 5_000;
+
+/// How long a replaced secret is still accepted, because clients hold context tokens that it signed.
+const SECRET_RETENTION_MS: u64 = 3_600_000;
+
+/// Replaces the layout version of an owner that stays a member after it has left the layout.
+const KEPT: u64 = u64::MAX;
+
+/// What happens to the nodes that a layout change removes without declaring them dead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AfterRemoval {
+    /// They are revoked.
+    Revoke,
+    /// They stay members, as gateways.
+    Keep,
+}
+
+/// The name of a policy entry, and its new value or `None` to remove it.
+pub type PolicyChange = (String, Option<String>);
+
+/// The parsed entries about nodes, tickets and rotations.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct PeerRules {
+    /// The keys of all nodes, including revoked ones.
+    pub nodes: BTreeMap<NodeId, NodeKeys>,
+    /// The nodes that may not connect.
+    pub revoked: BTreeMap<NodeId, Revocation>,
+    /// The tickets that running nodes have created, by id.
+    pub tickets: BTreeMap<String, StoredTicket>,
+    /// For each node that has served reads, a layout version in which it did.
+    owners: BTreeMap<NodeId, u64>,
+    /// The ids of all CA rotations.
+    rotations: BTreeSet<String>,
+    /// The time and salt of each rotation of the context token secret.
+    salts: BTreeSet<(WallTime, String)>,
+}
+
+/// The public keys of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeKeys {
+    /// The node's name.
+    pub name: String,
+    /// The hash of the public key in its peer certificate, in hexadecimal.
+    pub key: String,
+    /// Whether it has ever had the private key of a CA.
+    pub had_authority_key: bool,
+    /// Whether it issues its own certificate from files that all nodes share.
+    pub self_issued: bool,
+    /// The [`PeerRules::generation`] and the certificate (PEM) of the last CA that it generated.
+    pub authority: Option<(String, String)>,
+    /// The id of the ticket with which it joined.
+    pub ticket: Option<String>,
+}
+
+/// The reason that a node may not connect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Revocation {
+    /// It has left the layout, or an admin has revoked it. It can be readmitted.
+    Removed,
+    /// It was declared dead.
+    Dead,
+}
+
+/// A ticket without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredTicket {
+    /// The node that accepts the ticket.
+    pub issuer: NodeId,
+    /// The name of the only node that may join, if there is one.
+    pub name: Option<String>,
+    /// The credential of the admin that created the ticket.
+    pub creator: String,
+    /// The end of the ticket's lifetime.
+    pub expires_at: WallTime,
+    /// The hash of the ticket's contents and secret, in hexadecimal.
+    pub hash: String,
+}
+
+impl PeerRules {
+    /// Adds policy entries, given as names and values. Ignores entries of other kinds and invalid ones.
+    #[must_use]
+    pub fn with<'a>(mut self, entries: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+        for (name, value) in entries {
+            match name.split_once('/') {
+                Some(("node", id)) => self.nodes.extend(parse(id, value)),
+                Some(("revoked", id)) => self.revoked.extend(parse::<NodeId, Revocation>(id, value)),
+                Some(("ticket", id)) => self.tickets.extend(parse(id, value)),
+                Some(("owner", id)) => self.owners.extend(parse::<NodeId, u64>(id, value)),
+                Some(("rotation", id)) => self.rotations.extend([id.to_owned()]),
+                Some(("salt", _)) => self.salts.extend(serde_json::from_str::<(WallTime, String)>(value).ok()),
+                _ => {}
+            }
+        }
+        self
+    }
+
+    /// Returns a value that changes with every CA rotation, or `None` before the first one.
+    pub fn generation(&self) -> Option<String> {
+        let ids: Vec<&str> = self.rotations.iter().map(String::as_str).collect();
+        (!ids.is_empty()).then(|| blake3::hash(ids.join(" ").as_bytes()).to_string())
+    }
+
+    /// Returns the certificates (PEM) of the CAs that members have generated since the last rotation.
+    pub fn authorities(&self) -> BTreeMap<NodeId, &str> {
+        let current = self.generation();
+        let members = self.nodes.iter().filter(|(id, _)| !self.revoked.contains_key(id));
+        let generated = members.filter_map(|(id, keys)| Some((*id, keys.authority.as_ref()?)));
+        generated
+            .filter(|(_, (generation, _))| Some(generation) == current.as_ref())
+            .map(|(id, (_, pem))| (id, pem.as_str()))
+            .collect()
+    }
+
+    /// Returns whether the cluster can rotate its CA. Nodes with shared files need the CA in those files at every start.
+    pub fn can_rotate_authority(&self) -> bool {
+        !self.nodes.iter().any(|(id, keys)| keys.self_issued && !self.revoked.contains_key(id))
+    }
+
+    /// Returns the changes that record the other nodes of `reading`, the layout that reads use, as owners. A node of a
+    /// reverted change never becomes an owner, so it stays a member.
+    pub fn new_owners(&self, me: NodeId, reading: &Layout) -> Vec<PolicyChange> {
+        let is_new = |id: &NodeId| *id != me && !self.owners.contains_key(id) && !self.revoked.contains_key(id);
+        reading
+            .nodes
+            .iter()
+            .map(|node| node.id)
+            .filter(is_new)
+            .map(|id| change("owner", id, Some(reading.version)))
+            .collect()
+    }
+
+    /// Returns the changes to make before `next` is proposed as the successor of `current`.
+    pub fn prepare_removals(&self, current: &Layout, next: &Layout, after: AfterRemoval) -> Vec<PolicyChange> {
+        let version = if after == AfterRemoval::Keep { KEPT } else { current.version };
+        let leaving = current.nodes.iter().map(|node| node.id).filter(|id| next.node(*id).is_none());
+        let differs = |id: &NodeId| version == KEPT || self.owners.get(id).is_none_or(|recorded| *recorded == KEPT);
+        leaving.filter(differs).map(|id| change("owner", id, Some(version))).collect()
+    }
+
+    /// Returns the nodes that the `live` layouts have removed or declared dead, and that are not revoked yet.
+    pub fn due_revocations(&self, live: &[Arc<Layout>]) -> BTreeMap<NodeId, Revocation> {
+        let has_left =
+            |id: NodeId, version| live.iter().all(|layout| layout.version > version && layout.node(id).is_none());
+        let left = self.owners.iter().filter(|(id, version)| has_left(**id, **version));
+        let mut due: BTreeMap<_, _> = left.map(|(id, _)| (*id, Revocation::Removed)).collect();
+        due.extend(
+            live.iter().flat_map(|layout| layout.dead.iter().chain(&layout.fenced)).map(|id| (*id, Revocation::Dead)),
+        );
+        due.retain(|id, _| !self.revoked.contains_key(id));
+        due
+    }
+
+    /// Returns the changes that revoke a node, and that rotate the CA if its disk may have a CA key.
+    pub fn revoke(&self, node: NodeId, reason: Revocation) -> Vec<PolicyChange> {
+        let mut changes = vec![change("revoked", node, Some(reason)), change("owner", node, None::<u64>)];
+        let keys = self.nodes.get(&node);
+        // The ticket may still be in the command that starts the node.
+        changes.extend(keys.and_then(|keys| keys.ticket.as_ref()).map(|id| Self::set_ticket(id, None)));
+        // A node without an entry has never connected. `cluster init` gives the key to one node only.
+        let had_key =
+            keys.map_or_else(|| !self.nodes.values().any(|keys| keys.had_authority_key), |keys| keys.had_authority_key);
+        if had_key && self.can_rotate_authority() {
+            // All nodes choose the same id, so that one removal causes one rotation.
+            let earlier = self.rotations_for(node);
+            changes.push(change("rotation", format!("{node}-{earlier}"), Some(())));
+        }
+        changes
+    }
+
+    /// Returns the number of CA rotations that revocations of `node` have caused.
+    pub fn rotations_for(&self, node: NodeId) -> usize {
+        self.rotations.iter().filter(|id| id.starts_with(&format!("{node}-"))).count()
+    }
+
+    /// Returns the CA rotations that were impossible at the time of their revocations, once they are possible.
+    pub fn deferred_rotations(&self) -> Vec<PolicyChange> {
+        let is_due = |node: &&NodeId| {
+            self.nodes.get(node).is_some_and(|keys| keys.had_authority_key)
+                && self.rotations_for(**node) == 0
+                && self.can_rotate_authority()
+        };
+        self.revoked.keys().filter(is_due).map(|node| change("rotation", format!("{node}-0"), Some(()))).collect()
+    }
+
+    /// Returns the name of the entry that revokes a node.
+    pub fn revocation_name(node: NodeId) -> String {
+        Self::readmit(node).0
+    }
+
+    /// Returns the changes that rotate the CA and the context token secret and end all tickets. `salt` must be random.
+    pub fn rotate(&self, now: WallTime, salt: [u8; 32]) -> Vec<PolicyChange> {
+        let id = blake3::hash(&salt);
+        let mut changes = vec![change("salt", id, Some((now, blake3::Hash::from(salt).to_string())))];
+        changes.extend(self.can_rotate_authority().then(|| change("rotation", id, Some(()))));
+        changes.extend(self.tickets.keys().map(|id| Self::set_ticket(id, None)));
+        changes
+    }
+
+    /// Returns the salt of the secret that signs context tokens at `now`, and those of all accepted secrets. `None`
+    /// stands for the configured secret.
+    pub fn salts(&self, now: WallTime) -> (Option<&str>, Vec<Option<&str>>) {
+        let (mut signing, mut accepted) = (None, vec![None]);
+        for (time, salt) in &self.salts {
+            let age_ms = now.0.saturating_sub(time.0);
+            if age_ms >= SECRET_DELAY_MS {
+                signing = Some(salt.as_str());
+            }
+            if age_ms >= SECRET_RETENTION_MS {
+                accepted.clear();
+            }
+            accepted.push(Some(salt.as_str()));
+        }
+        (signing, accepted)
+    }
+
+    /// Returns the change that lets a revoked node connect again.
+    pub fn readmit(node: NodeId) -> PolicyChange {
+        change("revoked", node, None::<Revocation>)
+    }
+
+    /// Returns the change that records a node's keys.
+    pub fn set_keys(node: NodeId, keys: &NodeKeys) -> PolicyChange {
+        change("node", node, Some(keys))
+    }
+
+    /// Returns the change that stores or removes a ticket.
+    pub fn set_ticket(id: &str, ticket: Option<&StoredTicket>) -> PolicyChange {
+        change("ticket", id, ticket)
+    }
+}
+
+fn parse<K: FromStr, V: DeserializeOwned>(id: &str, value: &str) -> Option<(K, V)> {
+    Some((id.parse().ok()?, serde_json::from_str(value).ok()?))
+}
+
+fn change(kind: &str, id: impl std::fmt::Display, value: Option<impl Serialize>) -> PolicyChange {
+    (format!("{kind}/{id}"), value.map(|value| serde_json::to_string(&value).expect("the entries serialize to JSON")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply(rules: &PeerRules, changes: &[PolicyChange]) -> PeerRules {
+        rules.clone().with(changes.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?))))
+    }
+
+    #[test]
+    fn new_secret_is_accepted_before_it_signs_and_the_old_one_ends() {
+        let rules = PeerRules::default();
+        let rules = apply(&rules, &rules.rotate(WallTime(0), [0; 32]));
+        let salt = "0".repeat(64);
+        let new = Some(salt.as_str());
+        assert_eq!(rules.salts(WallTime(0)), (None, vec![None, new]));
+        assert_eq!(rules.salts(WallTime(SECRET_DELAY_MS)), (new, vec![None, new]));
+        assert_eq!(rules.salts(WallTime(SECRET_RETENTION_MS)), (new, vec![new]));
+    }
+
+    #[test]
+    fn rotation_follows_once_the_last_self_issued_node_is_revoked() {
+        let keys =
+            NodeKeys { had_authority_key: true, self_issued: true, ticket: Some("t".into()), ..NodeKeys::default() };
+        let mut rules = apply(&PeerRules::default(), &[1, 2].map(|node| PeerRules::set_keys(NodeId(node), &keys)));
+        for node in [1, 2] {
+            let changes = rules.revoke(NodeId(node), Revocation::Removed);
+            assert!(changes.contains(&PeerRules::set_ticket("t", None)));
+            rules = apply(&rules, &changes);
+            rules = apply(&rules, &rules.deferred_rotations());
+            assert_eq!(rules.generation().is_some(), node == 2);
+        }
+        assert_eq!(rules.deferred_rotations(), []);
+    }
+
+    #[test]
+    fn only_the_revocation_of_a_key_holder_rotates_the_authority() {
+        let holder = NodeKeys { had_authority_key: true, ..NodeKeys::default() };
+        let keys = [PeerRules::set_keys(NodeId(1), &holder), PeerRules::set_keys(NodeId(2), &NodeKeys::default())];
+        let rules = apply(&PeerRules::default(), &keys);
+        let without = |rules: &PeerRules, node| apply(rules, &rules.revoke(NodeId(node), Revocation::Removed));
+        assert_eq!(without(&rules, 2).generation(), None);
+        let once = without(&rules, 1);
+        assert!(once.generation().is_some());
+        assert_ne!(without(&once, 1).generation(), once.generation(), "a readmitted node is removed again");
+    }
+}

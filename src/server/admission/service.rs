@@ -1,0 +1,161 @@
+//! The operations on tickets, revoked nodes and rotations.
+
+use dunlin_api::{RevokedNode, Role, Rotated, TicketInfo, Timestamp};
+use dunlin_model::base::{NodeId, WallTime};
+use dunlin_model::policy::{PeerRules, PolicyChange, Revocation, StoredTicket};
+use dunlin_runtime::auth::{Authenticator, Caller};
+use dunlin_runtime::cluster::control_handle::ControlHandle;
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
+use dunlin_runtime::service::AccessError;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a connected node stays admitted after its removal, so that it sees the layout change finish too.
+pub(super) const REMOVAL_GRACE: Duration = Duration::from_secs(1);
+
+/// Reads and changes the cluster's [`PeerRules`].
+pub(crate) struct AdmissionService {
+    pub(crate) control: ControlHandle,
+    pub(crate) cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+    pub(crate) authenticator: Arc<Authenticator>,
+    /// The hash of the public key in this node's current peer certificate.
+    pub(crate) own_key: watch::Sender<Option<blake3::Hash>>,
+}
+
+/// The reason that an operation was refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AdmissionError {
+    #[error("{0:?} is in the layout; remove it with `dunlin cluster leave`, which also revokes it")]
+    InLayout(String),
+    #[error("{0:?} is handling this request; send it to another node")]
+    OwnNode(String),
+    #[error("several nodes are named {0:?}; give the id instead")]
+    Ambiguous(String),
+    #[error("{0:?} was declared dead, so it can join only as a new node")]
+    Dead(String),
+    #[error("{0:?} has never connected, so a rotation would lock it out; start it or remove it first")]
+    UnknownKey(String),
+    #[error(transparent)]
+    Access(#[from] AccessError),
+}
+
+impl AdmissionService {
+    pub(crate) fn snapshot(&self) -> Arc<ClusterSnapshot> {
+        Arc::clone(&self.cluster.borrow())
+    }
+
+    pub(crate) fn rules(&self) -> PeerRules {
+        PeerRules::default().with(self.snapshot().policies.iter())
+    }
+
+    /// Makes all changes durable on this node, or none.
+    pub(crate) async fn write(&self, changes: Vec<PolicyChange>) -> Result<(), AccessError> {
+        Ok(self.control.set_policies(changes).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
+    /// Returns the creator of a ticket, or `None` if the ticket has ended.
+    pub(crate) fn creator(&self, rules: &PeerRules, ticket: &StoredTicket, now: WallTime) -> Option<Caller> {
+        let is_current = now <= ticket.expires_at && !rules.revoked.contains_key(&ticket.issuer);
+        Some(self.authenticator.resolve(&ticket.creator, now))
+            .filter(|creator| is_current && creator.has_role(Role::Admin))
+    }
+
+    pub(crate) fn tickets(&self, now: WallTime) -> Vec<TicketInfo> {
+        let rules = self.rules();
+        let describe = |(id, ticket): (&String, &StoredTicket)| {
+            let creator = self.creator(&rules, ticket, now)?.name().to_owned();
+            let (issuer, expires_at) = (name_of(&rules, ticket.issuer), Timestamp(ticket.expires_at));
+            Some(TicketInfo { id: id.clone(), issuer, name: ticket.name.clone(), creator, expires_at })
+        };
+        rules.tickets.iter().filter_map(describe).collect()
+    }
+
+    pub(crate) async fn revoke_ticket(&self, id: &str) -> Result<(), AccessError> {
+        if !self.rules().tickets.contains_key(id) {
+            return Err(AccessError::NotFound(format!("ticket {id:?}")));
+        }
+        self.write(vec![PeerRules::set_ticket(id, None)]).await
+    }
+
+    pub(crate) fn revoked_nodes(&self) -> Vec<RevokedNode> {
+        let rules = self.rules();
+        let describe = |(id, reason): (&NodeId, &Revocation)| RevokedNode {
+            id: id.to_string(),
+            name: name_of(&rules, *id),
+            authority_rotated: rules
+                .nodes
+                .get(id)
+                .filter(|keys| keys.had_authority_key)
+                .map(|_| rules.rotations_for(*id) > 0),
+            dead: *reason == Revocation::Dead,
+            self_issued: rules.nodes.get(id).is_some_and(|keys| keys.self_issued),
+        };
+        rules.revoked.iter().map(describe).collect()
+    }
+
+    /// Revokes a node outside the layout, given by name or id.
+    pub(crate) async fn revoke_node(&self, name: &str) -> Result<(), AdmissionError> {
+        let (rules, view) = (self.rules(), Arc::clone(&self.snapshot().view));
+        let node = find(&rules, rules.nodes.keys().filter(|id| !rules.revoked.contains_key(id)), name)?;
+        if rules.revoked.contains_key(&node) {
+            Ok(())
+        } else if view.layouts.members().contains(&node) {
+            Err(AdmissionError::InLayout(name.into()))
+        } else if node == view.me {
+            Err(AdmissionError::OwnNode(name.into()))
+        } else {
+            Ok(self.write(rules.revoke(node, Revocation::Removed)).await?)
+        }
+    }
+
+    /// Lets a removed node, given by name or id, connect again.
+    pub(crate) async fn readmit_node(&self, name: &str) -> Result<(), AdmissionError> {
+        let rules = self.settled_rules().await;
+        let node = find(&rules, rules.revoked.keys(), name)?;
+        if rules.revoked.get(&node) == Some(&Revocation::Dead) {
+            return Err(AdmissionError::Dead(name.into()));
+        }
+        Ok(self.write(vec![PeerRules::readmit(node)]).await?)
+    }
+
+    /// Rotates the CA and the context token secret, and ends all tickets.
+    pub(crate) async fn rotate(&self, now: impl Fn() -> WallTime) -> Result<Rotated, AdmissionError> {
+        let (rules, snapshot) = (self.settled_rules().await, self.snapshot());
+        if let Some(node) = snapshot.view.layouts.newest().nodes.iter().find(|node| !rules.nodes.contains_key(&node.id))
+        {
+            return Err(AdmissionError::UnknownKey(node.name.clone()));
+        }
+        self.write(rules.rotate(now(), rand::random())).await?;
+        Ok(Rotated { authority: rules.can_rotate_authority() })
+    }
+
+    /// Returns the rules after giving a removal that has just finished time to take effect.
+    async fn settled_rules(&self) -> PeerRules {
+        if !self.rules().due_revocations(&self.snapshot().view.layouts.versions).is_empty() {
+            tokio::time::sleep(3 * REMOVAL_GRACE).await;
+        }
+        self.rules()
+    }
+}
+
+fn name_of(rules: &PeerRules, node: NodeId) -> String {
+    rules.nodes.get(&node).map_or_else(|| node.to_string(), |keys| keys.name.clone())
+}
+
+/// Returns the candidate that is called `name`, or else `name` as an id.
+fn find<'a>(
+    rules: &PeerRules,
+    candidates: impl Iterator<Item = &'a NodeId>,
+    name: &str,
+) -> Result<NodeId, AdmissionError> {
+    let mut named = candidates.filter(|id| name_of(rules, **id) == name);
+    match (named.next(), named.next()) {
+        (Some(id), None) => Ok(*id),
+        (Some(_), Some(_)) => Err(AdmissionError::Ambiguous(name.into())),
+        (None, _) => {
+            let id = name.parse().ok().filter(|id: &NodeId| id.to_string() == name);
+            Ok(id.ok_or_else(|| AccessError::NotFound(format!("node {name:?}")))?)
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Removed nodes, tickets and rotation.
+
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::process::{dunlin, status_and_last_line, wait_for};
+use dunlin_client::Request;
+use serde_json::Value;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+#[track_caller]
+fn run(node: &Node, line: &str) -> String {
+    let output = dunlin().args(line.split(' ')).args(["--url", &node.url()]).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap().trim().into()
+}
+
+/// Returns `dunlin serve` for a node without a configuration file.
+fn serve(home: &Path, name: &str, more: &[&str]) -> Command {
+    let mut command = dunlin();
+    command.current_dir(home).args([
+        "serve",
+        "--node-name",
+        name,
+        "--node-data-dir",
+        name,
+        "--cluster-partitions",
+        "8",
+    ]);
+    if !home.join(name).exists() {
+        command.args(["--node-peer-address", &format!("127.0.0.1:{}", free_port_pair())]);
+    }
+    command.args(["--node-http-address", "127.0.0.1:0"]).args(more);
+    command
+}
+
+fn three_nodes() -> (Cluster, [Node; 3]) {
+    let cluster =
+        Cluster::init_with_replicas(&NAMES.map(|name| format!("{name}=127.0.0.1:{}", free_port_pair())), 8, 2);
+    let nodes = NAMES.map(|name| cluster.serve(name, &[]));
+    nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
+    (cluster, nodes)
+}
+
+#[track_caller]
+fn assert_exits(mut node: Node) {
+    assert_eq!(wait_for("the node to exit", || node.exit_status()), Some(2));
+    assert!(node.log().contains("was removed from the cluster"));
+}
+
+#[track_caller]
+fn assert_ticket_ended(home: &Path, ticket: &str) {
+    let (status, message) = status_and_last_line(serve(home, "late", &["--join", ticket]).output().unwrap());
+    assert!(status == Some(2) && message.contains("this ticket was revoked"), "{message}");
+}
+
+#[test]
+fn removed_node_is_refused_until_it_is_readmitted() {
+    let (cluster, [a, b, c]) = three_nodes();
+    run(&c, "cluster apply --wait --remove c");
+    assert_exits(c);
+    run(&a, "cluster apply --wait --remove c");
+    run(&a, "put k secret");
+    let c = cluster.serve("c", &[]);
+    assert_exits(c);
+    run(&a, "cluster readmit c");
+    wait_for("the readmission to spread", || (!run(&b, "cluster revoked").contains("removed")).then_some(()));
+    let c = cluster.serve("c", &[]);
+    run(&a, "cluster apply --wait --add c");
+    assert_eq!(run(c.wait_ready(), "get k"), "secret");
+}
+
+#[test]
+fn authority_key_of_a_dead_node_gives_no_access() {
+    let (cluster, [a, b, c]) = three_nodes();
+    drop(a);
+    for line in ["leave a --dead", "apply --wait", "weight b 2", "apply --wait"] {
+        run(&b, &format!("cluster {line}"));
+    }
+    let wipe = |name: &str| fs::remove_dir_all(cluster.home().join(name).join("data")).unwrap();
+    wipe("a");
+    assert_exits(cluster.serve("a", &[]));
+
+    // Forge certificates for a new id and for the id of a member that is down.
+    drop(c);
+    for name in ["new", "c"] {
+        wipe("a");
+        cluster.serve("a", &["--tls-self-issued=true", "--node-name", name]).wait_for_log("has replaced the authority");
+    }
+    assert!(b.members().iter().all(|member| member.0 != "new"));
+
+    // The member's own key still works, even without its data directory.
+    wipe("c");
+    cluster.serve("c", &[]).wait_ready();
+}
+
+#[test]
+fn cluster_grows_after_its_founder_is_removed() {
+    let home = tempfile::tempdir().unwrap();
+    let start = |name, more: &[&str]| Node::start(serve(home.path(), name, more));
+    let a = start("a", &["--cluster-replicas", "1"]);
+    let ticket = run(a.wait_ready(), "cluster invite");
+    let [b, gateway] = ["b", "gateway"].map(|name| start(name, &["--join", &ticket]));
+    run(&a, "cluster apply --wait --add b");
+    run(gateway.wait_ready(), "put k v");
+    gateway.stop();
+    let ticket = run(&b, "cluster invite");
+    run(&b, "cluster apply --wait --remove a");
+    assert_exits(a);
+    let forged = run(&b, &format!("cluster invite --issuer b --dir {}", home.path().join("a").display()));
+    assert_ticket_ended(home.path(), &forged);
+
+    let c = start("c", &["--join", &ticket]);
+    let d = start("d", &["--join", &run(c.wait_ready(), "cluster invite")]);
+    let gateway = start("gateway", &[]);
+    run(&b, "cluster apply --wait --add c,d,gateway");
+    [&b, &c, &d, &gateway].iter().for_each(|node| assert_eq!(run(node.wait_ready(), "get k"), "v"));
+}
+
+#[test]
+fn tickets_end_with_their_creator_or_their_revocation() {
+    let (cluster, [a, b, _c]) = three_nodes();
+    let anonymous = run(&a, "cluster invite");
+    let root = run(&a, "token create --role admin");
+    let admin = |node, line: &str| run(node, &format!("{line} --token {root}"));
+    let json = |text: String| serde_json::from_str::<Value>(&text).unwrap();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let other = json(admin(&a, "token create --role admin --json"));
+    let orphaned = run(&a, &format!("cluster invite --token {}", text(&other["token"])));
+    let (revoked, kept) = (json(admin(&a, "cluster invite --json")), admin(&a, "cluster invite"));
+    let wait_for_tickets = |node, count: usize| {
+        wait_for("the tickets", || (admin(node, "cluster tickets").lines().count() == count + 1).then_some(()));
+    };
+    wait_for_tickets(&b, 3);
+    admin(&b, &format!("token revoke {}", text(&other["id"])));
+    admin(&b, &format!("cluster revoke-ticket {}", text(&revoked["id"])));
+    wait_for_tickets(&a, 1);
+    for ticket in [anonymous, orphaned, text(&revoked["ticket"])] {
+        assert_ticket_ended(&cluster.home(), &ticket);
+    }
+    Node::start(serve(&cluster.home(), "d", &["--join", &kept])).wait_ready();
+}
+
+#[test]
+fn rotation_keeps_clients_and_offline_nodes_working() {
+    let (cluster, [a, b, c]) = three_nodes();
+    let tickets = [run(&a, "cluster invite"), cluster.invite(&[])];
+    run(&a, "put k v --w all");
+    let context = |node: &Node| node.send(Request::get(b"k").query("r", "1")).header("etag").unwrap().to_owned();
+    let before = context(&a);
+    c.stop();
+    run(&a, "cluster rotate");
+    run(&b, "cluster rotate");
+    wait_for("the new secret", || (context(&a) != before).then_some(()));
+    tickets.iter().for_each(|ticket| assert_ticket_ended(&cluster.home(), ticket));
+    let c = cluster.serve("c", &[]);
+    for tag in [before, context(&a)] {
+        assert_eq!(c.wait_ready().send(Request::get(b"k").header("if-none-match".parse().unwrap(), &tag)).status, 304);
+    }
+
+    // The new CA can certify a new key for a member.
+    c.stop();
+    let (issuer, home) = (cluster.home().join("a/data"), cluster.home());
+    for (name, to) in [("ca.pem", home.join("c")), ("ca.pem", home.clone()), ("ca-key.pem", home.clone())] {
+        fs::copy(issuer.join(name), to.join(name)).unwrap();
+    }
+    run(&a, &format!("certs issue --node c --dir {}", home.display()));
+    assert_eq!(run(cluster.serve("c", &[]).wait_ready(), "get k --r all"), "v");
+}
