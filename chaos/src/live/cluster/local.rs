@@ -145,7 +145,12 @@ impl Cluster {
 
     /// Returns a client for all nodes, including those that join later.
     pub(crate) fn client(&self) -> Result<Client, String> {
-        Client::new(self.http.iter().map(|http| format!("http://{http}"))).map_err(|error| error.to_string())
+        Client::new(self.urls()).map_err(|error| error.to_string())
+    }
+
+    /// Returns the URLs of all nodes, including those that join later.
+    pub(crate) fn urls(&self) -> impl Iterator<Item = String> {
+        self.http.iter().map(|http| format!("http://{http}"))
     }
 
     /// Returns the directory with the nodes' data and logs and the request history.

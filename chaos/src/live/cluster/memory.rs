@@ -1,6 +1,7 @@
 //! Tracks the resident memory of node processes and computes its documented upper bound.
 
 use dunlin_host::platform::platform;
+use dunlin_model::base::limits::MAX_OPEN_TRANSACTION_BYTES;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,12 +30,18 @@ pub(crate) enum BodyMemory {
     Negligible,
     /// A thousand clients or more, which may reach `limits.max_buffered_body_bytes`.
     AtLimit,
+    /// Like `AtLimit`, and open transactions reach their limit too.
+    WithTransactions,
 }
 
 impl BodyMemory {
     /// Returns the documented upper bound on the memory of a node that stores `keys` keys.
     pub(crate) fn allowed_bytes(self, keys: u64) -> u64 {
-        let bodies = if self == BodyMemory::AtLimit { MAX_BODY_BYTES } else { 0 };
+        let bodies = match self {
+            Self::Negligible => 0,
+            Self::AtLimit => MAX_BODY_BYTES,
+            Self::WithTransactions => MAX_BODY_BYTES + MAX_OPEN_TRANSACTION_BYTES as u64,
+        };
         BASELINE_BYTES + CACHE_BYTES + KEY_BYTES * keys + bodies
     }
 }

@@ -96,6 +96,8 @@ pub enum Scenario {
     Watch,
     /// Add far more clients than the nodes can serve: excess requests get 503, throughput stays above 80 %
     Overload,
+    /// Let one user attack each shared resource for --cut, then revoke it: no request of another user fails
+    HostileUser,
     /// Add 32 clients that write one key for --cut: the key has at most one sibling per writer, requests succeed
     HotKey,
     /// Open 10,000 idle connections for --cut: p99 latency at most triples
@@ -156,6 +158,7 @@ impl Scenario {
     pub(crate) fn body_memory(self) -> BodyMemory {
         match self {
             Scenario::Outage | Scenario::Overload => BodyMemory::AtLimit,
+            Scenario::HostileUser => BodyMemory::WithTransactions,
             _ => BodyMemory::Negligible,
         }
     }
@@ -168,7 +171,7 @@ impl Scenario {
             Scenario::KillOne | Scenario::KillMinority | Scenario::KillAll | Scenario::Pause => Strictness::ShortWindow,
             Scenario::Hints | Scenario::Rot | Scenario::Truncation | Scenario::Wipe => Strictness::ShortWindow,
             Scenario::LongAbsence | Scenario::Clocks | Scenario::SyncError => Strictness::ShortWindow,
-            Scenario::RollingRestart | Scenario::Certificates => Strictness::NoFailures,
+            Scenario::RollingRestart | Scenario::Certificates | Scenario::HostileUser => Strictness::NoFailures,
             Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallShare,
             Scenario::Lossy | Scenario::BadNetwork => Strictness::SmallShare,
             Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::SmallShare,

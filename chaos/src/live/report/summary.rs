@@ -13,6 +13,7 @@ use crate::live::workload::stats::{Failure, LoadStats, RecordState};
 use crate::live::workload::strong::StrongReport;
 use crate::live::workload::tally::Tally;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
@@ -60,6 +61,8 @@ pub struct Report {
     pub(crate) layout: Option<LayoutReport>,
     /// Results of the overload scenario. `None` in other scenarios.
     pub(crate) overload: Option<OverloadReport>,
+    /// The phases of the hostile-user scenario, starting with the baseline. Empty in other scenarios.
+    pub(crate) attacks: Vec<AttackReport>,
     /// Memory usage of the nodes.
     pub(crate) memory: MemoryReport,
     /// Whether the run had too few operations to be meaningful.
@@ -196,6 +199,20 @@ pub(crate) struct ChangeReport {
     pub(crate) bytes_to_ideal: f64,
     /// Put latencies during the change.
     pub(crate) puts: Latencies,
+}
+
+/// One phase of the hostile-user scenario.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct AttackReport {
+    pub(crate) phase: String,
+    /// All requests of the ordinary user.
+    pub(crate) ordinary: Latencies,
+    /// Their p99 divided by that of the baseline.
+    pub(crate) slowdown: f64,
+    /// The number of them that failed.
+    pub(crate) errors: usize,
+    /// The results of the hostile user by status. 0 stands for no response.
+    pub(crate) statuses: BTreeMap<u16, u64>,
 }
 
 /// Results of the overload scenario.

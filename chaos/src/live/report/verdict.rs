@@ -231,8 +231,8 @@ fn records(report: &Report) -> Vec<String> {
     if let Some(records) = report.input.records.filter(|records| *records as u64 != puts.acknowledged + open) {
         violations.push(format!("only {} of {records} records were attempted", puts.acknowledged + open));
     }
-    // The last convergence check ran after all writes, so it must count every key.
-    let last = report.convergence.last().filter(|last| last.ms.is_some());
+    // The last convergence check ran after all writes, so it must count every key. The keys of attacks are not tracked.
+    let last = report.convergence.last().filter(|last| last.ms.is_some() && report.attacks.is_empty());
     let min_keys =
         puts.acknowledged + report.registers.live_keys + report.strong.as_ref().map_or(0, |strong| strong.live_keys);
     if let Some(last) = last

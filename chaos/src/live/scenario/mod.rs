@@ -7,6 +7,7 @@ mod clocks;
 mod disk_reserve;
 mod disks;
 mod everything;
+mod hostile_user;
 mod layouts;
 mod links;
 mod overload;
@@ -89,6 +90,7 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
         Scenario::TwoOperators => layouts::two_operators(harness).await,
         Scenario::Watch => watch::watch(harness).await,
         Scenario::Overload => overload::overload(harness).await,
+        Scenario::HostileUser => hostile_user::hostile_user(harness).await,
         Scenario::HotKey => clients::hot_key(harness).await,
         Scenario::IdleConnections => clients::idle_connections(harness).await,
         Scenario::Register => strong::strong(harness, StrongWorkload::Register, &history).await,
