@@ -175,7 +175,8 @@ impl JoinServer {
         let skew_seconds = view.time.skews_ms.get(&view.me).map_or(0, |skew_ms| skew_ms / 1_000);
         let record =
             |(admission, keys)| match tokio::runtime::Handle::current().block_on(self.service.write(vec![keys])) {
-                Ok(()) => Ok::<Admission, _>(admission),
+                // The node keeps the fields of its entry only if it starts with that entry.
+                Ok(()) => Ok(Admission { policies: Arc::clone(&self.service.snapshot().policies), ..admission }),
                 Err(error) => Err(Denial::Later(format!("the issuer cannot record the node's key: {error}"))),
             };
         match self.admit(request, unix_seconds().saturating_add_signed(-skew_seconds)).and_then(record) {

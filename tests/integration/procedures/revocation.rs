@@ -140,7 +140,11 @@ fn tickets_end_with_their_creator_or_their_revocation() {
     for ticket in [anonymous, orphaned, text(&revoked["ticket"])] {
         assert_ticket_ended(&cluster.home(), &ticket);
     }
-    Node::start(serve(&cluster.home(), "d", &["--join", &kept])).wait_ready();
+    let d = Node::start(serve(&cluster.home(), "d", &["--join", &kept]));
+    d.wait_ready();
+    admin(&a, "cluster revoke d");
+    assert_exits(d);
+    assert_ticket_ended(&cluster.home(), &kept);
 }
 
 #[test]
