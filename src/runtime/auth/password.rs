@@ -25,7 +25,7 @@ const GUESS_INTERVAL: Duration = Duration::from_millis(50);
 /// would let a stranger take all places.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A check that waits this long is logged as throttled. It is also the shortest time between two such entries.
+/// A check that fails after this long is logged as throttled. It is also the shortest time between two such entries.
 const THROTTLED_AFTER: Duration = Duration::from_millis(250);
 
 /// An Argon2id hash with its salt and cost parameters, in PHC string format.
@@ -61,6 +61,26 @@ struct Verified {
 pub struct LoginOrigin {
     address: Option<IpAddr>,
     verified: Mutex<Option<blake3::Hash>>,
+}
+
+/// Logs a check when it is dropped, because a client that disconnects gets no response that could be logged.
+struct Audit<'a> {
+    cache: &'a PasswordVerifierCache,
+    /// `None` for an unknown name, which may be a password in the wrong field.
+    user: Option<&'a str>,
+    origin: &'a LoginOrigin,
+    is_needed: bool,
+}
+
+impl Drop for Audit<'_> {
+    fn drop(&mut self) {
+        let mut logged_at = lock(&self.cache.logged_at);
+        if self.is_needed && logged_at.is_none_or(|at| at.elapsed() >= THROTTLED_AFTER) {
+            *logged_at = Some(Instant::now());
+            let address = self.origin.address.map(tracing::field::display);
+            tracing::warn!(target: "dunlin::audit", user = self.user, address, "throttled");
+        }
+    }
 }
 
 impl LoginOrigin {
@@ -141,12 +161,12 @@ impl PasswordVerifierCache {
         // A wrong password clears the entry, because a proxy shares its connections between clients.
         if lock(&origin.verified).take() != Some(digest) {
             // Boxed so that it does not enlarge the future of every request.
-            let mut check = Box::pin(self.check_in_turn(stored, (origin.address, user.to_owned()), password));
-            let mut result = timeout(THROTTLED_AFTER, &mut check).await;
-            if result.is_err() {
-                self.log_throttled(stored.map(|_| user), origin);
-                result = timeout(CHECK_TIMEOUT, check).await;
-            }
+            let check = Box::pin(self.check_in_turn(stored, (origin.address, user.to_owned()), password));
+            let (started, mut audit) =
+                (Instant::now(), Audit { cache: self, user: stored.map(|_| user), origin, is_needed: true });
+            let result = timeout(CHECK_TIMEOUT, check).await;
+            audit.is_needed = result != Ok(true) && started.elapsed() >= THROTTLED_AFTER;
+            drop(audit);
             if result != Ok(true) {
                 return result.map_or(PasswordCheck::Busy, |_| PasswordCheck::Invalid);
             }
@@ -194,15 +214,6 @@ impl PasswordVerifierCache {
             self.verified.insert(login, Arc::new(Verified { digest, next_check: Instant::now().into() }));
         }
         is_valid
-    }
-
-    /// `user` is `None` for an unknown name, which may be a password in the wrong field.
-    fn log_throttled(&self, user: Option<&str>, origin: &LoginOrigin) {
-        let mut logged_at = lock(&self.logged_at);
-        if logged_at.is_none_or(|at| at.elapsed() >= THROTTLED_AFTER) {
-            *logged_at = Some(Instant::now());
-            tracing::warn!(target: "dunlin::audit", user, address = origin.address.map(tracing::field::display), "throttled");
-        }
     }
 
     fn digest(&self, stored: Option<&PasswordHash>, password: &[u8]) -> blake3::Hash {
