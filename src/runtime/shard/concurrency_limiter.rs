@@ -19,8 +19,8 @@ const MEDIAN_STEP_DIVISOR: u32 = 16;
 /// that, so the latency estimate can recover.
 const BUSY_DIVISOR: usize = 4;
 
-/// The limit on the slots of stalled requests, well below the number of requests that the core accepts.
-const MAX_STALLED_SLOTS: usize = MAX_OPEN_COMMANDS / 4;
+/// The limit on the claims of one tenant, including stalled ones. It is well below the number of requests that the core accepts.
+const MAX_UNFINISHED_SLOTS: usize = MAX_OPEN_COMMANDS / 4;
 
 /// The slots that a request needs, and the tenant to which they are charged.
 #[derive(Debug, Clone, Copy)]
@@ -35,9 +35,10 @@ pub(super) struct ConcurrencyLimiter {
     limit: usize,
     taken: BTreeMap<u64, (Time, Claim)>,
     slots: Shares,
-    /// The requests that have lost their slots. They have a higher limit, so that one tenant cannot fill the core with them.
+    /// The requests that have lost their slots.
     stalled: BTreeMap<u64, Claim>,
-    stalled_slots: Shares,
+    /// The full claims of all requests, including those.
+    unfinished: Shares,
     /// Running estimate of the median latency.
     median_latency: Duration,
 }
@@ -50,14 +51,14 @@ impl ConcurrencyLimiter {
             taken: BTreeMap::new(),
             slots: Shares::new(limit),
             stalled: BTreeMap::new(),
-            stalled_slots: Shares::new(MAX_STALLED_SLOTS),
+            unfinished: Shares::new(usize::MAX),
             median_latency: Duration::ZERO,
         }
     }
 
     /// Returns whether `tenant` may start a request. One free slot suffices, so that small requests do not starve large ones.
     pub(super) fn has_capacity(&self, tenant: Tenant) -> bool {
-        self.slots.shortfall(tenant, 1) == 0 && self.stalled_slots.shortfall(tenant, 1) == 0
+        self.slots.shortfall(tenant, 1) == 0 && self.unfinished.held(tenant) < MAX_UNFINISHED_SLOTS.max(self.limit)
     }
 
     pub(super) fn is_busy(&self, tenant: Tenant) -> bool {
@@ -76,27 +77,27 @@ impl ConcurrencyLimiter {
     /// Takes the slots of a request. Request numbers must increase.
     pub(super) fn acquire(&mut self, number: u64, claim: Claim, now: Time) {
         self.slots.add(claim.tenant, self.capped(claim));
+        self.unfinished.add(claim.tenant, claim.slots);
         self.taken.insert(number, (now, claim));
     }
 
     /// Releases a finished request's slot and records its latency.
     pub(super) fn release(&mut self, number: u64, now: Time) {
         if let Some((since, claim)) = self.taken.remove(&number) {
+            self.unfinished.remove(claim.tenant, claim.slots);
             self.slots.remove(claim.tenant, self.capped(claim));
             self.record_latency(now.since(since));
         } else if let Some(claim) = self.stalled.remove(&number) {
-            self.stalled_slots.remove(claim.tenant, claim.slots);
+            self.unfinished.remove(claim.tenant, claim.slots);
         }
     }
 
     /// Releases the slots of stalled requests.
     pub(super) fn release_stalled(&mut self, now: Time) {
         while self.next_release().is_some_and(|due| due <= now)
-            && let Some((number, (since, mut claim))) = self.taken.pop_first()
+            && let Some((number, (since, claim))) = self.taken.pop_first()
         {
             self.slots.remove(claim.tenant, self.capped(claim));
-            claim.slots = claim.slots.min(MAX_STALLED_SLOTS / 4);
-            self.stalled_slots.add(claim.tenant, claim.slots);
             self.stalled.insert(number, claim);
             self.record_latency(now.since(since));
         }

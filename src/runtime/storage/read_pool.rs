@@ -4,7 +4,8 @@ use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
 use dunlin_core::node::{Reuse, StoreResponse};
 use dunlin_core::store::{ReadError, Reader, Record, RecordLocation};
-use std::collections::BTreeMap;
+use dunlin_model::causal::bytes_of_all;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -19,6 +20,9 @@ const MAX_IN_FLIGHT: usize = 1024;
 /// Longer records go to the pool even if they are in the page cache, because copying and verifying one takes as long as
 /// a short disk read.
 const INLINE_BYTES: u32 = 256 << 10;
+
+/// Maximum number of compressed records that are remembered as long. The oldest is forgotten.
+const MAX_EXPANDING: usize = 16_384;
 
 /// A completed read: shard, read id and result.
 pub(crate) type CompletedRead = (usize, u64, StoreResponse);
@@ -41,6 +45,8 @@ pub(crate) struct ReadPool {
     /// By record, the further reads that wait for the one in flight. A large record is then in memory only once.
     followers: BTreeMap<RecordLocation, Vec<(usize, u64)>>,
     completed: Vec<CompletedRead>,
+    /// Short records that are long once they are decompressed.
+    expanding: BTreeSet<RecordLocation>,
 }
 
 impl ReadPool {
@@ -62,6 +68,7 @@ impl ReadPool {
             in_flight: 0,
             followers: BTreeMap::new(),
             completed: Vec::new(),
+            expanding: BTreeSet::new(),
         })
     }
 
@@ -81,6 +88,7 @@ impl ReadPool {
             return Some(StoreResponse::Read(record));
         }
         if location.length <= INLINE_BYTES
+            && !self.expanding.contains(&location)
             && let Some(read) = self.reader.read_cached(location).transpose()
         {
             return Some(self.cache_result(location, reuse, response(read)));
@@ -100,6 +108,13 @@ impl ReadPool {
 
     /// Adds the record to the cache if it is likely to be read again.
     fn cache_result(&mut self, location: RecordLocation, reuse: Reuse, response: StoreResponse) -> StoreResponse {
+        let is_long = |record: &Record| bytes_of_all(record.body.versions()) > INLINE_BYTES as usize;
+        if location.length <= INLINE_BYTES && matches!(&response, StoreResponse::Read(record) if is_long(record)) {
+            if self.expanding.len() >= MAX_EXPANDING {
+                self.expanding.pop_first();
+            }
+            self.expanding.insert(location);
+        }
         if let (StoreResponse::Read(record), Reuse::Likely) = (&response, reuse) {
             self.cache.admit(location, record);
         }

@@ -105,6 +105,10 @@ impl Peer {
         }
     }
 
+    pub(crate) fn has_bulk_space(&self, bytes: usize) -> bool {
+        self.bulk.has_space(bytes)
+    }
+
     /// Returns the peer's boot id if it is connected.
     pub(crate) fn connected(&self) -> Option<u64> {
         self.links.borrow().get(&self.node).copied()

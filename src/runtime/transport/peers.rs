@@ -10,15 +10,17 @@ use super::quic::close::Close;
 use super::quic::counters::{Counters, TransportCounters};
 use super::quic::dual_stack::DualStackEndpoint;
 use super::quic::endpoint::{EndpointKeys, Purpose, TransportError, configs, open};
-use super::quic::limits::{CLOSE_TIMEOUT, RECEIVED_BATCHES};
+use super::quic::limits::{BULK_QUEUE_BYTES, CLOSE_TIMEOUT, RECEIVED_BATCHES, WRITE_BYTES};
 use super::reader::StreamReader;
 use super::received::Received;
 use bytes::Bytes;
 use dunlin_core::node::Sharding;
-use dunlin_core::replication::{AntiEntropyMessage, Message, ReplicateRequest, RequestId};
+use dunlin_core::replication::{AntiEntropyMessage, Message, ReadReply, ReplicateRequest, RequestId};
 use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles, node_name};
+use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_VERSION_OVERHEAD_BYTES};
 use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::causal::bytes_of_all;
 use quinn::ClientConfig;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -186,6 +188,9 @@ impl Transport {
     /// Encodes `message` once and queues it for each node in `to`. Messages that cannot be queued are dropped and
     /// counted.
     pub fn send(&self, to: &[NodeId], message: &Message) {
+        if self.is_excess_read(to, message) {
+            return self.counters.dropped_full.add(1);
+        }
         let encoded = lock(&self.encoder).encode(message, self.max_frame_bytes);
         let frame = match encoded {
             Ok(frame) => frame,
@@ -244,6 +249,18 @@ impl Transport {
         self.stop();
         // A peer that misses the notification will time out.
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
+    }
+
+    /// Returns whether a large read response finds no space. Small requests can cause thousands of these at once, and
+    /// encoding them only to drop them would block the shard. Those with several large siblings leave space for others.
+    fn is_excess_read(&self, to: &[NodeId], message: &Message) -> bool {
+        let ([node], Message::ReadResponse { reply: ReadReply::State(state), .. }) = (to, message) else {
+            return false;
+        };
+        let bytes = bytes_of_all(&state.versions);
+        let spare = if bytes > MAX_INLINE_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES { BULK_QUEUE_BYTES / 4 } else { 0 };
+        bytes > WRITE_BYTES
+            && lock(&self.peers).get(node).is_some_and(|known| !known.peer.has_bulk_space(bytes + spare))
     }
 
     fn push(&self, known: Option<&PeerTask>, frame: Bytes, priority: Priority) {

@@ -48,6 +48,11 @@ impl Queue {
         Pushed::Queued
     }
 
+    pub(crate) fn has_space(&self, bytes: usize) -> bool {
+        let waiting = self.lock();
+        waiting.frames.is_empty() || waiting.bytes + bytes <= self.limit_bytes
+    }
+
     /// Waits for frames and removes up to `max_bytes` of them, but at least one.
     pub(crate) async fn take(&self, max_bytes: usize) -> Vec<Bytes> {
         loop {
