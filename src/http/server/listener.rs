@@ -281,8 +281,9 @@ impl Connections {
         self.open.spawn(async move {
             // The socket is closed before `connection` frees its place.
             let tenant = if state.service.authenticator().is_open() { Tenant::SYSTEM } else { Tenant::CONNECTING };
+            let address = stream.peer_addr().ok().map(|address| address.ip());
             let served = pin!(serve_socket(stream, &connection, api, &state, stopped));
-            wakes.drive(pin!(as_tenant(tenant, pacer.run(served)))).await;
+            wakes.drive(pin!(as_tenant(tenant, pacer.run(address, served)))).await;
         });
     }
 

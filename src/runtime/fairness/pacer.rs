@@ -4,6 +4,7 @@ use super::{KeyedLock, current_tenant, lock};
 use dunlin_model::base::Tenant;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Mutex;
 use std::task::Poll;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 const SOLE_PERCENT: u32 = 90;
 
 /// The percentage while another tenant is active. The core and the transport need about twice as much for the same requests.
-const SHARED_PERCENT: u32 = 25;
+const SHARED_PERCENT: u32 = 33;
 
 /// The percentage for all clients without valid credentials.
 const UNAUTHENTICATED_PERCENT: u32 = 10;
@@ -25,14 +26,16 @@ const MAX_BURST: Duration = Duration::from_millis(100);
 /// The longest delay for one poll, which may have included a suspension of the process.
 const MAX_DELAY: Duration = Duration::from_millis(250);
 
-/// A tenant counts as active for this long after its last work.
-const ACTIVE_TIME: Duration = Duration::from_millis(500);
+/// A user counts as active for this long after its last work. An occasional request then costs the others little.
+const ACTIVE_TIME: Duration = Duration::from_millis(30);
 
 /// Delays the tasks of tenants that exceed their share of one thread, by the generic cell rate algorithm (ITU-T I.371).
 #[derive(Debug, Default)]
 pub struct Pacer {
     accounts: Mutex<Accounts>,
     waiting: KeyedLock<Tenant>,
+    /// The addresses of a tenant take turns, because one tenant stands for all clients that have not authenticated.
+    addresses: KeyedLock<(Tenant, Option<IpAddr>)>,
 }
 
 #[derive(Debug, Default)]
@@ -40,16 +43,20 @@ struct Accounts {
     /// The time from which each active tenant may run again.
     ready_at: BTreeMap<Tenant, Instant>,
     pruned_at: Option<Instant>,
+    /// The last two users, newest first, with the times of their last work.
+    recent: [Option<(Tenant, Instant)>; 2],
 }
 
 impl Pacer {
     /// Polls `work` within the share of the current tenant. [`Tenant::SYSTEM`] has no limit.
-    pub async fn run<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
+    pub async fn run<F: Future>(&self, address: Option<IpAddr>, mut work: Pin<&mut F>) -> F::Output {
         loop {
             let tenant = current_tenant();
             let mut started = (tenant != Tenant::SYSTEM).then(Instant::now);
-            if started.is_some_and(|now| self.delay(tenant, now).is_some() || self.waiting.is_locked(&tenant)) {
-                let _first = self.waiting.lock(tenant).await;
+            if started
+                .is_some_and(|now| self.delay(tenant, now).is_some() || self.addresses.is_locked(&(tenant, address)))
+            {
+                let _first = (self.addresses.lock((tenant, address)).await, self.waiting.lock(tenant).await);
                 if let Some(ready_at) = self.delay(tenant, Instant::now()) {
                     tokio::time::sleep_until(ready_at).await;
                 }
@@ -77,14 +84,17 @@ impl Accounts {
     fn charge(&mut self, tenant: Tenant, started: Instant, now: Instant) {
         if self.pruned_at.is_none_or(|at| now - at >= MAX_BURST) {
             self.pruned_at = Some(now);
-            self.ready_at.retain(|_, ready_at| now - *ready_at < ACTIVE_TIME);
+            self.ready_at.retain(|_, ready_at| now - *ready_at < MAX_BURST);
         }
         // Strangers and health checks must not reduce the share of a user.
-        let is_other_user =
-            |other| ![tenant, Tenant::SYSTEM, Tenant::CONNECTING, Tenant::UNAUTHENTICATED].contains(other);
+        if ![Tenant::SYSTEM, Tenant::CONNECTING, Tenant::UNAUTHENTICATED].contains(&tenant) {
+            self.recent = [Some((tenant, now)), self.recent.into_iter().flatten().find(|(user, _)| *user != tenant)];
+        }
         let percent = match tenant {
             Tenant::UNAUTHENTICATED => UNAUTHENTICATED_PERCENT,
-            _ if self.ready_at.keys().any(is_other_user) => SHARED_PERCENT,
+            _ if self.recent.iter().flatten().any(|(user, at)| *user != tenant && started - *at < ACTIVE_TIME) => {
+                SHARED_PERCENT
+            }
             _ => SOLE_PERCENT,
         };
         let earliest = started.checked_sub(MAX_BURST).unwrap_or(started);
