@@ -116,7 +116,14 @@ fn cluster_grows_after_its_founder_is_removed() {
     let d = start("d", &["--join", &run(c.wait_ready(), "cluster invite")]);
     let gateway = start("gateway", &[]);
     run(&b, "cluster apply --wait --add c,d,gateway");
-    [&b, &c, &d, &gateway].iter().for_each(|node| assert_eq!(run(node.wait_ready(), "get k"), "v"));
+    // The gateway connects to the new nodes only once it knows their CA. Until then, a sloppy read could miss the only replica.
+    for node in [&b, &c, &d, &gateway] {
+        let read = || {
+            Some(node.send(Request::get(b"k").query("sloppy", "false")))
+                .filter(|response| !response.status.is_server_error())
+        };
+        assert_eq!(wait_for("the nodes to connect", read).body, "v");
+    }
 }
 
 #[test]
