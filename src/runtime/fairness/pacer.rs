@@ -116,7 +116,7 @@ mod tests {
                 let end = now + Duration::from_millis(1);
                 accounts.charge(other, now, now);
                 accounts.charge(eve, now, end);
-                assert!(accounts.ready_at[&other] <= now);
+                assert!(accounts.ready_at.get(&other).is_none_or(|ready_at| *ready_at <= now));
                 (now, used_ms) = (accounts.ready_at[&eve].max(end), used_ms + 1);
             }
             assert_eq!(used_ms / 100, percent);
