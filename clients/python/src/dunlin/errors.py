@@ -161,6 +161,10 @@ class RequestTimeout(DunlinError, code="request_timeout"):
     """The value was sent too slowly. Nothing was written."""
 
 
+class QuotaExceeded(DunlinError, code="quota_exceeded"):
+    """The namespace has reached its quota. Nothing was written. Reads and deletes still work."""
+
+
 class DiskFull(DunlinError, code="disk_full"):
     """The nodes have no disk space for puts. Nothing was written. Deletes still work."""
 
