@@ -8,7 +8,7 @@ use super::states::StateCounts;
 use super::{CompactionStatus, StoreHarness};
 use crate::SimDisk;
 use crate::disk::{CrashOutcome, Operation};
-use dunlin_core::store::{OpenOutcome, open};
+use dunlin_core::store::{KeyFinder, KeyQuery, OpenOutcome, Opened, Search, open};
 use dunlin_model::base::Random;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -141,6 +141,7 @@ fn check(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
     let store = open(disk.clone(), history.options()).map_err(|error| format!("recovery failed: {error}"))?;
     let model = Model::read(&store);
     history.check(&store, &model, Interruption::Machine)?;
+    check_merged_files(disk, &store)?;
     disk.end_process();
     history.recoveries += 1;
     let again = open(disk.clone(), history.options()).map_err(|error| format!("second recovery failed: {error}"))?;
@@ -153,6 +154,18 @@ fn check(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
     assert_same(&store.recovered, &again.recovered, "second recovery");
     disk.end_process();
     Ok(())
+}
+
+/// Checks that the merged files that have survived a crash do not change a listing.
+fn check_merged_files(disk: &Arc<SimDisk>, store: &Opened<SimDisk>) -> Result<(), String> {
+    let (finder, snapshot) = (KeyFinder::new(disk.clone(), store.reader.clone()), store.log.key_snapshot());
+    let query = KeyQuery { limit: usize::MAX, ..KeyQuery::default() };
+    let search = Search { query: &query, wanted: &|_| true, indexes: &[], is_due: &|| false };
+    let expected = finder.page(&snapshot, search);
+    // This opens the files. It fails if it continues with a torn one.
+    let _ = finder.merge_files(&snapshot, &[], super::harness::MERGE_OPTIONS);
+    let found = finder.page(&snapshot, search);
+    if found == expected { Ok(()) } else { Err(format!("merged files list {found:?} instead of {expected:?}")) }
 }
 
 /// Writes to a recovered directory, compacts it and crashes again. All acknowledged writes must survive.
@@ -227,6 +240,7 @@ fn target_of(refused: Option<&Operation>) -> &'static str {
         (_, Operation::Remove(_)) => "removal",
         (Some("manifest"), _) => "manifest",
         (Some("keys"), _) if name.starts_with("keys-") => "key file",
+        (Some("merged"), _) => "key file",
         (Some("keys"), _) => "data keys",
         (Some("checkpoint"), _) => "checkpoint",
         (Some("segment"), Operation::Rename(..) | Operation::Write(_, 0, _)) => "roll, output",

@@ -3,9 +3,9 @@
 use super::{JobRunner, JobSchedule};
 use crate::SimDisk;
 use dunlin_core::store::{
-    AppendError, Body, Compaction, CompactionError, CompactionOptions, DiskError, OpenError, OpenOptions, Opened,
-    PartitionTable, PreviousEntry, Progress, Record, RecordLocation, RecordOwner, RecordRef, Relocation, Sequence,
-    open,
+    AppendError, Body, Compaction, CompactionError, CompactionOptions, DiskError, KeyFinder, MergeOptions, OpenError,
+    OpenOptions, Opened, PartitionTable, PreviousEntry, Progress, Record, RecordLocation, RecordOwner, RecordRef,
+    Relocation, Sequence, open,
 };
 use dunlin_model::base::Key;
 use dunlin_model::ring::PartitionId;
@@ -14,6 +14,9 @@ use std::sync::Arc;
 
 /// The budget of one compaction step.
 const BUDGET_BYTES: usize = 1500;
+
+/// A merge takes several steps with these options.
+pub(super) const MERGE_OPTIONS: MergeOptions = MergeOptions { entries: 16, reserve_bytes: 0 };
 
 /// An open store, the tables that a node would keep for it, and an incremental compaction.
 pub struct StoreHarness {
@@ -26,6 +29,7 @@ pub struct StoreHarness {
     pub stage: Stage,
     /// Runs the log's background jobs.
     pub jobs: JobRunner,
+    finder: KeyFinder<SimDisk>,
     seed: u64,
     /// The live share below which segments are compacted.
     pub lowest_live_share: f64,
@@ -73,12 +77,18 @@ impl StoreHarness {
             }
         }
         let (stage, jobs) = (Stage::Idle, JobRunner::new(JobSchedule::Immediate));
-        Ok(StoreHarness { store, tables, slots, stage, jobs, seed: 0, lowest_live_share: 0.9, retired: 0 })
+        let finder = KeyFinder::new(disk.clone(), store.reader.clone());
+        Ok(StoreHarness { store, finder, tables, slots, stage, jobs, seed: 0, lowest_live_share: 0.9, retired: 0 })
     }
 
     /// Runs the background work that is due after a batch.
     pub fn step_jobs(&mut self) -> Result<(), AppendError> {
         self.jobs.step(&mut self.store.log)
+    }
+
+    /// Runs one step of merging key files. Errors are ignored, as they are by a node.
+    pub fn step_merge(&self) {
+        let _ = self.finder.merge_files(&self.store.log.key_snapshot(), &[], MERGE_OPTIONS);
     }
 
     /// Closes the log cleanly.
@@ -126,6 +136,7 @@ impl StoreHarness {
                 Stage::Stepping(self.store.log.begin_compaction(options))
             }
             Stage::Stepping(mut compaction) => {
+                compaction.use_merged_files(self.finder.merged_files());
                 match compaction.step(BUDGET_BYTES, &mut |records| self.are_current(records)) {
                     Ok(Progress::More) => Stage::Stepping(compaction),
                     Ok(Progress::Nothing) => return Ok(CompactionStatus::Finished),

@@ -159,6 +159,10 @@ impl ScriptRunner {
                 }
             }
             self.step = "job";
+            // An armed fault is meant for the log.
+            if !self.disk.has_pending_faults() {
+                harness.step_merge();
+            }
             if let Err(AppendError::Poisoned(error)) = harness.step_jobs() {
                 return self.failed(&error);
             }

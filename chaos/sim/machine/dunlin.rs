@@ -11,8 +11,8 @@ use crate::disk::SimDisk;
 use dunlin_core::node::{Effect, Input, Node, NodeOptions};
 use dunlin_core::store::{
     AppendError, CodecOptions, Compression, Disk, DiskSpace, Encryption, FileName, InitialState, InspectDepth,
-    KeyFinder, KeyPage, KeyQuery, Linked, Log, OpenOptions, OpenOutcome, Reader, Record, RecordLocation, Reserve,
-    RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
+    KeyFinder, KeyPage, KeyQuery, Linked, Log, MergeOptions, OpenOptions, OpenOutcome, Reader, Record, RecordLocation,
+    Reserve, RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{Key, NodeId, Now, Random, Time};
@@ -67,6 +67,8 @@ struct DunlinProcess {
     log_job: LogJobState<SimDisk>,
     reader: Reader<SimDisk>,
     finder: KeyFinder<SimDisk>,
+    /// The indexes of the last query.
+    indexes: Vec<IndexDefinition>,
     read_errors: Arc<std::sync::Mutex<f64>>,
     random: Random,
     recovered: Vec<(PartitionId, DotSet)>,
@@ -215,6 +217,7 @@ impl Machine for DunlinMachine {
             opening,
             log_job: LogJobState::Idle,
             finder: KeyFinder::new(self.disk.clone(), opened.reader.clone()),
+            indexes: Vec::new(),
             reader: opened.reader,
             read_errors: self.read_errors.clone(),
             random: Random::from_seed(boot.boot_id),
@@ -361,6 +364,17 @@ impl Machine for DunlinMachine {
     }
 }
 
+impl DunlinProcess {
+    /// Runs a small step of merging, so that other events occur during a merge. An armed fault is meant for the log.
+    fn merge_files(&self) {
+        if !self.disk.has_pending_faults() {
+            let options = MergeOptions { entries: 64, reserve_bytes: self.reserve.bytes() };
+            // Errors affect only the speed of listings.
+            let _ = self.finder.merge_files(&self.log.key_snapshot(), &self.indexes, options);
+        }
+    }
+}
+
 impl Process for DunlinProcess {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         self.node.handle(now, input, effects);
@@ -396,10 +410,14 @@ impl Process for DunlinProcess {
     }
 
     fn maintain(&mut self, seed: u64) -> JobStep {
+        self.merge_files();
         // Log jobs run on their own thread in the runtime, so they interleave with compaction.
         let step = if seed.is_multiple_of(2) { self.log_job.step(&mut self.log) } else { None };
         let urgent_share = self.reserve.urgent_live_share(&*self.disk, self.space);
         let step = step.unwrap_or_else(|| self.compaction.step(&mut self.log, &self.node, seed, urgent_share));
+        if let CompactionState::Copying(compaction) = &mut self.compaction {
+            compaction.use_merged_files(self.finder.merged_files());
+        }
         let is_stuck =
             matches!(step, JobStep::Finished(NO_CANDIDATE | ABANDONED)) && self.space != DiskSpace::Available;
         if is_stuck && matches!(self.log.seal_tail(), Err(AppendError::Poisoned(_))) {
@@ -455,10 +473,12 @@ impl Process for DunlinProcess {
             let whole_value = Pointer::try_from(String::new()).expect("the empty pointer is valid");
             indexes.extend(self.random.chance(0.9).then(|| IndexDefinition::new(Default::default(), whole_value)));
             is_slow = self.random.chance(0.1);
+            self.indexes.clone_from(&indexes);
             // An armed fault is meant for the log.
             let updates = if self.disk.has_pending_faults() { 0 } else { self.random.below(4) };
             (0..updates).for_each(|_| drop(self.finder.update_indexes(&snapshot, &indexes, self.reserve.bytes())));
         }
+        self.merge_files();
         self.finder.page(&snapshot, Search { query, wanted: &wanted, indexes: &indexes, is_due: &|| is_slow }).ok()
     }
 

@@ -15,6 +15,7 @@
 //! | `memory` | A file system in memory: [`MemoryDisk`] |
 //! | `cipher`, `codec` | Encryption and compression |
 //! | `key_file`, `segment` | The two kinds of data file, and the [`Reader`] |
+//! | `merged` | The key files of many segments in a few [`MergedFiles`] |
 //! | `index` | The in-memory [`PartitionTable`] |
 //! | `compaction`, `listing`, `scrub` | Work on sealed segments that can run on other threads |
 //! | `log` | The write path: [`Log`] |
@@ -33,6 +34,7 @@ mod key_file;
 mod listing;
 mod log;
 mod memory;
+mod merged;
 mod recovery;
 mod scrub;
 mod segment;
@@ -71,6 +73,7 @@ pub use log::jobs::Job;
 #[cfg(test)]
 pub(crate) use memory::tests::FaultyDisk;
 pub use memory::{MemoryDisk, MemoryFile};
+pub use merged::{MergeError, MergeOptions, MergedFiles};
 pub use recovery::open::{OpenOptions, Opened, open};
 pub use recovery::recovered::{OpenOutcome, Recovered, RecoveredHint, RotationReason};
 pub use scrub::segment_scrub::{CorruptRecords, ScrubProgress, SegmentScrub};

@@ -6,6 +6,7 @@ use super::compaction_throttle::CompactionThrottle;
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::memory::MemoryBudget;
 use crate::storage::backend::{NodeDisk, NodeFile};
+use crate::storage::listing_pool::NodeFinder;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::{ClientActivity, Input};
 use dunlin_core::store::{
@@ -65,6 +66,7 @@ struct Compactor {
     handle: MaintenanceHandle,
     throttle: CompactionThrottle,
     load: NodeLoad,
+    finder: Arc<NodeFinder>,
     metrics: Arc<Metrics>,
 }
 
@@ -73,11 +75,12 @@ pub(crate) fn start(
     handle: MaintenanceHandle,
     bytes_per_second: u64,
     load: NodeLoad,
+    finder: Arc<NodeFinder>,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
     if bytes_per_second > 0 || load.memory.is_some() {
         let throttle = CompactionThrottle::new(bytes_per_second, Instant::now());
-        let compactor = Compactor { schedule: CheckSchedule::default(), handle, throttle, load, metrics };
+        let compactor = Compactor { schedule: CheckSchedule::default(), handle, throttle, load, finder, metrics };
         std::thread::Builder::new().name("compactor".into()).spawn(move || compactor.run())?;
     }
     Ok(())
@@ -138,6 +141,7 @@ impl Compactor {
         let options = CompactionOptions { seed: rand::random(), lowest_live_share };
         let mut compaction = self.handle.with_log(move |log| log.begin_compaction(options))?;
         self.free(compaction.take_retired())?;
+        compaction.use_merged_files(self.finder.keys().merged_files());
         match &self.load.memory {
             // The inputs of the previous compaction have counted as garbage until now.
             Some(memory) if !memory.needs_compaction() => return Ok(false),

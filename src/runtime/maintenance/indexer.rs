@@ -1,4 +1,8 @@
-//! The indexer thread, which builds and deletes the indexes of values. See docs/internals/find.md.
+//! The indexer thread, which maintains the indexes of values and the merged files. See docs/internals/find.md and
+//! docs/internals/listing.md.
+
+use dunlin_core::store::{Durability, MergeOptions};
+use dunlin_host::settings::Settings;
 
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::storage::listing_pool::NodeFinder;
@@ -9,37 +13,40 @@ use std::time::{Duration, Instant};
 /// Interval between updates. Lookups index the records that arrive in between.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Interval between checks for new definitions while there is no index.
+/// Interval between checks for new definitions and segments while there is no index.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts the indexer thread. It writes no file that would leave less than `reserve_bytes` of the disk free.
+/// Entries merged between pauses: about 4 MB, and some tens of milliseconds of work.
+const MERGE_STEP_ENTRIES: usize = 1 << 17;
+
+/// Starts the indexer thread. It writes no file into the disk reserve.
 pub(crate) fn start(
     handle: MaintenanceHandle,
     finder: Arc<NodeFinder>,
-    reserve_bytes: u64,
+    settings: &Settings,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
+    let (reserve_bytes, durability) = (settings.storage.reserve_bytes.0, settings.storage.durability);
     std::thread::Builder::new().name("indexer".into()).spawn(move || {
         // `run` returns only when the node shuts down.
-        let _ = run(&handle, &finder, reserve_bytes, &metrics);
+        let _ = run(&handle, &finder, reserve_bytes, durability, &metrics);
     })?;
     Ok(())
 }
 
-fn run(handle: &MaintenanceHandle, finder: &NodeFinder, reserve_bytes: u64, metrics: &Metrics) -> Result<(), Stopped> {
-    // An earlier process may have left files of indexes that were removed since.
-    let mut may_have_files = true;
+fn run(
+    handle: &MaintenanceHandle,
+    finder: &NodeFinder,
+    reserve_bytes: u64,
+    durability: Durability,
+    metrics: &Metrics,
+) -> Result<(), Stopped> {
     loop {
         let definitions = finder.definitions();
-        if definitions.is_empty() && !may_have_files {
-            handle.wait(IDLE_INTERVAL)?;
-            continue;
-        }
         let (started, snapshot) = (Instant::now(), handle.with_log(|log| log.key_snapshot())?);
         // An update can take a while, and a new index must not appear complete in the meantime.
         metrics.observe_indexes(&finder.keys().index_status(&snapshot, &definitions));
         let status = finder.keys().update_indexes(&snapshot, &definitions, reserve_bytes);
-        drop(snapshot);
         if let Some(error) = status.errors.first() {
             tracing::warn!(
                 error,
@@ -48,9 +55,19 @@ fn run(handle: &MaintenanceHandle, finder: &NodeFinder, reserve_bytes: u64, metr
             );
         }
         metrics.observe_indexes(&status);
-        may_have_files = !definitions.is_empty() || !status.errors.is_empty();
-        // Existing data is indexed with half of one core.
-        let is_building = status.written_files > 0 && status.missing_files > 0;
-        handle.wait(if is_building { started.elapsed() } else { UPDATE_INTERVAL })?;
+        let mut is_busy = status.written_files > 0 && status.missing_files > 0;
+        // In in-memory mode, a second copy of the keys would reduce the capacity.
+        if durability != Durability::Memory {
+            let options = MergeOptions { entries: MERGE_STEP_ENTRIES, reserve_bytes };
+            match finder.keys().merge_files(&snapshot, &definitions, options) {
+                Ok(has_merged) => is_busy |= has_merged,
+                Err(error) if error.is_missing_file() => tracing::debug!(%error, "an input of a merge was deleted"),
+                Err(error) => tracing::warn!(%error, "cannot merge key files; listings may be slower until a retry"),
+            }
+        }
+        drop(snapshot);
+        let interval = if definitions.is_empty() { IDLE_INTERVAL } else { UPDATE_INTERVAL };
+        // A backlog is processed with half of one core.
+        handle.wait(if is_busy { started.elapsed() } else { interval })?;
     }
 }

@@ -30,7 +30,7 @@
 //! block per input key file.
 //!
 //! A tombstone is kept while another segment holds an older record of its key (log-ordering rule), or if checking that
-//! would need more than [`MAX_COMPACTION_KEY_FILES`] key files.
+//! would need more than [`MAX_COMPACTION_KEY_FILES`] key files. [`Compaction::use_merged_files`] avoids that limit.
 
 mod choice;
 mod copy;

@@ -4,13 +4,14 @@ use super::CompactionError;
 use crate::store::disk::reserve::Reserve;
 use crate::store::format::names::segment_name;
 use crate::store::format::sealed::SealedSegment;
-use crate::store::key_file::{Descriptor, EntryKind, KeyEntry, KeyFile, KeyFileError};
+use crate::store::key_file::{Descriptor, EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError};
+use crate::store::merged::Sources;
 use crate::store::{Disk, LostRecord, ReadError, Reader, RecordLocation, RecordOwner, Sequence};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Maximum number of key files that a compaction opens to check tombstones. They cover 16 GiB of 64 MiB segments.
+/// Maximum number of key files that a compaction opens to check tombstones. Segments in merged files need none.
 pub const MAX_COMPACTION_KEY_FILES: usize = 256;
 
 /// The sealed segments at the start of a compaction. Segments sealed later hold only newer records.
@@ -18,7 +19,9 @@ pub(crate) struct Source<D: Disk> {
     pub(crate) disk: Arc<D>,
     pub(crate) reader: Reader<D>,
     /// Sorted by segment number.
-    pub(crate) sealed: Vec<SealedSegment>,
+    pub(crate) sealed: Arc<[SealedSegment]>,
+    /// The merged key files of those segments, if the caller has provided them.
+    pub(crate) merged: Option<Arc<Sources<D>>>,
     /// All records up to this one are sealed.
     pub(crate) through: Sequence,
     /// The hints that the checkpoint lists as pending. Recovery needs their records.
@@ -88,7 +91,13 @@ impl<D: Disk> Source<D> {
     /// Unsealed segments hold only newer records. A segment that cannot be checked is assumed to hold an older one.
     pub(super) fn is_older_elsewhere(&mut self, delete: &KeyEntry, inputs: &BTreeSet<u32>) -> bool {
         let begins_before = |lowest| lowest < delete.sequence;
-        let others: Vec<u32> = (self.sealed.iter())
+        let may_have_older = |cursor| has_older(cursor, delete, inputs).unwrap_or(true);
+        if self.merged.iter().flat_map(|sources| sources.merged_from(delete.key.as_bytes())).any(may_have_older) {
+            return true;
+        }
+        let unmerged = self.merged.as_ref().map_or(&*self.sealed, |sources| &sources.unmerged);
+        let others: Vec<u32> = unmerged
+            .iter()
             .filter(|sealed| sealed.sequences.is_some_and(|(lowest, _)| begins_before(lowest)))
             .map(|sealed| sealed.segment)
             .filter(|segment| !inputs.contains(segment))
@@ -101,10 +110,8 @@ impl<D: Disk> Source<D> {
             return true;
         }
         let Ok(file) = self.key_file(segment) else { return true };
-        let is_older = |entry: &KeyEntry| {
-            entry.partition == delete.partition && entry.sequence < delete.sequence && entry.kind.may_be_indexed()
-        };
-        file.may_contain(&delete.key) && file.get(&delete.key).map_or(true, |found| found.iter().any(is_older))
+        file.may_contain(&delete.key)
+            && file.get(&delete.key).map_or(true, |found| found.iter().any(|entry| is_older(entry, delete)))
     }
 
     /// Returns whether compacting only this segment would keep a record that the index does not point to. Such records
@@ -128,4 +135,22 @@ impl<D: Disk> Source<D> {
         let current = self.reader.codec().keys().current();
         self.sealed.iter().any(|sealed| sealed.segment == segment && sealed.data_key == current)
     }
+}
+
+fn is_older(entry: &KeyEntry, delete: &KeyEntry) -> bool {
+    entry.partition == delete.partition && entry.sequence < delete.sequence && entry.kind.may_be_indexed()
+}
+
+/// Returns whether a cursor that is positioned at the key of `delete` has an older record outside `inputs`.
+fn has_older<D: Disk>(
+    mut cursor: KeyCursor<D>,
+    delete: &KeyEntry,
+    inputs: &BTreeSet<u32>,
+) -> Result<bool, KeyFileError> {
+    while let Some(entry) = cursor.next()?.filter(|entry| entry.key == delete.key) {
+        if is_older(&entry, delete) && !inputs.contains(&cursor.segment()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -8,6 +8,7 @@ use super::output::output_names;
 use super::relocate::Relocations;
 use super::source::{RecordRef, Source};
 use crate::store::format::sealed::SealedSegment;
+use crate::store::merged::{KEYS_FAMILY, MergedFiles};
 use crate::store::{Disk, Relocation};
 use dunlin_model::base::Random;
 use std::collections::BTreeSet;
@@ -95,6 +96,11 @@ impl<D: Disk> Compaction<D> {
         candidates.truncate(MAX_ESTIMATED);
         let stage = Stage::Choosing { candidates, estimates: Vec::new() };
         Compaction { source, options, random, number, stage, estimates_per_step: 1, failed: None, retired }
+    }
+
+    /// Checks tombstones against the store's merged files, instead of the key file of every segment.
+    pub fn use_merged_files(&mut self, files: &MergedFiles<D>) {
+        self.source.merged = Some(files.sources(KEYS_FAMILY, &self.source.sealed));
     }
 
     /// Chooses the inputs among at most `segments` segments, which the first step estimates together. This suits a disk

@@ -81,6 +81,17 @@ pub(crate) fn is_index_file(name: &FileName) -> bool {
     stamp.is_some_and(|stamp| number_in(name, |segment| index_file_name(segment, stamp)).is_some())
 }
 
+/// Returns the name of a merged file. `family` identifies the kind of its entries, and `stamp` its segments.
+pub(crate) fn merged_file_name(family: u64, stamp: u64) -> FileName {
+    FileName(format!("merged-{family:016x}-{stamp:016x}.keys"))
+}
+
+/// Returns the family and the stamp if `name` is a merged file.
+pub(crate) fn parse_merged_file_name(name: &FileName) -> Option<(u64, u64)> {
+    let stamp = u64::from_str_radix(name.0.split(['-', '.']).nth(2)?, 16).ok()?;
+    Some((number_in(name, |family| merged_file_name(family, stamp))?, stamp))
+}
+
 /// Returns the name of the checkpoint that covers all records up to `sequence`.
 pub(crate) fn checkpoint_name(sequence: Sequence) -> FileName {
     FileName(format!("checkpoint-{:016x}", sequence.0))
@@ -139,6 +150,7 @@ pub fn is_store_file(name: &FileName) -> bool {
         || markers.contains(name)
         || is_unfinished(name)
         || is_index_file(name)
+        || parse_merged_file_name(name).is_some()
         || segment_of_identifiers(name).is_some()
         || is_evidence_of_log(name)
 }

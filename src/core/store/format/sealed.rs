@@ -54,6 +54,15 @@ pub(crate) struct CheckpointStamp {
     pub(crate) data_key: u8,
 }
 
+impl SealedSegment {
+    /// Returns a number that changes with `seed` and with the contents of the segment, so that a file derived from
+    /// another segment is never used. It also separates the nonces of such a file from those of the key file.
+    pub(crate) fn stamp(&self, seed: u64) -> u64 {
+        let contents = u128::from(self.generation) << 32 | u128::from(self.key_file.checksum);
+        xxhash_rust::xxh3::xxh3_64_with_seed(&contents.to_le_bytes(), seed)
+    }
+}
+
 impl SealedLog {
     /// Returns the entry for `segment`.
     pub(crate) fn get(&self, segment: u32) -> Option<&SealedSegment> {

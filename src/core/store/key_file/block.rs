@@ -16,6 +16,9 @@ const HAS_HASH: u8 = 0x80;
 /// The same for the size of the contents.
 const HAS_SIZE: u8 = 0x40;
 
+/// The same for the segment number, which only the entries of merged files have.
+const HAS_SEGMENT: u8 = 0x20;
+
 /// Offsets and lengths are multiples of 8. Rotating them right by three bits shortens their varints without losing
 /// information.
 const ROTATE_BITS: u32 = 3;
@@ -33,6 +36,8 @@ pub(super) struct Block {
     bytes: Vec<u8>,
     at: usize,
     key: Vec<u8>,
+    /// The segment that the last entry read names.
+    pub(super) segment: Option<u32>,
 }
 
 /// A block has a valid checksum but malformed entries.
@@ -41,7 +46,7 @@ pub(super) struct MalformedBlock;
 
 impl BlockBuilder {
     /// Appends the next entry in sort order. Sequence numbers are stored relative to `lowest`.
-    pub(super) fn put(&mut self, lowest: Sequence, entry: &KeyEntry) {
+    pub(super) fn put(&mut self, lowest: Sequence, entry: &KeyEntry, segment: Option<u32>) {
         let key = entry.key.as_bytes();
         let shared = shared_bytes(&self.key, key);
         let suffix = key.get(shared..).unwrap_or_default();
@@ -50,7 +55,11 @@ impl BlockBuilder {
         self.bytes.extend_from_slice(suffix);
         let has_hash = if entry.entry_hash == 0 { 0 } else { HAS_HASH };
         let has_size = if entry.content_bytes == 0 { 0 } else { HAS_SIZE };
-        self.bytes.push(byte_of(entry.kind) | has_hash | has_size);
+        let has_segment = if segment.is_some() { HAS_SEGMENT } else { 0 };
+        self.bytes.push(byte_of(entry.kind) | has_hash | has_size | has_segment);
+        if let Some(segment) = segment {
+            put_varint(&mut self.bytes, u64::from(segment));
+        }
         put_varint(&mut self.bytes, u64::from(entry.partition.0));
         put_varint(&mut self.bytes, entry.sequence.0.wrapping_sub(lowest.0));
         put_varint(&mut self.bytes, u64::from(entry.offset.rotate_right(ROTATE_BITS)));
@@ -75,7 +84,7 @@ impl BlockBuilder {
 impl Block {
     /// Wraps the bytes of a verified block.
     pub(super) fn new(bytes: Vec<u8>) -> Block {
-        Block { bytes, at: 0, key: Vec::new() }
+        Block { bytes, ..Block::default() }
     }
 
     /// Returns the key of the last entry read.
@@ -89,13 +98,14 @@ impl Block {
         if rest.is_empty() {
             return Ok(None);
         }
-        let (shared, suffix, meta) = take_entry(&mut rest, lowest).ok_or(MalformedBlock)?;
+        let (shared, suffix, meta, segment) = take_entry(&mut rest, lowest).ok_or(MalformedBlock)?;
         let fits = shared <= self.key.len() && (1..=MAX_STORED_KEY_BYTES).contains(&(shared + suffix.len()));
         if !fits {
             return Err(MalformedBlock);
         }
         self.key.truncate(shared);
         self.key.extend_from_slice(suffix);
+        self.segment = segment;
         self.at = self.bytes.len() - rest.len();
         Ok(Some(meta))
     }
@@ -103,7 +113,7 @@ impl Block {
 
 /// Returns a block's first key, which is stored in full. Returns an empty slice for an empty block.
 pub(super) fn first_key(mut block: &[u8]) -> &[u8] {
-    take_entry(&mut block, Sequence(0)).map_or(&[], |(_, key, _)| key)
+    take_entry(&mut block, Sequence(0)).map_or(&[], |(_, key, ..)| key)
 }
 
 /// Returns the length of the common prefix of `a` and `b`.
@@ -111,12 +121,13 @@ pub(super) fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [u8], EntryMeta)> {
+fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [u8], EntryMeta, Option<u32>)> {
     let shared = usize::try_from(take_varint(rest)?).ok().filter(|shared| *shared <= MAX_STORED_KEY_BYTES)?;
     let suffix_bytes = usize::try_from(take_varint(rest)?).ok()?;
     let suffix = take_bytes(rest, suffix_bytes)?;
     let kind_byte = *take_bytes(rest, 1)?.first()?;
-    let kind = kind_of(kind_byte & !(HAS_HASH | HAS_SIZE))?;
+    let kind = kind_of(kind_byte & !(HAS_HASH | HAS_SIZE | HAS_SEGMENT))?;
+    let segment = if kind_byte & HAS_SEGMENT == 0 { None } else { Some(take_u32(rest)?) };
     let partition = PartitionId(take_u32(rest)?);
     let sequence = Sequence(lowest.0.checked_add(take_varint(rest)?)?);
     let offset = take_u32(rest)?.rotate_left(ROTATE_BITS);
@@ -126,7 +137,7 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
         _ => u64::from_le_bytes(take_bytes(rest, 8)?.try_into().ok()?),
     };
     let content_bytes = if kind_byte & HAS_SIZE == 0 { 0 } else { take_varint(rest)? };
-    Some((shared, suffix, EntryMeta { partition, sequence, offset, length, entry_hash, content_bytes, kind }))
+    Some((shared, suffix, EntryMeta { partition, sequence, offset, length, entry_hash, content_bytes, kind }, segment))
 }
 
 fn take_u32(rest: &mut &[u8]) -> Option<u32> {

@@ -18,14 +18,14 @@ pub(super) struct Chunk {
 
 impl Chunk {
     /// Sorts and encodes `entries`.
-    pub(super) fn of(segment: u32, entries: &[KeyEntry]) -> Chunk {
-        let mut sorted: Vec<&KeyEntry> = entries.iter().collect();
+    pub(super) fn of<'a>(segment: u32, entries: impl IntoIterator<Item = &'a KeyEntry>) -> Chunk {
+        let mut sorted: Vec<&KeyEntry> = entries.into_iter().collect();
         sorted.sort_by(|one, other| one.order(other));
-        let lowest = entries.iter().map(|entry| entry.sequence).min().unwrap_or_default();
+        let lowest = sorted.iter().map(|entry| entry.sequence).min().unwrap_or_default();
         let (mut blocks, mut block) = (Vec::new(), BlockBuilder::default());
-        for (entry, count) in sorted.into_iter().zip(1..) {
-            block.put(lowest, entry);
-            if block.bytes.len() >= BLOCK_BYTES || count == entries.len() {
+        for (entry, count) in sorted.iter().zip(1..) {
+            block.put(lowest, entry, None);
+            if block.bytes.len() >= BLOCK_BYTES || count == sorted.len() {
                 blocks.push(block.bytes.as_slice().into());
                 block.clear();
             }

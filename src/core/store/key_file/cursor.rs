@@ -4,10 +4,12 @@ use super::block::Block;
 use super::chunk::Chunk;
 use super::entry::EntryMeta;
 use super::reader::Parts;
-use super::{KeyEntry, KeyFileError};
+use super::{EntryKind, KeyEntry, KeyFileError};
 use crate::store::{Disk, Sequence};
 use dunlin_model::base::Key;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Iterates over entries by ascending key, then by descending sequence number.
 pub(crate) struct KeyCursor<D: Disk> {
@@ -18,6 +20,23 @@ pub(crate) struct KeyCursor<D: Disk> {
     start: Vec<u8>,
     /// The entry returned by `peek` and not yet consumed.
     peeked: Option<EntryMeta>,
+    filter: Option<Arc<SegmentFilter>>,
+}
+
+/// Selects the entries of a merged file that are still valid.
+pub(crate) struct SegmentFilter {
+    /// The entries of other segments are obsolete.
+    pub(crate) segments: BTreeSet<u32>,
+    pub(crate) feedback: Arc<ReadFeedback>,
+}
+
+/// The findings of all cursors of one merged file.
+#[derive(Default)]
+pub(crate) struct ReadFeedback {
+    /// The number of times that an obsolete entry was read.
+    pub(crate) obsolete_reads: AtomicU64,
+    /// Whether the file is corrupt or missing.
+    pub(crate) has_failed: AtomicBool,
 }
 
 /// The source of a cursor's blocks.
@@ -28,9 +47,16 @@ pub(super) enum Blocks<D: Disk> {
 
 impl<D: Disk> KeyCursor<D> {
     pub(super) fn new(blocks: Blocks<D>, start: &[u8]) -> Self {
-        let mut cursor = KeyCursor { blocks, block: Block::default(), next_block: 0, start: Vec::new(), peeked: None };
+        let mut cursor =
+            KeyCursor { blocks, block: Block::default(), next_block: 0, start: Vec::new(), peeked: None, filter: None };
         cursor.seek(start);
         cursor
+    }
+
+    /// Makes the cursor return obsolete entries as hints, which say nothing about the state of their key. Skipping them
+    /// here would prevent callers from limiting their work.
+    pub(crate) fn with_filter(self, filter: Arc<SegmentFilter>) -> Self {
+        KeyCursor { filter: Some(filter), ..self }
     }
 
     /// Positions the cursor before the first entry whose key is at least `start`.
@@ -49,10 +75,10 @@ impl<D: Disk> KeyCursor<D> {
         }
     }
 
-    /// Returns the segment that the entries belong to.
+    /// Returns the segment of the last entry read.
     pub(crate) fn segment(&self) -> u32 {
         match &self.blocks {
-            Blocks::File(file) => file.segment(),
+            Blocks::File(file) => self.block.segment.unwrap_or(file.segment()),
             Blocks::Chunk(chunk) => chunk.segment(),
         }
     }
@@ -79,11 +105,25 @@ impl<D: Disk> KeyCursor<D> {
 
     /// Reads the next entry. Its key is available from [`KeyCursor::key`].
     pub(super) fn advance(&mut self) -> Result<Option<EntryMeta>, KeyFileError> {
+        let mut read = self.read_entry();
+        let Some(SegmentFilter { segments, feedback }) = self.filter.as_deref() else { return read };
+        match &mut read {
+            Ok(Some(meta)) if !segments.contains(&self.segment()) => {
+                meta.kind = EntryKind::Hint;
+                feedback.obsolete_reads.fetch_add(1, Ordering::Relaxed);
+            }
+            Err(error) if error.is_corruption() => feedback.has_failed.store(true, Ordering::Relaxed),
+            _ => {}
+        }
+        read
+    }
+
+    fn read_entry(&mut self) -> Result<Option<EntryMeta>, KeyFileError> {
         loop {
             let read = self.block.next(self.blocks.lowest());
             let reason = "a block has a valid checksum but malformed entries";
             match read.map_err(|_| KeyFileError::Corrupt { segment: self.segment(), reason })? {
-                Some(_) if self.key() < self.start.as_slice() => {}
+                Some(_) if !self.start.is_empty() && self.key() < self.start.as_slice() => {}
                 Some(meta) => {
                     self.start.clear();
                     return Ok(Some(meta));

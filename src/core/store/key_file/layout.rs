@@ -3,7 +3,7 @@
 use super::filter::LINE_BYTES;
 use crate::store::cipher::CipherPosition;
 use crate::store::format::bytes::{u32_at, u64_at};
-use crate::store::format::names::{index_file_name, key_file_name};
+use crate::store::format::names::{index_file_name, key_file_name, merged_file_name};
 use crate::store::format::sealed::KeyFileStamp;
 use crate::store::{FileName, Sequence};
 use dunlin_model::filter::TERM_BYTES;
@@ -22,13 +22,16 @@ const MAGIC: &[u8; 8] = b"DUNLINKY";
 const FORMAT: u32 = 1;
 const HEADER_CHECKSUM_AT: usize = 28;
 
-/// The two uses of the format.
+/// The uses of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FileKind {
     /// The key file of a segment.
     Keys,
     /// An index file. Each key is preceded by a term, and the header has the file's stamp in place of the generation.
     Index,
+    /// The merged key files or index files of several segments. Each entry names its segment. The header has segment 0
+    /// and the file's stamp, a list of the segments precedes the block index, and the Bloom filter is empty.
+    Merged { family: u64 },
 }
 
 impl FileKind {
@@ -36,13 +39,14 @@ impl FileKind {
         match self {
             FileKind::Keys => key_file_name(segment),
             FileKind::Index => index_file_name(segment, generation),
+            FileKind::Merged { family } => merged_file_name(family, generation),
         }
     }
 
     /// Returns the part of an entry's key that the Bloom filter holds.
     pub(super) fn filtered(self, key: &[u8]) -> &[u8] {
         match self {
-            FileKind::Keys => key,
+            FileKind::Keys | FileKind::Merged { .. } => key,
             FileKind::Index => key.get(..TERM_BYTES).unwrap_or(key),
         }
     }

@@ -3,7 +3,7 @@
 //! A [`KeyRun`] collects the entries in memory while a segment is written, and [`write_key_file`] stores them when it
 //! is sealed. Recovery, compaction and key listing read them back through [`KeyFile`] and [`Merge`].
 //!
-//! The files of value indexes have the same format, with a term before each key.
+//! The files of value indexes have the same format, with a term before each key. So do merged files.
 //!
 //! A reader either returns exactly the entries that were written or fails. An open file keeps its block index in
 //! memory, and a cursor holds one block.
@@ -26,7 +26,7 @@ mod run;
 mod tests;
 mod writer;
 
-pub(crate) use cursor::KeyCursor;
+pub(crate) use cursor::{KeyCursor, ReadFeedback, SegmentFilter};
 pub(crate) use entry::{EntryKind, KeyEntry};
 pub(crate) use error::KeyFileError;
 pub(crate) use merge::Merge;
@@ -35,4 +35,4 @@ pub(crate) use newest::{NewestCursor, NewestEntry};
 pub(crate) use reader::{Descriptor, KeyFile};
 pub(crate) use run::KeyRun;
 
-pub(crate) use writer::write_key_file;
+pub(crate) use writer::{KeyFileWriter, write_key_file};

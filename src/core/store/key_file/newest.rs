@@ -16,7 +16,7 @@ pub(crate) struct NewestEntry {
     pub(crate) key: Key,
     pub(crate) partition: PartitionId,
     pub(crate) sequence: Sequence,
-    /// The kind of the key's newest object. `Hint` only if the segment has no object for the key.
+    /// The kind of the key's newest object. `Hint` only if the source has no valid object for the key.
     pub(crate) kind: EntryKind,
     /// The location of that object.
     pub(crate) location: RecordLocation,

@@ -13,6 +13,7 @@ use crate::store::cipher::SegmentKey;
 use crate::store::format::bytes::u32_at;
 use crate::store::format::names::key_file_name;
 use crate::store::{Disk, DiskError, Sequence};
+use dunlin_model::base::varint::{take_bytes, take_varint};
 use dunlin_model::base::{Key, Random};
 use dunlin_model::filter::Term;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ pub(super) struct Parts<D: Disk> {
     footer: Footer,
     summary: KeyFileSummary,
     blocks: BlockList,
+    /// Empty unless this is a merged file.
+    segment_list: Vec<u8>,
 }
 
 /// Whether a key file stays open between reads.
@@ -109,6 +112,19 @@ impl<D: Disk> KeyFile<D> {
         Ok(KeyFile { parts: Arc::new(Parts::read(bytes)?) })
     }
 
+    /// Opens a merged file, and returns it with its encoded list of segments. It takes no file descriptor between reads.
+    pub(crate) fn open_merged(
+        disk: Arc<D>,
+        family: u64,
+        stamp: u64,
+        segment_key: SegmentKey,
+    ) -> Result<(Self, Vec<u8>), KeyFileError> {
+        let kind = FileKind::Merged { family };
+        let mut parts = Parts::read(Bytes { disk, file: None, kind, segment: 0, generation: stamp, segment_key })?;
+        let segment_list = std::mem::take(&mut parts.segment_list);
+        Ok((KeyFile { parts: Arc::new(parts) }, segment_list))
+    }
+
     /// Returns the summary of an encrypted key file whose data key is unavailable. The blocks are not verified, because
     /// their checksums are in the encrypted block index.
     pub(crate) fn summary_of_locked(
@@ -177,9 +193,12 @@ impl<D: Disk> Parts<D> {
     fn read(bytes: Bytes<D>) -> Result<Self, KeyFileError> {
         let Metadata { footer, summary, index } = bytes.read_metadata()?;
         let index = bytes.decrypted(footer.index_at, index)?;
-        let blocks =
-            BlockList::decode(&index, footer.index_at).ok_or_else(|| bytes.corrupt("the block index is malformed"))?;
-        Ok(Parts { summary, bytes, footer, blocks })
+        let (mut index, malformed) = (index.as_slice(), || bytes.corrupt("the block index is malformed"));
+        let list_bytes = if matches!(bytes.kind, FileKind::Merged { .. }) { take_varint(&mut index) } else { Some(0) };
+        let segment_list = list_bytes.and_then(|length| take_bytes(&mut index, usize::try_from(length).ok()?));
+        let segment_list = segment_list.ok_or_else(malformed)?.to_vec();
+        let blocks = BlockList::decode(index, footer.index_at).ok_or_else(malformed)?;
+        Ok(Parts { summary, bytes, footer, blocks, segment_list })
     }
 
     pub(super) fn segment(&self) -> u32 {

@@ -6,11 +6,14 @@ use super::layout::FileKind;
 use super::{KeyCursor, KeyEntry, Merge};
 use crate::store::Disk;
 use crate::store::cipher::SegmentKey;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-/// Number of buffered entries that are packed into one chunk. Balances the entries that a key listing must copy against
-/// the chunks it must search, about 200 for a 64 MiB segment.
+/// Number of buffered entries that are packed into one chunk. A listing searches every chunk, of which a
+/// 64 MiB segment has up to about 200.
 const CHUNK_ENTRIES: usize = 2048;
+
+/// Number of buffered entries that become immutable together, so that snapshots can share them.
+const BATCH_ENTRIES: usize = 128;
 
 /// Total key size at which a chunk is packed early.
 const CHUNK_KEY_BYTES: usize = 256 << 10;
@@ -18,7 +21,7 @@ const CHUNK_KEY_BYTES: usize = 256 << 10;
 /// Panic message for reads from in-memory chunks, which cannot fail.
 const INFALLIBLE_READ: &str = "in-memory chunks are always readable";
 
-/// Collects the key entries of one segment. Clones share the packed chunks and copy only the buffered entries.
+/// Collects the key entries of one segment. Clones copy fewer than [`BATCH_ENTRIES`] entries, and share the rest.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRun {
     kind: FileKind,
@@ -26,16 +29,34 @@ pub(crate) struct KeyRun {
     generation: u64,
     segment_key: SegmentKey,
     closed: Vec<Arc<Chunk>>,
+    batches: Vec<Arc<Batch>>,
     open: Vec<KeyEntry>,
     open_key_bytes: usize,
     len: usize,
 }
 
+/// Entries that are not part of a full chunk yet. The first reader sorts them, so appends do not pay for that.
+#[derive(Debug)]
+struct Batch {
+    entries: Vec<KeyEntry>,
+    sorted: OnceLock<Arc<Chunk>>,
+}
+
 impl KeyRun {
     /// Creates an empty run for a segment.
     pub(crate) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> KeyRun {
-        let (closed, open) = (Vec::new(), Vec::new());
-        KeyRun { kind: FileKind::Keys, segment, generation, segment_key, closed, open, open_key_bytes: 0, len: 0 }
+        let (closed, batches, open) = (Vec::new(), Vec::new(), Vec::new());
+        KeyRun {
+            kind: FileKind::Keys,
+            segment,
+            generation,
+            segment_key,
+            closed,
+            batches,
+            open,
+            open_key_bytes: 0,
+            len: 0,
+        }
     }
 
     /// Makes [`write_key_file`](super::write_key_file) store the run as the index file with this stamp.
@@ -75,10 +96,16 @@ impl KeyRun {
         self.len += 1;
         self.open_key_bytes += entry.key.as_bytes().len();
         self.open.push(entry);
-        if self.open.len() >= CHUNK_ENTRIES || self.open_key_bytes >= CHUNK_KEY_BYTES {
-            self.closed.push(Arc::new(Chunk::of(self.segment, &self.open)));
+        let buffered = self.batches.len() * BATCH_ENTRIES + self.open.len();
+        if buffered >= CHUNK_ENTRIES || self.open_key_bytes >= CHUNK_KEY_BYTES {
+            let entries = self.batches.iter().flat_map(|batch| &batch.entries).chain(&self.open);
+            self.closed.push(Arc::new(Chunk::of(self.segment, entries)));
+            self.batches.clear();
             self.open.clear();
             self.open_key_bytes = 0;
+        } else if self.open.len() == BATCH_ENTRIES {
+            let entries = std::mem::replace(&mut self.open, Vec::with_capacity(BATCH_ENTRIES));
+            self.batches.push(Arc::new(Batch { entries, sorted: OnceLock::new() }));
         }
     }
 
@@ -89,12 +116,14 @@ impl KeyRun {
         self.closed_from(start).chain(open.map(|chunk| KeyCursor::new(Blocks::Chunk(chunk), start)))
     }
 
-    /// Like [`KeyRun::cursors_from`], but without the [buffered entries](Self::open).
+    /// Like [`KeyRun::cursors_from`], but without the [latest entries](Self::open).
     pub(crate) fn closed_from<D: Disk>(&self, start: &[u8]) -> impl Iterator<Item = KeyCursor<D>> {
-        self.closed.iter().map(move |chunk| KeyCursor::new(Blocks::Chunk(Arc::clone(chunk)), start))
+        let sort = |batch: &Batch| Arc::new(Chunk::of(self.segment, &batch.entries));
+        let batches = self.batches.iter().map(move |batch| batch.sorted.get_or_init(|| sort(batch)));
+        self.closed.iter().chain(batches).map(move |chunk| KeyCursor::new(Blocks::Chunk(Arc::clone(chunk)), start))
     }
 
-    /// Returns the buffered entries, unsorted. This is cheaper than a cursor if the caller needs only a few.
+    /// Returns the entries after the last batch, unsorted. This is cheaper than a cursor if the caller needs only a few.
     pub(crate) fn open(&self) -> &[KeyEntry] {
         &self.open
     }

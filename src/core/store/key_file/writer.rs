@@ -4,6 +4,7 @@ use super::block::{BLOCK_BYTES, BlockBuilder, shared_bytes};
 use super::filter::{Filter, key_hash};
 use super::layout::{FileKind, Footer, KeyFileSummary, PartPosition, encode_header};
 use super::{KeyEntry, KeyRun};
+use crate::store::cipher::SegmentKey;
 use crate::store::disk::files::remove_if_exists;
 use crate::store::{Disk, DiskError, Sequence};
 use dunlin_model::base::Key;
@@ -12,13 +13,32 @@ use dunlin_model::base::varint::put_varint;
 /// Size of the write buffer.
 const WRITE_BYTES: usize = 256 << 10;
 
+/// Target block size of a merged file. Every page of a listing reads and searches one block.
+const MERGED_BLOCK_BYTES: usize = 4 << 10;
+
+/// Writes a file in the key file format from sorted entries. Only the block index stays in memory.
+pub(crate) struct KeyFileWriter<D: Disk> {
+    file: D::File,
+    segment_key: SegmentKey,
+    /// The position of the first byte of `pending`.
+    written: PartPosition,
+    pending: Vec<u8>,
+    header_checksum: u32,
+    footer: Footer,
+    index: Vec<u8>,
+    block: BlockBuilder,
+    block_bytes: usize,
+    /// The last key of the previous block.
+    before: Option<Key>,
+}
+
 /// Writes and syncs the key file of the run's segment, replacing any existing one. The caller must sync the directory.
 /// On failure, the incomplete file is deleted.
 pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
     let name = run.kind().name(run.segment(), run.generation());
     remove_if_exists(disk, &name)?;
     let file = disk.create(&name)?;
-    let written = write_parts(disk, &file, run);
+    let written = write_parts(disk, file, run);
     if written.is_err() {
         // Free the space if possible. Nothing refers to the file, and the first error is the one to report.
         let _ = disk.remove(&name);
@@ -26,89 +46,121 @@ pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileS
     written
 }
 
-fn write_parts<D: Disk>(disk: &D, file: &D::File, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
-    let (range, keys) = statistics(run.entries::<D>());
-    let mut output = Output { disk, file, written: 0, pending: Vec::new() };
-    let header = encode_header(run.segment(), run.generation(), run.segment_key().number);
-    output.put(&header)?;
-    let (mut index, filter) = write_blocks(&mut output, run, range.0, Filter::for_keys(keys))?;
-    let index_at = output.at();
-    encrypt_part(run, index_at, &mut index);
-    output.put(&index)?;
-    let filter_at = output.at();
-    let mut checksum = crc32c::crc32c_append(crc32c::crc32c(&header), &index);
-    for line in
-        filter.into_lines(PartPosition { segment: run.segment(), generation: run.generation(), offset: filter_at })
-    {
-        checksum = crc32c::crc32c_append(checksum, &line);
-        output.put(&line)?;
-    }
-    let footer = Footer { index_at, filter_at, entries: run.len() as u64, lowest: range.0, highest: range.1 };
-    let mut footer_bytes = footer.encode();
-    checksum = crc32c::crc32c_append(checksum, &footer_bytes);
-    footer_bytes.extend(checksum.to_le_bytes());
-    output.put(&footer_bytes)?;
-    output.flush()?;
-    // An index file that a crash has corrupted fails its checksums and is rebuilt.
-    if run.kind() == FileKind::Keys {
-        disk.sync(file)?;
-    }
-    Ok(footer.summary(output.at(), checksum))
-}
-
-/// Writes the blocks. Returns the block index and the populated filter.
-fn write_blocks<D: Disk>(
-    output: &mut Output<'_, D>,
-    run: &KeyRun,
-    lowest: Sequence,
-    mut filter: Filter,
-) -> Result<(Vec<u8>, Filter), DiskError> {
-    let (mut index, mut block) = (Vec::new(), BlockBuilder::default());
-    let (mut before, mut separator) = (None, Vec::new());
+fn write_parts<D: Disk>(disk: &D, file: D::File, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
+    let (lowest, keys) = statistics(run.entries::<D>());
+    let mut writer = KeyFileWriter::new(file, run.segment(), run.generation(), run.segment_key().clone(), lowest);
+    let (mut filter, mut before) = (Filter::for_keys(keys), None);
     for entry in run.entries::<D>() {
         if before.as_ref() != Some(&entry.key) {
             filter.insert(key_hash(run.segment_key(), run.kind().filtered(entry.key.as_bytes())));
         }
-        if block.bytes.is_empty() {
-            separator = separator_of(before.as_ref().map_or(&[], Key::as_bytes), entry.key.as_bytes()).to_vec();
-        }
-        block.put(lowest, &entry);
+        writer.put(disk, &entry, None)?;
         before = Some(entry.key);
-        if block.bytes.len() >= BLOCK_BYTES {
-            end_block(output, run, &mut index, &separator, &mut block)?;
+    }
+    let summary = writer.finish_with(disk, filter)?;
+    // An index file that a crash has corrupted fails its checksums and is rebuilt.
+    if run.kind() == FileKind::Keys {
+        writer.sync(disk)?;
+    }
+    Ok(summary)
+}
+
+impl<D: Disk> KeyFileWriter<D> {
+    fn new(file: D::File, segment: u32, generation: u64, segment_key: SegmentKey, lowest: Sequence) -> Self {
+        let header = encode_header(segment, generation, segment_key.number);
+        KeyFileWriter {
+            file,
+            segment_key,
+            written: PartPosition { segment, generation, offset: 0 },
+            header_checksum: crc32c::crc32c(&header),
+            pending: header,
+            footer: Footer { index_at: 0, filter_at: 0, entries: 0, lowest, highest: lowest },
+            index: Vec::new(),
+            block: BlockBuilder::default(),
+            block_bytes: BLOCK_BYTES,
+            before: None,
         }
     }
-    if !block.bytes.is_empty() {
-        end_block(output, run, &mut index, &separator, &mut block)?;
+
+    /// Starts a merged file in the empty `file`. `segment_list` is stored without being interpreted.
+    pub(crate) fn merged(file: D::File, stamp: u64, segment_key: SegmentKey, segment_list: &[u8]) -> Self {
+        let mut index = Vec::new();
+        put_varint(&mut index, segment_list.len() as u64);
+        index.extend_from_slice(segment_list);
+        KeyFileWriter { index, block_bytes: MERGED_BLOCK_BYTES, ..Self::new(file, 0, stamp, segment_key, Sequence(0)) }
     }
-    Ok((index, filter))
+
+    /// Appends the next entry in sort order. Only the entries of a merged file have a `segment`.
+    pub(crate) fn put(&mut self, disk: &D, entry: &KeyEntry, segment: Option<u32>) -> Result<(), DiskError> {
+        if self.block.bytes.is_empty() {
+            let separator = separator_of(self.before.as_ref().map_or(&[], Key::as_bytes), entry.key.as_bytes());
+            put_varint(&mut self.index, separator.len() as u64);
+            self.index.extend_from_slice(separator);
+        }
+        self.block.put(self.footer.lowest, entry, segment);
+        self.footer.entries += 1;
+        self.footer.highest = self.footer.highest.max(entry.sequence);
+        if self.block.bytes.len() >= self.block_bytes {
+            self.before = Some(entry.key.clone());
+            self.end_block();
+        }
+        if self.pending.len() >= WRITE_BYTES { self.flush(disk) } else { Ok(()) }
+    }
+
+    /// Syncs the bytes that have left the write buffer.
+    pub(crate) fn sync(&self, disk: &D) -> Result<(), DiskError> {
+        disk.sync(&self.file)
+    }
+
+    /// Completes a merged file, without syncing it.
+    pub(crate) fn finish(mut self, disk: &D) -> Result<KeyFileSummary, DiskError> {
+        self.finish_with(disk, Filter::for_keys(0))
+    }
+
+    fn finish_with(&mut self, disk: &D, filter: Filter) -> Result<KeyFileSummary, DiskError> {
+        if !self.block.bytes.is_empty() {
+            self.end_block();
+        }
+        let (position, start) = (self.position(), self.pending.len());
+        encrypt_part(&self.segment_key, position, &mut self.index);
+        self.pending.append(&mut self.index);
+        (self.footer.index_at, self.footer.filter_at) = (position.offset, self.position().offset);
+        self.pending.extend(filter.into_lines(self.position()).flatten());
+        self.pending.extend(self.footer.encode());
+        let checksum = crc32c::crc32c_append(self.header_checksum, self.pending.get(start..).unwrap_or_default());
+        self.pending.extend(checksum.to_le_bytes());
+        self.flush(disk)?;
+        Ok(self.footer.summary(self.written.offset, checksum))
+    }
+
+    /// Buffers the current block and completes its entry in the block index.
+    fn end_block(&mut self) {
+        let position = self.position();
+        encrypt_part(&self.segment_key, position, &mut self.block.bytes);
+        put_varint(&mut self.index, self.block.bytes.len() as u64);
+        self.index.extend(position.checksum(&self.block.bytes).to_le_bytes());
+        self.pending.extend_from_slice(&self.block.bytes);
+        self.block.clear();
+    }
+
+    /// Returns the position of the next byte.
+    fn position(&self) -> PartPosition {
+        PartPosition { offset: self.written.offset + self.pending.len() as u64, ..self.written }
+    }
+
+    fn flush(&mut self, disk: &D) -> Result<(), DiskError> {
+        disk.write_at(&self.file, self.written.offset, &self.pending)?;
+        self.written = self.position();
+        self.pending.clear();
+        Ok(())
+    }
 }
 
-/// Writes one block and appends its entry to the block index.
-fn end_block<D: Disk>(
-    output: &mut Output<'_, D>,
-    run: &KeyRun,
-    index: &mut Vec<u8>,
-    separator: &[u8],
-    block: &mut BlockBuilder,
-) -> Result<(), DiskError> {
-    let position = encrypt_part(run, output.at(), &mut block.bytes);
-    put_varint(index, separator.len() as u64);
-    index.extend_from_slice(separator);
-    put_varint(index, block.bytes.len() as u64);
-    index.extend(position.checksum(&block.bytes).to_le_bytes());
-    output.put(&block.bytes)?;
-    block.clear();
-    Ok(())
-}
-
-/// Encrypts a part destined for `offset`, if the segment is encrypted. Returns the part's position.
-fn encrypt_part(run: &KeyRun, offset: u64, part: &mut Vec<u8>) -> PartPosition {
-    let position = PartPosition { segment: run.segment(), generation: run.generation(), offset };
-    if let Some(key) = &run.segment_key().key {
+/// Encrypts a part destined for `position`, if the file is encrypted.
+fn encrypt_part(segment_key: &SegmentKey, position: PartPosition, part: &mut Vec<u8>) {
+    if let Some(key) = &segment_key.key {
         key.encrypt_part(position.cipher_position(&position.associated_data()), part);
     }
-    position
 }
 
 /// Returns the shortest prefix of `key` that sorts after `before`, or all of `key` if they are equal.
@@ -116,41 +168,13 @@ fn separator_of<'a>(before: &[u8], key: &'a [u8]) -> &'a [u8] {
     key.get(..=shared_bytes(before, key)).unwrap_or(key)
 }
 
-/// Returns the sequence range and the number of distinct keys of sorted entries.
-fn statistics(entries: impl Iterator<Item = KeyEntry>) -> ((Sequence, Sequence), u64) {
-    let (mut range, mut keys, mut before) = (None, 0, None);
+/// Returns the lowest sequence number and the number of distinct keys of sorted entries.
+fn statistics(entries: impl Iterator<Item = KeyEntry>) -> (Sequence, u64) {
+    let (mut lowest, mut keys, mut before) = (None, 0, None);
     for KeyEntry { key, sequence, .. } in entries {
-        let (low, high) = range.unwrap_or((sequence, sequence));
-        range = Some((low.min(sequence), high.max(sequence)));
+        lowest = Some(sequence.min(lowest.unwrap_or(sequence)));
         keys += u64::from(before.as_ref() != Some(&key));
         before = Some(key);
     }
-    (range.unwrap_or_default(), keys)
-}
-
-/// A buffered, append-only file writer.
-struct Output<'a, D: Disk> {
-    disk: &'a D,
-    file: &'a D::File,
-    written: u64,
-    pending: Vec<u8>,
-}
-
-impl<D: Disk> Output<'_, D> {
-    /// Returns the offset of the next byte.
-    fn at(&self) -> u64 {
-        self.written + self.pending.len() as u64
-    }
-
-    fn put(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
-        self.pending.extend_from_slice(bytes);
-        if self.pending.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
-    }
-
-    fn flush(&mut self) -> Result<(), DiskError> {
-        self.disk.write_at(self.file, self.written, &self.pending)?;
-        self.written = self.at();
-        self.pending.clear();
-        Ok(())
-    }
+    (lowest.unwrap_or_default(), keys)
 }

@@ -4,7 +4,8 @@ use super::indexes::Indexes;
 use super::memory_index::IndexSource;
 use super::page::Merge;
 use super::{IndexStatus, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError};
-use crate::store::key_file::{KeyFileError, NewestEntry};
+use crate::store::key_file::{KeyFileError, NewestCursor, NewestEntry};
+use crate::store::merged::{KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFiles, Merger, Sources};
 use crate::store::{Body, Disk, Reader, Record};
 use bytes::Bytes;
 use dunlin_model::base::Tenant;
@@ -14,10 +15,10 @@ use dunlin_model::filter::{IndexDefinition, Matcher, Pointer, Term};
 use dunlin_model::policy::Namespaces;
 use dunlin_model::ring::PartitionId;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// An index also has entries for records that were overwritten since. A lookup with more candidates than this removes
-/// those, which costs a seek in the keys of every segment. Fewer are cheaper to leave to the coordinator's reads.
+/// those, which costs a seek in the key files. Fewer are cheaper to leave to the coordinator's reads.
 const MAX_UNCHECKED_CANDIDATES: usize = 32;
 
 /// Lists and filters keys from any thread, and maintains the indexes. Use one per store.
@@ -26,6 +27,7 @@ pub struct KeyFinder<D: Disk> {
     reader: Reader<D>,
     lister: KeyLister<D>,
     indexes: Indexes<D>,
+    merger: Mutex<Merger<D>>,
 }
 
 /// A request for one page.
@@ -56,7 +58,7 @@ impl<D: Disk> KeyFinder<D> {
     /// Creates a finder for the store on `disk`. It keeps at most half as many key files open as `reader` does segments.
     pub fn new(disk: Arc<D>, reader: Reader<D>) -> Self {
         let lister = KeyLister::new(disk.clone()).with_max_open_files(reader.max_open_segments() / 2);
-        KeyFinder { indexes: Indexes::new(disk.clone()), disk, reader, lister }
+        KeyFinder { indexes: Indexes::new(disk.clone()), disk, reader, lister, merger: Mutex::new(Merger::new()) }
     }
 
     /// Returns a page with every key in its range whose newest record has a version that matches the filter. Expiry is
@@ -66,14 +68,20 @@ impl<D: Disk> KeyFinder<D> {
         let Some(filter) = &query.filter else { return self.lister.page(snapshot, query, wanted) };
         let matcher = Matcher::new(Arc::clone(filter))?;
         if let Some((definition, term)) = IndexDefinition::choose(indexes, &query.prefix, filter) {
-            match self.look_up(snapshot, search, &matcher, (definition, term)) {
+            let (merged, sealed) = (self.merged_files(), &snapshot.sealed);
+            let page = merged.read(definition.id(), sealed, |terms| {
+                merged.read(KEYS_FAMILY, sealed, |keys| {
+                    self.look_up(snapshot, search, &matcher, (definition, term), [terms, keys])
+                })
+            });
+            match page {
                 Ok(page) => return Ok(page),
                 // If the error was in a key file instead, the scan reports it.
-                Err(error) => self.indexes.discard_corrupt(definition, &error),
+                Err(error) => self.indexes.discard_corrupt(definition.id(), &error),
             }
         }
         let scan = |candidates| self.filtered(snapshot, search, &matcher, candidates, None);
-        self.lister.merge(snapshot, query).and_then(scan).map_err(|error| self.lister.failed(error))
+        self.lister.read(snapshot, query, scan).map_err(|error| self.lister.failed(error))
     }
 
     /// Does one step of bringing the indexes in line with `definitions` and the segments of `snapshot`. Writes at most
@@ -84,8 +92,42 @@ impl<D: Disk> KeyFinder<D> {
         definitions: &[IndexDefinition],
         reserve_bytes: u64,
     ) -> IndexStatus {
-        self.lister.evict_compacted(snapshot);
+        self.lister.evict_unused(snapshot);
         self.indexes.update(&self.source(snapshot), definitions, reserve_bytes)
+    }
+
+    /// Does one step of merging the key files, and the index files of `definitions`. Returns false if there was nothing to
+    /// merge. `snapshot` must not be older than that of the previous call.
+    pub fn merge_files(
+        &self,
+        snapshot: &KeySnapshot,
+        definitions: &[IndexDefinition],
+        options: MergeOptions,
+    ) -> Result<bool, MergeError> {
+        self.lister.evict_unused(snapshot);
+        let keys = snapshot.codec.keys();
+        let input = MergeInput {
+            disk: &self.disk,
+            files: self.merged_files(),
+            sealed: &snapshot.sealed,
+            families: definitions.iter().map(IndexDefinition::id).chain([KEYS_FAMILY]).collect(),
+            key: keys.segment_key(keys.current()),
+            open: &|family, sealed| match family {
+                KEYS_FAMILY => self.lister.key_file(snapshot, sealed).ok(),
+                _ => self.indexes.file((sealed.segment, family)),
+            },
+        };
+        let merged = self.merger.lock().unwrap_or_else(PoisonError::into_inner).step(input, options);
+        merged.inspect_err(|MergeError { family, error }| match *family {
+            Some(KEYS_FAMILY) => drop(self.lister.failed(error.clone())),
+            Some(family) => self.indexes.discard_corrupt(family, error),
+            None => {}
+        })
+    }
+
+    /// Returns the files that [`KeyFinder::merge_files`] has written or opened.
+    pub fn merged_files(&self) -> &MergedFiles<D> {
+        &self.lister.merged
     }
 
     /// Returns the state of the indexes without changing it.
@@ -100,26 +142,27 @@ impl<D: Disk> KeyFinder<D> {
         snapshot: &KeySnapshot,
         range: Range<&[u8]>,
         limit: usize,
-        mut visit: impl FnMut(&NewestEntry),
+        visit: impl FnMut(&NewestEntry),
     ) -> Result<Vec<u8>, ListError> {
         // A bound between the keys of clients can be one byte longer than a key. Internal keys are longer still.
         let keyspace = range.start.get(..=MAX_KEY_BYTES).filter(|_| range.end.len() > MAX_KEY_BYTES + 1);
         let [prefix, from] = [keyspace.unwrap_or_default(), range.start].map(Bytes::copy_from_slice);
         let query = KeyQuery { prefix, from, limit, filter: None, tenant: Tenant::SYSTEM };
-        let failed = |error| self.lister.failed(error);
-        let (mut merge, mut examined) = (self.lister.merge(snapshot, &query).map_err(failed)?, 0);
-        while let Some(entry) = merge.next_key(&query.prefix).map_err(failed)?
-            && entry.key.as_bytes() < range.end
-        {
-            if examined == limit {
-                return Ok(entry.key.as_bytes().to_vec());
+        let examined = self.lister.read(snapshot, &query, |mut merge| {
+            let mut entries = Vec::new();
+            while let Some(entry) = merge.next_key(&query.prefix)?
+                && entry.key.as_bytes() < range.end
+            {
+                if entries.len() == limit {
+                    return Ok((entries, entry.key.as_bytes().to_vec()));
+                }
+                entries.push(entry);
             }
-            examined += 1;
-            if entry.kind.is_live() && snapshot.keeps(&entry) {
-                visit(&entry);
-            }
-        }
-        Ok(range.end.to_vec())
+            Ok((entries, range.end.to_vec()))
+        });
+        let (entries, end) = examined.map_err(|error| self.lister.failed(error))?;
+        entries.iter().filter(|entry| entry.kind.is_live() && snapshot.keeps(entry)).for_each(visit);
+        Ok(end)
     }
 
     /// Returns the versions in the record of `entry`, or none if it is unreadable.
@@ -132,14 +175,18 @@ impl<D: Disk> KeyFinder<D> {
         snapshot: &KeySnapshot,
         search: Search<'_>,
         matcher: &Matcher,
-        lookup: (&IndexDefinition, Term),
+        lookup @ (_, term): (&IndexDefinition, Term),
+        [terms, keys]: [&Sources<D>; 2],
     ) -> Result<KeyPage, KeyFileError> {
         let (source, mut candidates) = (self.source(snapshot), Merge::new());
-        for segment in snapshot.segments() {
+        for cursor in terms.merged_from(&[term.as_bytes(), search.query.start()].concat()) {
+            candidates.add_cursor(NewestCursor::of_term(cursor, term))?;
+        }
+        for segment in snapshot.with_unsealed(&terms.unmerged) {
             self.indexes.add_candidates(&mut candidates, &source, segment, search.query, lookup)?;
         }
         let are_many = candidates.has_more_than(MAX_UNCHECKED_CANDIDATES, &search.query.prefix)?;
-        let all_keys = are_many.then(|| self.lister.merge(snapshot, search.query)).transpose()?;
+        let all_keys = are_many.then(|| self.lister.merge(snapshot, keys, search.query)).transpose()?;
         self.filtered(snapshot, search, matcher, candidates, all_keys)
     }
 

@@ -12,7 +12,6 @@ use crate::store::{Disk, DiskError, FileName};
 use dunlin_model::filter::{IndexDefinition, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Maximum number of a segment's latest records that a lookup indexes itself. With more, it scans the segment.
 const MAX_LOOKUP_BACKLOG: u64 = 16_384;
@@ -51,15 +50,8 @@ struct State<D: Disk> {
     cleaned_for: Option<BTreeSet<FileName>>,
 }
 
-/// Returns a number that changes with the definition and with the contents of the segment, so that a file of another
-/// store or definition is never used. It also separates the file's nonces from those of the key file.
-fn stamp_of(sealed: &SealedSegment, definition: &IndexDefinition) -> u64 {
-    let contents = u128::from(sealed.generation) << 32 | u128::from(sealed.key_file.checksum);
-    xxh3_64_with_seed(&contents.to_le_bytes(), definition.id())
-}
-
 fn name_of(sealed: &SealedSegment, definition: &IndexDefinition) -> FileName {
-    index_file_name(sealed.segment, stamp_of(sealed, definition))
+    index_file_name(sealed.segment, sealed.stamp(definition.id()))
 }
 
 impl<D: Disk> Indexes<D> {
@@ -79,8 +71,7 @@ impl<D: Disk> Indexes<D> {
         (definition, term): (&IndexDefinition, Term),
     ) -> Result<(), KeyFileError> {
         let start = [term.as_bytes(), query.start()].concat();
-        let file = self.lock().files.get(&(segment.number(), definition.id())).map(|(_, file)| file.clone());
-        if let Some(file) = file {
+        if let Some(file) = self.file((segment.number(), definition.id())) {
             if file.may_contain_term(term) {
                 merge.add_cursor(NewestCursor::of_term(file.iter_from(&start), term))?;
             }
@@ -94,14 +85,19 @@ impl<D: Disk> Indexes<D> {
         index.run().closed_from(&start).try_for_each(|cursor| merge.add_cursor(NewestCursor::of_term(cursor, term)))
     }
 
+    /// Returns an index file, if it has been built.
+    pub(super) fn file(&self, id: IndexId) -> Option<KeyFile<D>> {
+        self.lock().files.get(&id).map(|(_, file)| file.clone())
+    }
+
     /// Deletes the index file that caused `error`, if any, so that the next update rebuilds it.
-    pub(super) fn discard_corrupt(&self, definition: &IndexDefinition, error: &KeyFileError) {
+    pub(super) fn discard_corrupt(&self, definition_id: u64, error: &KeyFileError) {
         let mut state = self.lock();
         state.files.retain(|id, (name, _)| {
             let is_corrupt = match error {
                 KeyFileError::Disk(error) => error.is_corruption() && error.file.ends_with(&name.0),
                 KeyFileError::Corrupt { segment, .. } | KeyFileError::UnknownFormat { segment, .. } => {
-                    *id == (*segment, definition.id())
+                    *id == (*segment, definition_id)
                 }
             };
             // If the file cannot be deleted, the next lookup fails on it again, scans instead, and retries this.
@@ -148,7 +144,7 @@ impl<D: Disk> Indexes<D> {
     pub(super) fn status(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> IndexStatus {
         let (state, mut status) = (self.lock(), IndexStatus::default());
         for id in definitions.iter().map(IndexDefinition::id) {
-            for sealed in &snapshot.sealed {
+            for sealed in snapshot.sealed.iter() {
                 match state.files.get(&(sealed.segment, id)) {
                     Some((_, file)) => status.file_bytes += file.summary().bytes,
                     None => status.missing_files += 1,
@@ -160,7 +156,7 @@ impl<D: Disk> Indexes<D> {
 
     /// Opens the files that an earlier process has written.
     fn open_files(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) {
-        for sealed in &snapshot.sealed {
+        for sealed in snapshot.sealed.iter() {
             for definition in definitions {
                 if !self.lock().files.contains_key(&(sealed.segment, definition.id())) {
                     // A file that is missing or corrupt is written again.
@@ -176,7 +172,7 @@ impl<D: Disk> Indexes<D> {
         sealed: &SealedSegment,
         definition: &IndexDefinition,
     ) -> Result<(), KeyFileError> {
-        let (stamp, segment_key) = (stamp_of(sealed, definition), snapshot.key_of(Segment::Sealed(sealed)));
+        let (stamp, segment_key) = (sealed.stamp(definition.id()), snapshot.key_of(Segment::Sealed(sealed)));
         let file = KeyFile::open_index(self.disk.clone(), sealed.segment, stamp, segment_key)?;
         let (id, mut state) = ((sealed.segment, definition.id()), self.lock());
         state.files.insert(id, (name_of(sealed, definition), file));
@@ -201,7 +197,7 @@ impl<D: Disk> Indexes<D> {
             return Err(IndexError::NoSpace);
         }
         let index = self.catch_up(source, Segment::Sealed(sealed), definition)?;
-        write_key_file(&*self.disk, &index.run().clone().into_index(stamp_of(sealed, definition)))?;
+        write_key_file(&*self.disk, &index.run().clone().into_index(sealed.stamp(definition.id())))?;
         status.written_files += 1;
         Ok(self.open_file(source.snapshot, sealed, definition)?)
     }

@@ -5,6 +5,7 @@ use super::snapshot::Segment;
 use super::{KeyPage, KeyQuery, KeySnapshot};
 use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{Descriptor, KeyFile, KeyFileError, NewestCursor, NewestEntry};
+use crate::store::merged::{KEYS_FAMILY, MergedFiles, Sources};
 use crate::store::{Disk, DiskErrorKind};
 use dunlin_model::filter::PatternError;
 use dunlin_model::ring::PartitionId;
@@ -20,6 +21,7 @@ pub struct KeyLister<D: Disk> {
     disk: Arc<D>,
     open: Mutex<BTreeMap<u32, Open<D>>>,
     max_open_files: usize,
+    pub(super) merged: MergedFiles<D>,
 }
 
 /// A cached key file.
@@ -46,7 +48,7 @@ pub enum ListError {
 impl<D: Disk> KeyLister<D> {
     /// Creates a lister for the store on `disk`.
     pub fn new(disk: Arc<D>) -> Self {
-        KeyLister { disk, open: Mutex::default(), max_open_files: MAX_OPEN_KEY_FILES }
+        KeyLister { disk, open: Mutex::default(), max_open_files: MAX_OPEN_KEY_FILES, merged: MergedFiles::new() }
     }
 
     /// Keeps at most `count` key files open, or [`MAX_OPEN_KEY_FILES`] if that is fewer.
@@ -63,15 +65,31 @@ impl<D: Disk> KeyLister<D> {
         wanted: &dyn Fn(PartitionId) -> bool,
     ) -> Result<KeyPage, ListError> {
         let selected = |entry: &NewestEntry| Ok(wanted(entry.partition) && snapshot.keeps(entry));
-        let page = self.merge(snapshot, query).and_then(|mut merge| merge.page(query, selected, || false));
+        let page = self.read(snapshot, query, |mut merge| merge.page(query, selected, || false));
         page.map_err(|error| self.failed(error))
     }
 
-    /// Returns the keys of all segments in the range of `query`.
-    pub(super) fn merge(&self, snapshot: &KeySnapshot, query: &KeyQuery) -> Result<Merge<D>, KeyFileError> {
-        self.evict_compacted(snapshot);
+    /// Passes the keys of all segments in the range of `query` to `read`. Starts over if a merged file fails.
+    pub(super) fn read<T>(
+        &self,
+        snapshot: &KeySnapshot,
+        query: &KeyQuery,
+        read: impl Fn(Merge<D>) -> Result<T, KeyFileError>,
+    ) -> Result<T, KeyFileError> {
+        self.evict_unused(snapshot);
+        self.merged.read(KEYS_FAMILY, &snapshot.sealed, |sources| read(self.merge(snapshot, sources, query)?))
+    }
+
+    /// Returns the keys of `sources` and of the unsealed segments in the range of `query`.
+    pub(super) fn merge(
+        &self,
+        snapshot: &KeySnapshot,
+        sources: &Sources<D>,
+        query: &KeyQuery,
+    ) -> Result<Merge<D>, KeyFileError> {
         let mut merge = Merge::new();
-        for segment in snapshot.segments() {
+        sources.merged_from(query.start()).try_for_each(|cursor| merge.add_cursor(NewestCursor::new(cursor)))?;
+        for segment in snapshot.with_unsealed(&sources.unmerged) {
             self.add_keys(&mut merge, snapshot, segment, query)?;
         }
         Ok(merge)
@@ -111,17 +129,17 @@ impl<D: Disk> KeyLister<D> {
 
     /// Opens a sealed segment's key file, or takes it from the cache, and checks it against the manifest.
     pub(super) fn key_file(&self, snapshot: &KeySnapshot, sealed: &SealedSegment) -> Result<KeyFile<D>, KeyFileError> {
-        let (descriptor, known) = {
-            let open = self.lock();
-            let kept = open.values().filter(|open| open.descriptor == Descriptor::Kept).count();
-            let descriptor = if kept < self.max_open_files { Descriptor::Kept } else { Descriptor::PerRead };
-            let known = open.get(&sealed.segment).filter(|open| open.generation == sealed.generation);
-            (descriptor, known.map(|open| open.file.clone()))
-        };
+        let known = self
+            .lock()
+            .get(&sealed.segment)
+            .filter(|open| open.generation == sealed.generation)
+            .map(|open| open.file.clone());
         // Ignore the cached file if it has been rebuilt with different contents.
         if let Some(file) = known.filter(|file| sealed.key_file == file.summary().into()) {
             return Ok(file);
         }
+        let kept = self.lock().values().filter(|open| open.descriptor == Descriptor::Kept).count();
+        let descriptor = if kept < self.max_open_files { Descriptor::Kept } else { Descriptor::PerRead };
         let (segment, generation) = (sealed.segment, sealed.generation);
         // Open without holding the lock, so that other listings continue.
         let segment_key = snapshot.codec.keys().segment_key(sealed.data_key);
@@ -133,10 +151,11 @@ impl<D: Disk> KeyLister<D> {
         Ok(file)
     }
 
-    /// Closes the key files of compacted segments. Keeps segments with higher numbers than the snapshot's, which belong
-    /// to a newer snapshot.
-    pub(super) fn evict_compacted(&self, snapshot: &KeySnapshot) {
-        let listed = |segment: &u32| snapshot.sealed.binary_search_by_key(segment, |sealed| sealed.segment).is_ok();
+    /// Closes the key files of compacted and merged segments. Keeps segments with higher numbers than the snapshot's,
+    /// which belong to a newer snapshot.
+    pub(super) fn evict_unused(&self, snapshot: &KeySnapshot) {
+        let sources = self.merged.sources(KEYS_FAMILY, &snapshot.sealed);
+        let listed = |segment: &u32| sources.unmerged.binary_search_by_key(segment, |sealed| sealed.segment).is_ok();
         let highest = snapshot.sealed.last().map_or(0, |sealed| sealed.segment);
         self.lock().retain(|segment, _| *segment > highest || listed(segment));
     }

@@ -12,13 +12,12 @@
 //!
 //! # Cost
 //!
-//! A snapshot copies the list of sealed segments (100 bytes each) and up to 2,048 entries per unsealed segment. A page
-//! reads one 16 KiB block per key file and does a binary search in each in-memory chunk. It then pays for each entry
-//! that it returns or skips: tombstones, superseded records and keys of other partitions. The cost does not grow with
-//! the total number of keys.
+//! A snapshot copies fewer than 128 entries per unsealed segment. A page reads one block per merged file and per
+//! unmerged key file, and does a binary search in each in-memory chunk. It then pays for each entry that it returns or
+//! skips: tombstones, superseded records and keys of other partitions.
 //!
-//! The block index of each key file (40 bytes per 600 keys or so) stays cached while its segment exists. Bloom filters
-//! are not used, because they do not support range queries.
+//! The block indexes of those files stay in memory. Bloom filters are not used, because they do not support range
+//! queries.
 
 mod finder;
 #[cfg(test)]

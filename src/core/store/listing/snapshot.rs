@@ -4,7 +4,7 @@ use crate::store::Sequence;
 use crate::store::cipher::SegmentKey;
 use crate::store::codec::Codec;
 use crate::store::format::meta_state::MetaState;
-use crate::store::format::sealed::{SealedLog, SealedSegment};
+use crate::store::format::sealed::SealedSegment;
 use crate::store::key_file::{KeyRun, NewestEntry};
 use crate::store::segment::tail::TailSegment;
 use dunlin_model::ring::PartitionId;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub struct KeySnapshot {
     /// Sorted by segment number.
-    pub(super) sealed: Vec<SealedSegment>,
+    pub(super) sealed: Arc<[SealedSegment]>,
     /// The entries of the unsealed segments.
     pub(super) runs: Vec<KeyRun>,
     /// Supplies the data keys of encrypted key files.
@@ -27,7 +27,7 @@ pub struct KeySnapshot {
 impl KeySnapshot {
     /// Captures the sealed segments, their checkpointed state and the unsealed `tails`, which must be oldest first.
     pub(crate) fn new<'a>(
-        sealed: &SealedLog,
+        sealed: Arc<[SealedSegment]>,
         meta_state: &MetaState,
         tails: impl Iterator<Item = &'a TailSegment> + Clone,
         codec: Arc<Codec>,
@@ -37,7 +37,7 @@ impl KeySnapshot {
         // Later drops overwrite earlier ones in the map.
         let dropped = checkpointed.chain(tails.clone().flat_map(|tail| tail.delta.dropped())).collect();
         let runs = tails.map(|tail| tail.run.clone()).collect();
-        KeySnapshot { sealed: sealed.segments.clone(), runs, codec, dropped }
+        KeySnapshot { sealed, runs, codec, dropped }
     }
 
     /// Returns whether an object record is newer than the last `Drop` of its partition.
@@ -47,7 +47,12 @@ impl KeySnapshot {
 
     /// Returns the sealed and then the unsealed segments.
     pub(super) fn segments(&self) -> impl Iterator<Item = Segment<'_>> {
-        self.sealed.iter().map(Segment::Sealed).chain(self.runs.iter().map(Segment::Unsealed))
+        self.with_unsealed(&self.sealed)
+    }
+
+    /// Returns `sealed` and then the unsealed segments.
+    pub(super) fn with_unsealed<'a>(&'a self, sealed: &'a [SealedSegment]) -> impl Iterator<Item = Segment<'a>> {
+        sealed.iter().map(Segment::Sealed).chain(self.runs.iter().map(Segment::Unsealed))
     }
 
     /// Returns the data key of a segment.

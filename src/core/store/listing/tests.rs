@@ -1,7 +1,7 @@
 use super::{KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError, PageEnd};
 use crate::store::{
-    Body, CodecOptions, CompactionOptions, Durability, FaultyDisk, HintBody, InitialState, OpenOptions, Opened,
-    Progress, Record, RecordLocation, RecordOwner, RecordRef, open,
+    Body, CodecOptions, CompactionOptions, Durability, FaultyDisk, HintBody, InitialState, MergedFiles, OpenOptions,
+    Opened, Progress, Record, RecordLocation, RecordOwner, RecordRef, open,
 };
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, Key, NodeId, Random};
@@ -106,7 +106,7 @@ impl Fixture {
         self.live.insert(key.to_owned(), locations[0].0);
     }
 
-    fn delete(&mut self, key: &str) {
+    pub(super) fn delete(&mut self, key: &str) {
         self.counter += 1;
         self.store.log.append(&[delete(key, self.counter)]).unwrap();
         self.live.remove(key);
@@ -119,8 +119,14 @@ impl Fixture {
 
     /// Compacts all sealed segments and deletes the inputs of the previous compaction.
     pub(super) fn compact(&mut self) {
+        self.compact_with(&MergedFiles::new());
+    }
+
+    /// Like [`Fixture::compact`]. Returns the number of dropped tombstones.
+    pub(super) fn compact_with(&mut self, files: &MergedFiles<FaultyDisk>) -> u64 {
         let options = CompactionOptions { seed: self.counter, lowest_live_share: 2.0 };
         let mut compaction = self.store.log.begin_compaction(options);
+        compaction.use_merged_files(files);
         let live = self.live.clone();
         let mut is_current = |records: &[RecordRef]| {
             let current = |record: &RecordRef| match &record.owner {
@@ -140,6 +146,7 @@ impl Fixture {
             }
         }
         self.store.log.retire(&compaction).unwrap();
+        compaction.dropped_deletes()
     }
 
     fn page(&self, snapshot: &KeySnapshot, query: &KeyQuery) -> KeyPage {
@@ -209,7 +216,7 @@ fn buffered_entries_are_merged_with_packed_chunks() {
     }
     let snapshot = fixture.store.log.key_snapshot();
     let [run] = snapshot.runs.as_slice() else { panic!("expected one unsealed segment") };
-    assert_eq!((run.closed_from::<FaultyDisk>(&[]).count(), run.open().len()), (2, 904));
+    assert_eq!((run.closed_from::<FaultyDisk>(&[]).count(), run.open().len()), (2 + 7, 8));
     for (prefix, from) in [("", ""), ("a/2", ""), ("b/", "b/25")] {
         assert_eq!(fixture.list(prefix, from, 70), fixture.expected(prefix, from));
     }

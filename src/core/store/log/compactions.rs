@@ -50,7 +50,8 @@ impl CompactionState {
         let source = Source {
             disk: directory.shared_disk(),
             reader: directory.reader().clone(),
-            sealed: manifest.sealed().segments.clone(),
+            sealed: manifest.shared_segments(),
+            merged: None,
             through: manifest.sealed().through,
             hints: manifest.meta_state().hints.keys().copied().collect(),
             excluded: self.excluded.clone(),

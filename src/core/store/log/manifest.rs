@@ -11,7 +11,7 @@ use crate::store::key_file::write_key_file;
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Disk, DiskError, Sequence};
 use dunlin_model::causal::{Actor, Intervals};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The current manifest and the state that its checkpoint holds.
 ///
@@ -22,11 +22,13 @@ pub(crate) struct ManifestStore {
     /// The state after the last sealed record. Any change replaces the `Arc` that a seal job in flight holds, which
     /// invalidates that job.
     meta_state: Arc<MetaState>,
+    /// A copy of the sealed segments that snapshots share. Cleared when the manifest changes.
+    shared_segments: OnceLock<Arc<[SealedSegment]>>,
 }
 
 impl ManifestStore {
     pub(crate) fn new(current: Manifest, meta_state: MetaState) -> Self {
-        ManifestStore { current, meta_state: Arc::new(meta_state) }
+        ManifestStore { current, meta_state: Arc::new(meta_state), shared_segments: OnceLock::new() }
     }
 
     pub(crate) fn current(&self) -> &Manifest {
@@ -35,6 +37,11 @@ impl ManifestStore {
 
     pub(crate) fn sealed(&self) -> &SealedLog {
         &self.current.sealed
+    }
+
+    /// Returns the sealed segments, sorted by number.
+    pub(super) fn shared_segments(&self) -> Arc<[SealedSegment]> {
+        Arc::clone(self.shared_segments.get_or_init(|| self.sealed().segments.as_slice().into()))
     }
 
     /// Returns the partition metadata and pending hints as of the last sealed record.
@@ -54,6 +61,7 @@ impl ManifestStore {
         change(&mut next);
         next.replace(disk)?;
         self.current = next;
+        self.shared_segments.take();
         Ok(())
     }
 
@@ -111,6 +119,7 @@ impl ManifestStore {
     /// Adds or replaces the entry of a sealed segment.
     pub(crate) fn stage_segment(&mut self, segment: SealedSegment) {
         self.current.sealed.put(segment);
+        self.shared_segments.take();
     }
 
     /// Records `sequences` as lost.
@@ -151,6 +160,7 @@ impl ManifestStore {
         disk.sync_dir()?;
         self.meta_state = Arc::new(meta_state);
         self.current.sealed = sealed;
+        self.shared_segments.take();
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use super::error::RecoveryError;
 use super::recent_records::RecentRecords;
 use crate::store::format::meta_state::MetaState;
 use crate::store::format::sealed::SealedLog;
-use crate::store::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Merge};
+use crate::store::key_file::{Descriptor, EntryKind, KeyCursor, KeyEntry, KeyFile, KeyFileError, Merge};
 use crate::store::log::directory::LogDirectory;
 use crate::store::log::writer::Writer;
 use crate::store::segment::reader::OpenSegment;
@@ -177,7 +177,9 @@ fn sources<D: Disk>(log: &LogView<'_, D>) -> Result<Vec<KeyCursor<D>>, KeyFileEr
     let mut sources = Vec::new();
     for sealed in &log.sealed.segments {
         let segment_key = log.directory.reader().codec().keys().segment_key(sealed.data_key);
-        let file = KeyFile::open(log.directory.shared_disk(), sealed.segment, sealed.generation, segment_key)?;
+        // A large store has more segments than the process may have open files.
+        let disk = log.directory.shared_disk();
+        let file = KeyFile::open_as(disk, sealed.segment, sealed.generation, segment_key, Descriptor::PerRead)?;
         if sealed.key_file != file.summary().into() {
             return Err(KeyFileError::Corrupt { segment: sealed.segment, reason: "does not match the manifest" });
         }
