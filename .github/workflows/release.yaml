@@ -38,10 +38,10 @@ jobs:
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: Build
         run: |
-          rustup toolchain install stable --profile minimal
-          CARGO_PROFILE_DIST_STRIP=debuginfo cargo +stable build --locked --profile dist --bin dunlin
+          rustup toolchain install stable --profile minimal --component llvm-tools
+          CARGO_PROFILE_DIST_STRIP=debuginfo RUSTUP_TOOLCHAIN=stable .ci/pgo
           mkdir package
-          cp target/dist/dunlin LICENSE README.md package
+          cp target/pgo/dunlin LICENSE README.md package
           tar -czf "dunlin-$TARGET.tar.gz" -C package dunlin LICENSE README.md
       - name: Start a node, and write and read a key
         working-directory: package
