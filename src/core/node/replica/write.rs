@@ -7,6 +7,7 @@ use crate::store::{Body, HintBody};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{NodeId, Time};
 use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::register::{PendingWrite, Stamp};
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +26,26 @@ pub(crate) struct ReplicaService {
 }
 
 impl ReplicaService {
+    /// Stores a pending write of the accepted register, provided that it is the register that was chosen under `stamp`.
+    pub(crate) fn serve_chosen(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        from: NodeId,
+        stamp: Stamp,
+        request: ReplicateRequest,
+    ) {
+        let accepted =
+            store.get(cx.partition_of(&request.key)).and_then(|replica| replica.pending_vote().accepted.as_ref());
+        let chosen = accepted.filter(|register| register.head.stamp == stamp);
+        match chosen.and_then(|register| register.pending.get(&request.key)).map(PendingWrite::state) {
+            Some(state) => self.serve_replicate(cx, store, from, ReplicateRequest { state, ..request }),
+            None => {
+                refuse(cx, PendingAck { to: from, request: request.request, actor: cx.me.actor }, Refusal::Unreadable)
+            }
+        }
+    }
+
     /// Merges a state into the local replica, or stores it as a hint if this node is a fallback.
     pub(crate) fn serve_replicate(
         &mut self,

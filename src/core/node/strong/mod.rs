@@ -158,15 +158,15 @@ impl Strong {
                 }
                 let promised = store.replica(partition).pending_vote().promised;
                 let proposal = Proposal::new(caller, step, cx.now.time, Duration::from_millis(timeout_ms));
-                let durability = cx.config.durability;
+                let config = cx.config;
                 self.executor.enter(cx, |io| {
-                    let spawn = || proposer::spawn(io, partition, durability);
+                    let spawn = || proposer::spawn(io, partition, config);
                     let proposer = self.proposers.entry(partition).or_insert_with(spawn);
                     proposer.submit(proposal, promised);
                 });
             }
             StrongRequest::Continue { request, timeout_ms } => self.executor.enter(cx, |io| {
-                self.transactions.table.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, request);
+                self.transactions.table.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, *request);
             }),
             StrongRequest::Execute { transaction, timeout_ms } => self.executor.enter(cx, |io| {
                 let (request, coordinator) =

@@ -9,7 +9,7 @@ use super::consensus::executor::{Executor, Io};
 use super::consensus::request::Request;
 use super::transaction::commit;
 use super::transaction::exclusive::PrefixReleaser;
-use crate::node::context::{Context, Timer};
+use crate::node::context::{Context, Timer, transfer_time};
 use crate::node::local::LocalStore;
 use crate::replication::{RecordStep, Step};
 use dunlin_model::base::limits::TRANSACTION_LEASE;
@@ -145,7 +145,8 @@ fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &
         // Later owners wait longer, so that one flush normally suffices.
         let rank = cx.replicas(partition).iter().position(|node| *node == cx.me.node).unwrap_or_default();
         let job = Job::Step(partition, Box::new(Step::Flush));
-        found.insert(Subject::Pending(partition, oldest.counter), (GRACE_PERIOD * (1 + rank as u32), job));
+        let delay = GRACE_PERIOD * (1 + rank as u32) + transfer_time(register.bytes() * register.head.voters.len());
+        found.insert(Subject::Pending(partition, oldest.counter), (delay, job));
     }
     let key_locks = register.locks.iter().map(|(key, lock)| (lock.attempt, Some(key.clone())));
     for (attempt, key) in key_locks.chain(register.prefix_locks.keys().map(|attempt| (*attempt, None))) {

@@ -102,3 +102,24 @@ fn owner_that_rejects_after_the_quorum_has_accepted_becomes_a_voter() {
     }
     assert_eq!(scene.status(c).missing_votes, 0);
 }
+
+/// A recovery can list a lost revision as pending again. Dropping it would leave a permanent gap in the clocks.
+#[test]
+fn proposer_does_not_trust_what_it_stored_in_an_earlier_generation() {
+    let mut scene = Scene::of(3);
+    let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
+    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    start_generation(&mut scene, a, &first, &strong);
+    finish_generation(&mut scene, &strong);
+    scene.run(a, put("s/key", "1"));
+
+    start_generation(&mut scene, a, &strong, &Arc::new(strong.with_forced_recovery(1_000).unwrap()));
+    let mut sent = Vec::new();
+    for node in [a, b, c].repeat(8) {
+        sent.extend(scene.packets(a, node).into_iter().map(|packet| packet.message));
+        scene.deliver(a, node);
+        scene.flush(node);
+        scene.deliver(node, a);
+    }
+    assert!(sent.iter().any(|sent| matches!(sent, Message::Replicate(request) if request.key.as_bytes() == b"s/key")));
+}

@@ -1,12 +1,12 @@
 //! Contended, abandoned and exclusive transactions.
 
 use super::forced_recovery::{finish_generation, propose, start_generation};
-use super::scene::{Scene, get, put, values};
+use super::scene::{Packet, Scene, get, put, values};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::replication::{
-    Command, InteractiveOperation, InteractiveRequest, KeyOperation, Operation, OtherWriters, Outcome, RecordStep,
-    Step, StrongOperation, StrongOutcome, Transaction, TransactionError,
+    Command, Condition, InteractiveOperation, InteractiveRequest, KeyOperation, Message, NewContent, Operation,
+    OtherWriters, Outcome, RecordStep, Step, StrongOperation, StrongOutcome, Transaction, TransactionError,
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange};
@@ -188,5 +188,31 @@ fn paused_writer_waits_and_aborts_the_pause_before_its_timeout() {
         assert_eq!(matches!(commit, Outcome::Strong(_)), is_committed);
         run_for(&mut scene, 200, &[]);
         assert!(matches!(scene.outcome(write), Some(Outcome::Written(_))));
+    }
+}
+
+#[test]
+fn large_value_is_stored_from_the_chosen_register_only() {
+    let mut scene = Scene::of(3);
+    let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
+    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    start_generation(&mut scene, a, &first, &strong);
+    finish_generation(&mut scene, &strong);
+    let content = Some(NewContent { value: vec![0; 100_000].into(), ..NewContent::default() });
+    propose(&mut scene, a, Step::Write { key: Key::new("s/key").unwrap(), content, condition: Condition::Always });
+    scene.deliver(a, c);
+    for (from, to) in [(a, b), (b, a), (a, b), (b, a)] {
+        scene.flush(from);
+        scene.deliver(from, to);
+    }
+    let is_store = |packet: &Packet| matches!(packet.message, Message::ReplicateChosen(..));
+    let store = scene.lose(a, c).into_iter().find(is_store).unwrap();
+    let mut other_round = store.clone();
+    let Message::ReplicateChosen(stamp, _) = &mut other_round.message else { unreachable!() };
+    stamp.round += 1;
+    for (packet, keys) in [(other_round, [1, 0]), (store, [1, 1])] {
+        scene.deliver_packet(packet);
+        scene.flush(c);
+        assert_eq!([b, c].map(|node| scene.status(node).keys), keys);
     }
 }

@@ -7,7 +7,7 @@ use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, Vote
 use crate::store::{Body, DiskSpace, Durability};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
-use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId};
+use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revisions_up_to};
 use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
@@ -127,6 +127,10 @@ pub(crate) fn on_key_loaded(
             let replica = store.replica(partition);
             let mut report = report(&replica.table().vote, |register| key_report(register, &key));
             report.detail.stored = replica.is_healthy().then(|| strong_part(state));
+            let KeyReport { change, stored, irrelevant, .. } = &mut report.detail;
+            let is_covered =
+                |state: &Filled| revisions_up_to(report.head.revision).is_subset_of_union(&state.context, irrelevant);
+            change.take_if(|_| stored.as_ref().is_some_and(is_covered));
             StrongResponse::Read(Box::new(report))
         }
         None => StrongResponse::Unavailable,

@@ -7,13 +7,12 @@ use super::executor::Io;
 use super::losses::Loss;
 use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters};
 use super::{read, replicate};
-use crate::node::context::{Context, NodeEvent};
+use crate::node::context::{Context, NodeConfig, NodeEvent, transfer_time};
 use crate::node::local::{LocalStore, StrongCaller};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
 use crate::store::Durability;
 use dunlin_model::base::Time;
 use dunlin_model::causal::DotSet;
-use dunlin_model::policy::Quorum;
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -79,7 +78,8 @@ pub(crate) struct ProposerHandle(UnboundedSender<Input>);
 enum Input {
     /// A step, with the ballot that the local acceptor has promised.
     Submit(Box<Proposal>, RegisterBallot),
-    Stored(DotSet),
+    /// A majority has stored these revisions, which were sent under this ballot.
+    Stored(RegisterBallot, DotSet),
     NotStored(DotSet),
 }
 
@@ -98,7 +98,7 @@ enum Maintenance {
 struct Proposer {
     io: Io,
     partition: PartitionId,
-    durability: Durability,
+    config: NodeConfig,
     handle: ProposerHandle,
     inputs: UnboundedReceiver<Input>,
     id: u64,
@@ -113,6 +113,9 @@ struct Proposer {
     /// The dots of pending writes that are being stored, and of those that a majority has stored.
     storing: DotSet,
     stored: DotSet,
+    /// The first ballot of this proposer that found the current generation and voters, and those voters. A recovery or
+    /// rebuild before it may have lost the revisions that were stored under earlier ballots.
+    unchanged_since: (RegisterBallot, Voters),
     /// The acceptors of the last round.
     responders: Voters,
     maintenance: Maintenance,
@@ -129,7 +132,7 @@ pub(crate) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, st
     // The coordinator of a two-phase commit checks the space, because a decided write must be released.
     if matches!(step, Step::Write { .. } | Step::Execute(_))
         && step.new_bytes().is_some()
-        && cx.view.lacks_space(partition, Quorum::Majority)
+        && cx.view.lacks_space(partition)
     {
         return Err(Failure::DiskFull);
     }
@@ -140,12 +143,12 @@ pub(crate) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, st
 }
 
 /// Starts the proposer of a partition. It runs for as long as the shard exists.
-pub(crate) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> ProposerHandle {
+pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> ProposerHandle {
     let (sender, inputs) = unbounded();
     let proposer = Proposer {
         io: io.clone(),
         partition,
-        durability,
+        config,
         handle: ProposerHandle(sender.clone()),
         inputs,
         id: io.random(),
@@ -156,6 +159,7 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, durability: Durability) -> 
         in_doubt: Vec::new(),
         storing: DotSet::EMPTY,
         stored: DotSet::EMPTY,
+        unchanged_since: Default::default(),
         responders: Voters::new(),
         maintenance: Maintenance::None,
         failures: 0,
@@ -231,10 +235,11 @@ impl Proposer {
                 self.queue.push_back(*proposal);
             }
             Input::NotStored(dots) => self.storing = self.storing.difference(&dots),
-            Input::Stored(dots) => {
+            Input::Stored(ballot, _) if ballot < self.unchanged_since.0 => {}
+            Input::Stored(_, dots) => {
                 self.storing = self.storing.difference(&dots);
                 self.stored.union(&dots);
-                let max_bytes = match self.durability {
+                let max_bytes = match self.config.durability {
                     Durability::Memory => MAX_IDLE_REGISTER_BYTES_IN_MEMORY,
                     Durability::Fsync | Durability::Os => MAX_IDLE_REGISTER_BYTES,
                 };
@@ -293,7 +298,7 @@ impl Proposer {
         let (layouts, owners) = (&view.layouts, view.layouts.replicas(self.partition));
         let generation = layouts.newest().strong_generation().ok_or(Failure::NotReady)?;
         // In memory, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
-        let in_memory = self.durability == Durability::Memory;
+        let in_memory = self.config.durability == Durability::Memory;
         let floor = if in_memory { revision_at(self.io.now().wall) } else { 0 };
         let ballot = RegisterBallot {
             generation,
@@ -384,6 +389,11 @@ impl Proposer {
             return Ok(register);
         }
         let register = Arc::new(self.prepare().await?);
+        let (head, (ballot, voters)) = (&register.head, &self.unchanged_since);
+        if (head.generation(), &head.voters) != (ballot.generation, voters) {
+            self.unchanged_since = (head.stamp.ballot, head.voters.clone());
+            (self.storing, self.stored) = (DotSet::EMPTY, DotSet::EMPTY);
+        }
         self.register = Some(Arc::clone(&register));
         self.responders.clear();
         Ok(register)
@@ -493,7 +503,8 @@ impl Proposer {
         let layouts = Arc::clone(&self.io.view().layouts);
         let owners = layouts.replicas(self.partition);
         let request = StrongRequest::Accept(self.partition, Arc::clone(&next));
-        let mut call = self.io.call(&owners, request, self.phase_deadline());
+        let mut call =
+            self.io.call(&owners, request, self.phase_deadline() + transfer_time(next.bytes() * owners.len()));
         self.responders.clear();
         while !next.head.has_quorum(self.responders.iter().map(|(node, voter)| (*node, *voter))) {
             match call.next().await {
@@ -551,10 +562,15 @@ impl Proposer {
             }
             self.storing.union(&write.dots);
             let (io, handle, partition) = (self.io.clone(), self.handle.clone(), self.partition);
-            let (key, write) = (key.clone(), write.clone());
+            let (key, write, stamp) = (key.clone(), write.clone(), chosen.head.stamp);
+            let large_bytes = self.config.slow_transfer_bytes;
             self.io.spawn(async move {
-                let is_stored = replicate::store(&io, partition, key, &write).await;
-                handle.send(if is_stored { Input::Stored(write.dots) } else { Input::NotStored(write.dots) });
+                let is_stored = replicate::store(&io, partition, stamp, key, &write, large_bytes).await;
+                handle.send(if is_stored {
+                    Input::Stored(stamp.ballot, write.dots)
+                } else {
+                    Input::NotStored(write.dots)
+                });
             });
         }
     }

@@ -1,11 +1,13 @@
 //! Stores a chosen write on the owners as an ordinary object (chosen-write rule).
 
 use super::executor::Io;
+use crate::node::context::transfer_time;
 use crate::replication::{
     CopyKind, Message, ReplicateRequest, RequestId, Sloppiness, StoreReply, StrongResponse, TallyRow, WriteTally,
 };
 use dunlin_model::base::{Key, Nodes};
-use dunlin_model::register::PendingWrite;
+use dunlin_model::causal::Filled;
+use dunlin_model::register::{KeyChange, PendingWrite, Stamp};
 use dunlin_model::ring::{Layout, PartitionId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,16 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 2;
 
 /// Returns whether a majority of the owners in every live layout version has stored the write (pending-write rule).
-pub(super) async fn store(io: &Io, partition: PartitionId, key: Key, write: &PendingWrite) -> bool {
+/// `write` must be pending in the register that was chosen under `stamp`. From `large_bytes`, it gets an additional first
+/// attempt, in which the owners take it from their registers.
+pub(super) async fn store(
+    io: &Io,
+    partition: PartitionId,
+    stamp: Stamp,
+    key: Key,
+    write: &PendingWrite,
+    large_bytes: usize,
+) -> bool {
     let layouts = Arc::clone(&io.view().layouts);
     let (owners, layout) = (layouts.replicas(partition), layouts.newest().version);
     let row = |layout: &Arc<Layout>| {
@@ -30,14 +41,21 @@ pub(super) async fn store(io: &Io, partition: PartitionId, key: Key, write: &Pen
         }
     };
     let mut tally = WriteTally::new(layouts.versions.iter().map(row).collect(), Sloppiness::Strict);
-    for _ in 0..ATTEMPTS {
+    let bytes = write.change.as_ref().map_or(0, KeyChange::bytes);
+    let is_large = bytes >= large_bytes;
+    for attempt in 0..ATTEMPTS + usize::from(is_large) {
         let unconfirmed: Vec<_> = tally.unconfirmed().collect();
         let message = |id| {
             let (key, state, dots) = (key.clone(), write.state(), write.dots.clone());
             let request = Some(RequestId::Strong(id));
-            Message::Replicate(ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout })
+            let write = ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout };
+            if is_large && attempt == 0 {
+                Message::ReplicateChosen(stamp, Box::new(ReplicateRequest { state: Filled::default(), ..write }))
+            } else {
+                Message::Replicate(write)
+            }
         };
-        let mut call = io.call_with(&owners, message, io.after(TIMEOUT));
+        let mut call = io.call_with(&owners, message, io.after(TIMEOUT + transfer_time(bytes * owners.len())));
         while let Some((node, response)) = call.next().await {
             let StrongResponse::Stored(StoreReply::Durable { actor, rebuilt }) = response else { continue };
             match unconfirmed.iter().find(|copy| copy.node == node) {

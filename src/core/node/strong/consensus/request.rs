@@ -10,6 +10,9 @@ use dunlin_model::base::limits::TRANSACTION_LEASE;
 use dunlin_model::base::{Key, KeyPrefix, Time};
 use dunlin_model::register::{Attempt, TransactionRecord};
 use dunlin_model::ring::PartitionId;
+use futures_util::FutureExt;
+use futures_util::future::{Either, select};
+use std::pin::pin;
 use std::time::Duration;
 
 /// Longest random pause before a blocked step is sent again. It starts at the minimum and doubles with each attempt.
@@ -253,13 +256,21 @@ impl Request {
         }
     }
 
+    /// Reads from a quorum, and through the proposer if that fails or is late. A late read continues, because a large
+    /// value may be in transit.
     async fn read_state(&self, key: &Key) -> Result<KeyState, Failure> {
-        let state = read::read_key(&self.io, key, self.io.after(self.remaining() / 4)).await;
         let is_live = |state: &KeyState| !state.version.as_ref().is_some_and(|v| has_expired(v, self.io.now().wall));
-        if let Some(state) = state.filter(is_live) {
+        let mut read = pin!(read::read_key(&self.io, key, self.deadline).map(|state| state.filter(is_live)).fuse());
+        let late = self.io.after(self.remaining() / 4);
+        if let Either::Left((Some(state), _)) = select(&mut read, pin!(self.io.sleep_until(late))).await {
             return Ok(state);
         }
-        match self.step(self.partition_of(key), Step::Get(key.clone())).await? {
+        let result = match select(read, pin!(self.step(self.partition_of(key), Step::Get(key.clone())))).await {
+            Either::Left((Some(state), _)) => return Ok(state),
+            Either::Left((None, step)) => step.await,
+            Either::Right((result, _)) => result,
+        };
+        match result? {
             StepResult::Key { version, lock } => Ok(KeyState { version, lock, stamp: None }),
             _ => Err(Failure::NotReady),
         }

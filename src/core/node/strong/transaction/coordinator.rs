@@ -11,7 +11,7 @@ use crate::node::strong::consensus::evaluate::read_result;
 use crate::node::strong::consensus::executor::lock;
 use crate::node::strong::consensus::request::{Request, as_write_failure};
 use crate::replication::{
-    Comparison, Condition, Failure, KeyOperation, NewContent, Operation, Outcome, Quorum, ReadResult, Step, StepResult,
+    Comparison, Condition, Failure, KeyOperation, NewContent, Operation, Outcome, ReadResult, Step, StepResult,
     StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
@@ -228,7 +228,7 @@ fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
     }
     keys.into_iter().try_for_each(|key| request.check_strong(key.as_bytes()))?;
     let mut storing = transaction.operations().filter(|(_, operation)| operation.new_bytes().is_some());
-    if storing.any(|(key, _)| view.lacks_space(request.partition_of(key), Quorum::Majority)) {
+    if storing.any(|(key, _)| view.lacks_space(request.partition_of(key))) {
         return Err(Failure::DiskFull);
     }
     // This node's clock sets the expiry times (expiry rule).
