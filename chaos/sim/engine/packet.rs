@@ -91,6 +91,9 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
             [*request, keys, u64::from(page.is_some()), refused.len() as u64]
         }
         Message::Report(_) => [0; 4],
+        Message::ReadAnnouncement(read) => [read.0, 0, 0, 0],
+        Message::ReplicateChosen(stamp, write) => [stamp.round, write.key.hash64(), 0, 0],
+        Message::BulkProgress => [0; 4],
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
         Message::Strong(StrongMessage::Request(id, _) | StrongMessage::Response(id, _)) => [*id, 0, 0, 0],

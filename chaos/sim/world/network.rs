@@ -221,7 +221,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::ForwardResponse { .. } => "forward response",
         Message::Read(_) => "read",
         Message::ReadResponse { .. } => "read response",
-        Message::Replicate(_) => "replicate",
+        Message::Replicate(_) | Message::ReplicateChosen(..) => "replicate",
         Message::ReplicateResponse { .. } => "replicate response",
         Message::AntiEntropy(AntiEntropyMessage::ClockDigest { .. } | AntiEntropyMessage::ClockQuery { .. }) => {
             "clock query"
@@ -234,6 +234,8 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::List(ListMessage::Request { .. }) => "list",
         Message::List(ListMessage::Response { .. }) => "list response",
         Message::Report(_) => "status report",
+        Message::ReadAnnouncement(_) => "read announcement",
+        Message::BulkProgress => "bulk progress",
         Message::LatencyQuery { .. } => "latency query",
         Message::LatencyResponse { .. } => "latency response",
         Message::Strong(StrongMessage::Request(_, request)) if request.is_at_most_once() => "forward",

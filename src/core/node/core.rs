@@ -230,7 +230,9 @@ impl Node {
             }),
             Input::Message {
                 from,
-                message: message @ Message::Strong(StrongMessage::Request(_, StrongRequest::ListUnstored(_))),
+                message:
+                    message @ (Message::BulkProgress
+                    | Message::Strong(StrongMessage::Request(_, StrongRequest::ListUnstored(_)))),
             } => self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() })),
             input => {
                 if let Route::One(shard) = sharding.route(&input)

@@ -93,6 +93,9 @@ impl Sharding {
                 StrongRequest::Continue { .. } | StrongRequest::Execute { .. } | StrongRequest::ListOpen => 0,
             },
             Message::Watch(_) => 0,
+            Message::ReplicateChosen(_, write) => self.of_key(&write.key),
+            Message::ReadAnnouncement(read) => self.of_id(read.0),
+            Message::BulkProgress => return Route::All,
             Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })
     }

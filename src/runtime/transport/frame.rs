@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use dunlin_core::replication::Message;
 
 /// The wire protocol version. Peers with another version are disconnected.
-pub const PROTOCOL_VERSION: u16 = 11;
+pub const PROTOCOL_VERSION: u16 = 12;
 
 /// The size of a preamble in bytes.
 pub const PREAMBLE_BYTES: usize = 16;
@@ -29,7 +29,9 @@ pub struct Preamble {
 pub enum StreamKind {
     /// Latency-sensitive messages from the dialing side.
     Foreground,
-    /// Large or background messages from the dialing side.
+    /// Latency-sensitive messages from the dialing side that would delay those of [`Self::Foreground`].
+    Large,
+    /// Chunks and background messages from the dialing side.
     Bulk,
     /// An empty stream from the accepting side, which confirms that the dialing side was authenticated.
     Hello,
@@ -107,11 +109,14 @@ impl StreamKind {
             StreamKind::Foreground => 1,
             StreamKind::Bulk => 2,
             StreamKind::Hello => 3,
+            StreamKind::Large => 4,
         }
     }
 
     fn from_code(code: u8) -> Option<Self> {
-        [StreamKind::Foreground, StreamKind::Bulk, StreamKind::Hello].into_iter().find(|kind| kind.code() == code)
+        [StreamKind::Foreground, StreamKind::Large, StreamKind::Bulk, StreamKind::Hello]
+            .into_iter()
+            .find(|kind| kind.code() == code)
     }
 }
 
@@ -156,6 +161,11 @@ impl Decoder {
         }
         self.buffer.reserve(READ_BYTES);
         bytes::BufMut::limit(&mut self.buffer, READ_BYTES)
+    }
+
+    /// Returns whether all received bytes have been decoded.
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffer.is_empty()
     }
 
     /// Counts the complete frames in the buffer without decoding them, up to `limit`.

@@ -1,7 +1,7 @@
 //! Messaging between nodes over QUIC with mutual TLS.
 //!
 //! ```text
-//!   Transport::send --> Peer (foreground and bulk queues) --QUIC--> Acceptor, StreamReader --Received--> shard
+//!   Transport::send --> Peer (one queue per priority) --QUIC--> Acceptor, StreamReader --Received--> shard
 //! ```
 //!
 //! Each pair of nodes has one connection per direction. Delivery is best effort: a message arrives whole and at most
@@ -14,6 +14,7 @@ mod inboxes;
 mod peer;
 mod peer_names;
 mod peers;
+mod priority;
 mod queue;
 mod quic;
 mod reader;

@@ -2,15 +2,17 @@
 
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::peer_names::PeerNames;
-use super::queue::{Pushed, Queue};
+use super::priority::Priority;
+use super::queue::Queue;
 use super::quic::admission::while_admitted;
 use super::quic::close::Close;
 use super::quic::counters::Counters;
 use super::quic::dual_stack::DualStackEndpoint;
 use super::quic::endpoint::{DialError, dial};
 use super::quic::limits::{
-    BULK_FROM_BYTES, BULK_QUEUE_BYTES, DUPLICATE_SEARCH_TIME, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT,
-    INITIAL_BACKOFF, KEEP_ALIVE, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
+    BULK_QUEUE_BYTES, DUPLICATE_SEARCH_TIME, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_BACKOFF,
+    KEEP_ALIVE, LARGE_QUEUE_BYTES, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
+    WRITES_PER_SHARED_WRITE,
 };
 use bytes::{Bytes, BytesMut};
 use dunlin_host::process::aligned_timer::next_tick;
@@ -31,6 +33,7 @@ use tokio::time::timeout;
 pub(crate) struct Peer {
     node: NodeId,
     foreground: Queue,
+    large: Queue,
     bulk: Queue,
     links: Arc<watch::Sender<Links>>,
     /// Every notification closes the connection and redials, even if the address is unchanged.
@@ -67,30 +70,15 @@ pub enum Duplicate {
     AtOwnAddress(String),
 }
 
-/// Selects the stream for a frame.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Priority {
-    /// A request is waiting for this frame.
-    Foreground,
-    /// The frame is large, or belongs to anti-entropy or hinted handoff.
-    Bulk,
-}
-
 /// Exponential backoff between dials.
 struct BackOff(Duration);
-
-impl Priority {
-    /// Returns `kind`, or `Bulk` for a large frame so that it does not delay small ones.
-    pub(crate) fn of(frame: &Bytes, kind: Priority) -> Self {
-        if frame.len() > BULK_FROM_BYTES { Priority::Bulk } else { kind }
-    }
-}
 
 impl Peer {
     pub(crate) fn new(node: NodeId, address: String, links: Arc<watch::Sender<Links>>) -> Arc<Self> {
         Arc::new(Self {
             node,
             foreground: Queue::new(FOREGROUND_QUEUE_BYTES),
+            large: Queue::new(LARGE_QUEUE_BYTES),
             bulk: Queue::new(BULK_QUEUE_BYTES),
             links,
             address: watch::Sender::new(address),
@@ -98,15 +86,12 @@ impl Peer {
         })
     }
 
-    pub(crate) fn push(&self, frame: Bytes, class: Priority) -> Pushed {
+    pub(crate) fn queue(&self, class: Priority) -> &Queue {
         match class {
-            Priority::Foreground => self.foreground.push(frame),
-            Priority::Bulk => self.bulk.push(frame),
+            Priority::Foreground => &self.foreground,
+            Priority::Large => &self.large,
+            Priority::Bulk => &self.bulk,
         }
-    }
-
-    pub(crate) fn has_bulk_space(&self, bytes: usize) -> bool {
-        self.bulk.has_space(bytes)
     }
 
     /// Returns the peer's boot id if it is connected.
@@ -200,7 +185,7 @@ impl Peer {
         if matches!(error, DialError::Connection(error) if Close::Duplicate.is_cause_of(error)) {
             dialler.report_duplicate(Duplicate::ConnectedToPeer(address.to_owned()));
         }
-        dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.bulk.clear());
+        dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.large.clear() + self.bulk.clear());
     }
 
     async fn stay_connected(
@@ -218,6 +203,7 @@ impl Peer {
         let in_use = async {
             tokio::select! {
                 _ = dialler.write(connection, &self.foreground, Priority::Foreground) => {}
+                _ = dialler.write(connection, &self.large, Priority::Large) => {}
                 _ = dialler.write(connection, &self.bulk, Priority::Bulk) => {}
                 _ = changes.changed() => changes.mark_changed(),
                 _ = connection.closed() => {}
@@ -282,21 +268,26 @@ impl Dialler {
     /// Writes queued frames in batches until the stream fails.
     async fn write(&self, connection: &Connection, queue: &Queue, class: Priority) -> Result<(), WriteError> {
         let mut stream = self.open(connection, class).await?;
+        let mut writes = 0;
         loop {
             let frames = queue.take(WRITE_BYTES).await;
             self.counters.sent.add(frames.len() as u64);
+            if class == Priority::Large {
+                writes = (writes + 1) % WRITES_PER_SHARED_WRITE;
+                stream.set_priority(if writes == 0 { Priority::Bulk } else { class } as i32)?;
+            }
             stream.write_chunk(joined(frames)).await?;
         }
     }
 
     async fn open(&self, connection: &Connection, class: Priority) -> Result<SendStream, WriteError> {
         let mut stream = connection.open_uni().await?;
-        let (kind, priority) = match class {
-            Priority::Foreground => (StreamKind::Foreground, 1),
-            Priority::Bulk => (StreamKind::Bulk, 0),
+        let kind = match class {
+            Priority::Foreground => StreamKind::Foreground,
+            Priority::Large => StreamKind::Large,
+            Priority::Bulk => StreamKind::Bulk,
         };
-        // Fails only if the stream is closed, which the write below reports.
-        let _ = stream.set_priority(priority);
+        stream.set_priority(class as i32)?;
         stream.write_all(&Preamble { kind, boot_id: self.boot_id }.encode()).await?;
         Ok(stream)
     }

@@ -2,20 +2,21 @@
 
 use super::frame::Encoder;
 use super::inboxes::Inboxes;
-use super::peer::{Dialler, Duplicate, Links, Peer, Priority};
+use super::peer::{Dialler, Duplicate, Links, Peer};
 use super::peer_names::PeerNames;
+use super::priority::Priority;
 use super::queue::Pushed;
 use super::quic::accept::{Acceptor, JoinHandler};
 use super::quic::close::Close;
 use super::quic::counters::{Counters, TransportCounters};
 use super::quic::dual_stack::DualStackEndpoint;
 use super::quic::endpoint::{EndpointKeys, Purpose, TransportError, configs, open};
-use super::quic::limits::{BULK_QUEUE_BYTES, CLOSE_TIMEOUT, RECEIVED_BATCHES, WRITE_BYTES};
+use super::quic::limits::{CLOSE_TIMEOUT, LARGE_QUEUE_BYTES, RECEIVED_BATCHES, WRITE_BYTES};
 use super::reader::StreamReader;
 use super::received::Received;
 use bytes::Bytes;
 use dunlin_core::node::Sharding;
-use dunlin_core::replication::{AntiEntropyMessage, Message, ReadReply, ReplicateRequest, RequestId};
+use dunlin_core::replication::{Message, ReadReply};
 use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles, node_name};
 use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_VERSION_OVERHEAD_BYTES};
@@ -105,18 +106,14 @@ impl Transport {
         let counters = Arc::new(Counters::default());
         let (peers, names) = (Peers::default(), PeerNames::default());
         let known = Arc::clone(&peers);
-        let on_boot_id = move |peer: NodeId, boot_id| {
-            if let Some(known) = lock(&known).get(&peer) {
-                known.peer.on_incoming(boot_id);
-            }
-        };
+        let find_peer = move |node| lock(&known).get(&node).map(|known| Arc::clone(&known.peer));
         let stream_reader = StreamReader::new(
             boot_id,
             max_frame_bytes,
             Arc::clone(&counters),
             inboxes,
             names.clone(),
-            Box::new(on_boot_id),
+            Box::new(find_peer),
         );
         let stream_reader = Arc::new(stream_reader);
         let serve = move |peer, connection| Arc::clone(&stream_reader).serve(peer, connection);
@@ -199,7 +196,7 @@ impl Transport {
                 return self.counters.dropped_too_long.add(to.len() as u64);
             }
         };
-        let priority = Priority::of(&frame, default_priority(message));
+        let priority = Priority::of(message, frame.len());
         let peers = lock(&self.peers);
         // `repeat_n` moves the frame into the last item, which avoids an allocation when there is one recipient.
         for (node, frame) in to.iter().zip(std::iter::repeat_n(frame, to.len())) {
@@ -258,13 +255,15 @@ impl Transport {
             return false;
         };
         let bytes = bytes_of_all(&state.versions);
-        let spare = if bytes > MAX_INLINE_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES { BULK_QUEUE_BYTES / 4 } else { 0 };
+        let spare = if bytes > MAX_INLINE_VALUE_BYTES + MAX_VERSION_OVERHEAD_BYTES { LARGE_QUEUE_BYTES / 4 } else { 0 };
         bytes > WRITE_BYTES
-            && lock(&self.peers).get(node).is_some_and(|known| !known.peer.has_bulk_space(bytes + spare))
+            && lock(&self.peers)
+                .get(node)
+                .is_some_and(|known| !known.peer.queue(Priority::of(message, bytes)).has_space(bytes + spare))
     }
 
     fn push(&self, known: Option<&PeerTask>, frame: Bytes, priority: Priority) {
-        match known.map(|known| known.peer.push(frame, priority)) {
+        match known.map(|known| known.peer.queue(priority).push(frame)) {
             Some(Pushed::Queued) => {}
             Some(Pushed::Dropped) => self.counters.dropped_full.add(1),
             None => self.counters.dropped_unknown.add(1),
@@ -294,15 +293,6 @@ impl Transport {
 impl Drop for Transport {
     fn drop(&mut self) {
         self.stop();
-    }
-}
-
-/// Anti-entropy pages and hints use the bulk stream, because they come in bursts and no client is waiting for them.
-fn default_priority(message: &Message) -> Priority {
-    match message {
-        Message::AntiEntropy(AntiEntropyMessage::PullResponse(_))
-        | Message::Replicate(ReplicateRequest { request: Some(RequestId::Handoff(_)), .. }) => Priority::Bulk,
-        _ => Priority::Foreground,
     }
 }
 

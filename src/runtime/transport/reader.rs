@@ -1,19 +1,27 @@
 //! The incoming side of the transport, which decodes a peer's streams and delivers the messages in batches.
 
-use super::frame::{Decoder, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
+use super::frame::{Decoder, Encoder, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::inboxes::{Closed, Inboxes};
+use super::peer::Peer;
 use super::peer_names::PeerNames;
+use super::priority::Priority;
 use super::quic::close::Close;
 use super::quic::counters::Counters;
-use super::quic::limits::{BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT, MAX_RESERVED_MESSAGES};
+use super::quic::limits::{
+    BULK_PROGRESS_INTERVAL, BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT, MAX_RESERVED_MESSAGES,
+};
 use dunlin_core::replication::Message;
 use dunlin_model::base::NodeId;
 use quinn::{Connection, RecvStream};
 use std::sync::Arc;
+use std::time::Instant;
 use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+/// Returns the outgoing side of a peer, if its address is known.
+type FindPeer = Box<dyn Fn(NodeId) -> Option<Arc<Peer>> + Send + Sync>;
 
 /// State shared by all incoming connections of an endpoint.
 pub(crate) struct StreamReader {
@@ -21,10 +29,10 @@ pub(crate) struct StreamReader {
     max_frame_bytes: usize,
     counters: Arc<Counters>,
     inboxes: Inboxes,
-    /// Called with the peer's boot id whenever it opens a stream.
-    on_boot_id: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+    find_peer: FindPeer,
     names: PeerNames,
     foreground: Arc<Semaphore>,
+    large: Arc<Semaphore>,
     bulk: Arc<Semaphore>,
 }
 
@@ -43,11 +51,12 @@ impl StreamReader {
         counters: Arc<Counters>,
         inboxes: Inboxes,
         names: PeerNames,
-        on_boot_id: Box<dyn Fn(NodeId, u64) + Send + Sync>,
+        find_peer: FindPeer,
     ) -> Self {
         let foreground = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
+        let large = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let bulk = Arc::new(Semaphore::new(BULK_RECEIVED_BYTES));
-        Self { boot_id, max_frame_bytes, counters, inboxes, on_boot_id, names, foreground, bulk }
+        Self { boot_id, max_frame_bytes, counters, inboxes, find_peer, names, foreground, large, bulk }
     }
 
     /// Sends the hello that the peer is waiting for, then reads its streams until the connection closes.
@@ -89,23 +98,42 @@ impl StreamReader {
         };
         let budget = match preamble.kind {
             StreamKind::Foreground => (&self.foreground, FOREGROUND_RECEIVED_BYTES),
+            StreamKind::Large => (&self.large, FOREGROUND_RECEIVED_BYTES),
             StreamKind::Bulk => (&self.bulk, BULK_RECEIVED_BYTES),
             StreamKind::Hello => return End::Malformed(FrameError::BadPreamble),
         };
-        (self.on_boot_id)(from, preamble.boot_id);
+        if let Some(peer) = (self.find_peer)(from) {
+            peer.on_incoming(preamble.boot_id);
+        }
+        let mut backlog_since = None;
         let mut decoder = Decoder::new(self.max_frame_bytes);
         loop {
             match stream.read_buf(&mut decoder.read_buffer()).await {
                 Ok(0) | Err(_) => return End::Closed,
                 Ok(_) => {}
             }
-            let (messages, bytes, malformed) = drain(&mut decoder);
+            let (mut messages, bytes, malformed) = drain(&mut decoder);
+            if preamble.kind != StreamKind::Bulk || decoder.is_empty() {
+                backlog_since = None;
+            } else if backlog_since.get_or_insert_with(Instant::now).elapsed() >= BULK_PROGRESS_INTERVAL {
+                backlog_since = Some(Instant::now());
+                messages.push(Message::BulkProgress);
+                self.send_progress(from);
+            }
             if !messages.is_empty() && self.deliver(from, messages, bytes.min(budget.1), budget.0).await.is_err() {
                 return End::Closed;
             }
             if let Some(error) = malformed {
                 return End::Malformed(error);
             }
+        }
+    }
+
+    fn send_progress(&self, to: NodeId) {
+        if let Some(peer) = (self.find_peer)(to)
+            && let Ok(frame) = Encoder::default().encode(&Message::BulkProgress, self.max_frame_bytes)
+        {
+            peer.queue(Priority::Foreground).push(frame);
         }
     }
 

@@ -343,7 +343,8 @@ impl SyncSessions {
     pub(crate) fn on_timeout(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
         let Some(session) = self.sessions.get(&id) else { return };
         let (now, peer) = (cx.now.time, session.peer());
-        let due = if self.pulls.is_waiting(id) { now } else { session.progress_at() } + cx.config.session_timeout;
+        let progress_at = cx.peers.bulk_progress_at(peer, session.progress_at());
+        let due = if self.pulls.is_waiting(id) { now } else { progress_at } + cx.config.session_timeout;
         if due > now || session.is_joining() {
             return cx.timers.set(due.max(now + cx.config.anti_entropy_interval), AntiEntropyTimer::Session(id));
         }

@@ -94,11 +94,17 @@ impl Handoff {
         if std::mem::take(&mut self.needs_redirect) {
             self.redirect(cx, store);
         }
-        while let Some((&id, (_, reservation))) = self.in_flight.first_key_value()
-            && now.since(reservation.sent_at) > cx.config.hint_timeout
-        {
-            self.requeue(store, id);
-        }
+        let is_late = |since| now.since(since) > cx.config.hint_timeout;
+        let lost: Vec<HandoffId> = self
+            .in_flight
+            .iter()
+            .take_while(|(_, (_, reservation))| is_late(reservation.sent_at))
+            .filter(|(_, (delivery, reservation))| {
+                is_late(cx.peers.bulk_progress_at(delivery.target, reservation.sent_at))
+            })
+            .map(|(id, _)| *id)
+            .collect();
+        lost.into_iter().for_each(|id| self.requeue(store, id));
         let mut targets: Vec<NodeId> = self.queues.keys().copied().filter(|node| cx.view.is_up(*node)).collect();
         // In a fixed order, the first target would use up the whole rate.
         cx.random.shuffle(&mut targets);

@@ -3,9 +3,9 @@
 use super::write::is_obsolete;
 use crate::node::context::Context;
 use crate::node::local::{Found, LocalStore, PeerRead, ReadTag};
-use crate::replication::{KnownState, Message, ReadReply, ReadRequest, Want};
+use crate::replication::{KnownState, Message, ReadReply, ReadRequest, RequestId, Want};
 use dunlin_model::base::NodeId;
-use dunlin_model::causal::Filled;
+use dunlin_model::causal::{Filled, bytes_of_all};
 
 /// Reads a key's durable state for a peer. A node that does not own the key responds with its hints for it.
 pub(crate) fn serve_read(cx: &mut Context, store: &mut LocalStore, from: NodeId, request: &ReadRequest) {
@@ -35,6 +35,11 @@ pub(crate) fn respond_to_read(cx: &mut Context, read: PeerRead, found: Found) {
         Found::NotReadable => ReadReply::NotReady,
         Found::Failed => ReadReply::Failed,
     };
+    if let (RequestId::Read(id), ReadReply::State(state)) = (read.request, &reply)
+        && bytes_of_all(&state.versions) >= cx.config.slow_transfer_bytes
+    {
+        cx.send(&[read.from], Message::ReadAnnouncement(id));
+    }
     cx.send(&[read.from], Message::ReadResponse { request: read.request, reply });
 }
 

@@ -3,8 +3,8 @@
 use super::ack_frequency::ack_frequency;
 use super::dual_stack::{DualStackEndpoint, race};
 use super::limits::{
-    CONNECTION_WINDOW_BYTES, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP, KEEP_ALIVE,
-    MAX_UDP_PAYLOAD_BYTES, RESOLVE_TIMEOUT, STREAM_WINDOW_BYTES,
+    CONNECTION_WINDOW_BYTES, DATA_STREAMS, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP,
+    KEEP_ALIVE, MAX_UDP_PAYLOAD_BYTES, RESOLVE_TIMEOUT, STREAM_WINDOW_BYTES,
 };
 use super::trickle::TrickleConfig;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles};
@@ -113,7 +113,7 @@ impl Purpose {
     /// Returns how many streams a peer may have open at once.
     fn accepted_streams(self) -> u32 {
         match self {
-            Purpose::Data => 2,
+            Purpose::Data => DATA_STREAMS,
             Purpose::Detection => 4,
         }
     }

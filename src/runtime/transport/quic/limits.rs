@@ -13,11 +13,21 @@ pub const fn max_frame_bytes(max_value_bytes: usize) -> usize {
 /// Allowance in a frame for the key, contexts and metadata: 64 KiB per sibling.
 pub const FRAME_OVERHEAD_BYTES: usize = MAX_SIBLINGS * MAX_VERSION_OVERHEAD_BYTES;
 
-/// Longer frames use the bulk stream. This size is about 50 packets, or 0.5 ms at 1 Gbit/s.
-pub const BULK_FROM_BYTES: usize = 64 << 10;
+/// Longer frames do not use the foreground stream. This size is about 50 packets, or 0.5 ms at 1 Gbit/s.
+pub const MAX_SMALL_FRAME_BYTES: usize = 64 << 10;
 
 /// Size of the foreground send queue per peer, more than two cores produce in a second.
 pub const FOREGROUND_QUEUE_BYTES: usize = 16 << 20;
+
+/// Size of the send queue for large frames per peer. An empty queue also accepts one larger frame.
+pub const LARGE_QUEUE_BYTES: usize = 32 << 20;
+
+/// For one in this many writes, the stream for large frames shares the link equally with the bulk stream. Clients that
+/// saturate a link with large values would otherwise stop all uploads and repairs.
+pub const WRITES_PER_SHARED_WRITE: usize = 8;
+
+/// Interval at which the receiver of a continuously busy bulk stream reports its progress.
+pub const BULK_PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Size of the bulk send queue per peer. An empty queue also accepts one larger frame.
 pub const BULK_QUEUE_BYTES: usize = 32 << 20;
@@ -40,7 +50,7 @@ pub const RETAINED_BUFFER_BYTES: usize = 1 << 20;
 /// Maximum batches queued per shard. Readers then pause, and QUIC flow control slows down the senders.
 pub const RECEIVED_BATCHES: usize = 256;
 
-/// Maximum bytes of foreground messages that are received but not yet handled.
+/// Maximum bytes of foreground messages that are received but not yet handled. Small and large frames each have this budget.
 pub const FOREGROUND_RECEIVED_BYTES: usize = 32 << 20;
 
 /// Maximum bytes of bulk messages that are received but not yet handled. The budget is separate so that bulk traffic
@@ -50,8 +60,11 @@ pub const BULK_RECEIVED_BYTES: usize = 64 << 20;
 /// Flow control window of a stream. 4 MiB allows 3 Gbit/s at a round-trip time of 10 ms.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 
-/// Flow control window of a connection. It covers both streams, so that a stalled stream cannot block the other.
-pub const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
+/// Number of streams that the dialing side of a data connection opens.
+pub const DATA_STREAMS: u32 = 3;
+
+/// Flow control window of a connection. It covers all streams, so that stalled streams cannot block another.
+pub const CONNECTION_WINDOW_BYTES: u32 = DATA_STREAMS * STREAM_WINDOW_BYTES;
 
 /// Size of the UDP send and receive buffers, enough for a burst from 64 peers. The kernel may lower it.
 pub const SOCKET_BUFFER_BYTES: usize = 4 << 20;

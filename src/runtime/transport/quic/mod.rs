@@ -6,6 +6,7 @@ mod ack_frequency;
 pub(crate) mod admission;
 pub(crate) mod close;
 pub(crate) mod counters;
+mod delay_window;
 pub(crate) mod dual_stack;
 pub(crate) mod endpoint;
 pub mod limits;

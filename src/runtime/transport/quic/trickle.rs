@@ -1,5 +1,6 @@
 //! A congestion controller that keeps sending occasional datagrams while nothing is acknowledged.
 
+use super::delay_window::DelayWindow;
 use super::limits::{TRICKLE_AFTER, TRICKLE_INTERVAL};
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
@@ -7,12 +8,13 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Cubic, with a window that grows slowly while the path is silent.
+/// Cubic, limited by a [`DelayWindow`], with a window that grows slowly while the path is silent.
 ///
 /// With a full window, QUIC only sends probes with exponential backoff (RFC 9002, section 6.2.1). After a two-second
 /// outage, the link could stay unused for two more seconds although the failure detector reports the peer as up.
 struct Trickle {
     cubic: Box<dyn Controller>,
+    delay: DelayWindow,
     datagram_bytes: u16,
     /// When the first packet after the last acknowledgement was sent.
     unanswered_since: Option<Instant>,
@@ -30,7 +32,7 @@ impl ControllerFactory for TrickleConfig {
 impl Trickle {
     fn new(now: Instant, datagram_bytes: u16) -> Self {
         let cubic = Arc::new(CubicConfig::default()).build(now, datagram_bytes);
-        Trickle { cubic, datagram_bytes, unanswered_since: None }
+        Trickle { cubic, delay: DelayWindow::new(now), datagram_bytes, unanswered_since: None }
     }
 
     /// Returns the bytes allowed in flight beyond Cubic's window. The idle timeout bounds this value.
@@ -43,7 +45,7 @@ impl Trickle {
 
 impl Controller for Trickle {
     fn window(&self) -> u64 {
-        self.cubic.window() + self.extra_bytes(Instant::now())
+        self.cubic.window().min(self.delay.bytes()) + self.extra_bytes(Instant::now())
     }
 
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
@@ -52,6 +54,7 @@ impl Controller for Trickle {
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, round_trip: &RttEstimator) {
+        self.delay.on_ack(now, sent, bytes);
         self.cubic.on_ack(now, sent, bytes, app_limited, round_trip);
     }
 
