@@ -85,6 +85,11 @@ impl Entry {
         Keyspace::Uploads.key(&[&upload.0.to_be_bytes()[..], &rest].concat())
     }
 
+    /// Returns whether `key` names a chunk.
+    pub fn is_chunk(key: &Key) -> bool {
+        matches!(Entry::parse(key), Some((_, Entry::Chunk { .. })))
+    }
+
     /// Returns the upload and the entry that `key` names, if any.
     pub fn parse(key: &Key) -> Option<(UploadId, Entry)> {
         let (upload, rest) = Keyspace::Uploads.name_of(key)?.split_first_chunk()?;

@@ -108,12 +108,6 @@ pub(super) fn options(quorum: Quorum) -> Options {
     Options { r: quorum, w: quorum, sloppiness: Sloppiness::Strict, timeout_ms: TIMEOUT_MS, ..Options::default() }
 }
 
-/// Returns `quorum`, or a majority if that is more.
-pub(super) fn at_least_majority(store: &impl ObjectStore, quorum: Quorum) -> Quorum {
-    let replicas = store.replicas();
-    if quorum.of(replicas).is_some_and(|count| count <= replicas / 2) { Quorum::Majority } else { quorum }
-}
-
 /// Returns an unconditional write. Without `seen`, it supersedes every version that the quorum has.
 pub(super) fn write(key: Key, content: Option<NewContent>, seen: Option<DotSet>, quorum: Quorum) -> Command {
     let operation = Operation::Write { content, seen, condition: Condition::Always };

@@ -83,7 +83,7 @@ impl<S: ObjectStore> Upload<S> {
 
     /// Starts a new part. Its chunks wait for `w` copies, and at least for a majority.
     pub fn writer(&self, w: Quorum) -> PartWriter<S> {
-        PartWriter::new(self.store.clone(), self.id, &self.settings, objects::at_least_majority(&self.store, w))
+        PartWriter::new(self.store.clone(), self.id, &self.settings, w.at_least_majority(self.store.replicas()))
     }
 
     /// Gives a written part its `number`, replacing any part that had it. Fails if the upload has been closed.
@@ -145,7 +145,7 @@ impl<S: ObjectStore> Upload<S> {
         if matches!(&command.operation, Operation::Write { content: Some(content), .. } if content.chunks.is_some()) {
             // The collector cannot see hints (open-upload rule).
             command.options.sloppiness = Sloppiness::Strict;
-            command.options.w = objects::at_least_majority(&self.store, command.options.w);
+            command.options.w = command.options.w.at_least_majority(self.store.replicas());
         }
         completion::write_once(&self.store, self.id, self.settings.retention_ms, command).await
     }

@@ -86,14 +86,9 @@ impl<S: ObjectStore> PartWriter<S> {
         Ok(other.await)
     }
 
-    /// Waits until the chunks that were started are durable.
-    pub async fn flush(&mut self) -> Result<(), UploadError> {
-        self.wait_until_at_most(0).await
-    }
-
     /// Waits until all chunks are durable.
     pub async fn finish(&mut self) -> Result<Part, UploadError> {
-        self.flush().await?;
+        self.wait_until_at_most(0).await?;
         self.is_finished = true;
         Ok(self.part)
     }

@@ -1,6 +1,7 @@
 //! Large values for a protocol front end: access checks, memory limits and background tasks around [`dunlin_core::large`].
 
 mod collection;
+mod pacing;
 mod reader;
 mod revocation;
 mod service;

@@ -64,7 +64,7 @@ impl ValueReader {
 
     fn request_chunks(&mut self) {
         while self.in_flight.len() < MAX_IN_FLIGHT {
-            let permit = self.read_ahead.try_acquire(1);
+            let permit = self.read_ahead.try_acquire(self.store.read_permits());
             if permit.is_none() && !self.in_flight.is_empty() {
                 return;
             }

@@ -139,7 +139,7 @@ impl LargeValues {
         Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings).await?.id())
     }
 
-    /// Returns an open upload, whose reads and writes each get `timeout_ms`. Requires the `write` role for its key.
+    /// Returns an open upload, whose records are read and written within `timeout_ms`. Requires the `write` role for its key.
     pub async fn open(
         &self,
         caller: &Caller,

@@ -1,12 +1,14 @@
 //! Gives the upload protocol access to the cluster.
 
+use super::pacing::{ChunkLatency, MAX_PERMITS, OtherTraffic};
 use crate::cluster::clock::ClusterClock;
+use crate::fairness::lock;
 use crate::service::CoreHandle;
 use dunlin_api::{Consistency, MemberState};
-use dunlin_core::large::{CollectionDuty, ObjectStore};
-use dunlin_core::replication::{Command, ListCommand, Outcome};
+use dunlin_core::large::{CollectionDuty, Entry, ObjectStore};
+use dunlin_core::replication::{Command, ListCommand, Operation, Outcome};
 use dunlin_model::base::{Key, Now};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// For this long after a request did not fit, unused chunks get no grace period.
@@ -17,23 +19,51 @@ const RECLAIM_TIME: Duration = Duration::from_secs(30);
 pub struct ClusterStore {
     core: CoreHandle,
     clock: ClusterClock,
-    /// Replaces the timeout of each command.
+    /// Replaces the timeout of each command that transfers no chunk.
     timeout_ms: Option<u64>,
     /// When this node last refused a request that did not fit.
     refused_at: Arc<Mutex<Option<Instant>>>,
+    chunk_reads: Arc<Mutex<ChunkLatency>>,
+    chunk_writes: Arc<Mutex<ChunkLatency>>,
+    traffic: Arc<Mutex<OtherTraffic>>,
 }
 
 impl ClusterStore {
     pub(super) fn new(core: CoreHandle, clock: ClusterClock) -> ClusterStore {
-        ClusterStore { core, clock, timeout_ms: None, refused_at: Arc::default() }
+        ClusterStore {
+            core,
+            clock,
+            timeout_ms: None,
+            refused_at: Arc::default(),
+            chunk_reads: Arc::default(),
+            chunk_writes: Arc::default(),
+            traffic: Arc::default(),
+        }
     }
 
     pub(super) fn with_timeout(&self, timeout_ms: Option<u64>) -> ClusterStore {
         ClusterStore { timeout_ms, ..self.clone() }
     }
 
-    pub(super) fn key_commands(&self) -> u64 {
-        self.core.key_commands()
+    /// Returns the number of permits for reading a chunk ahead.
+    pub(super) fn read_permits(&self) -> usize {
+        lock(&self.chunk_reads).permits(Instant::now())
+    }
+
+    /// Returns the number of permits for writing a chunk. Small writes share the log with chunks, and would wait for the
+    /// whole backlog of a saturated disk.
+    pub(super) fn write_permits(&self) -> usize {
+        let now = Instant::now();
+        let is_shared = lock(&self.traffic).is_present(self.core.activity().key_requests(), now);
+        if is_shared { MAX_PERMITS } else { lock(&self.chunk_writes).permits(now) }
+    }
+
+    async fn transfer_chunk(&self, mut command: Command, latency: &Mutex<ChunkLatency>) -> Outcome {
+        let started = Instant::now();
+        command.options.timeout_ms = command.options.timeout_ms.max(lock(latency).timeout_ms(started));
+        let outcome = self.core.execute(command).await;
+        lock(latency).record(started.elapsed(), Instant::now());
+        outcome
     }
 
     /// Returns the number of internal keys on this node, and the number of members that are down.
@@ -48,19 +78,25 @@ impl ClusterStore {
     }
 
     pub(super) fn start_reclaiming(&self) {
-        *self.refused_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *lock(&self.refused_at) = Some(Instant::now());
     }
 
     /// Returns whether this node collects in all partitions, because no other node knows that space is needed.
     pub(super) fn is_reclaiming(&self) -> bool {
-        self.refused_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < RECLAIM_TIME)
+        lock(&self.refused_at).is_some_and(|at| at.elapsed() < RECLAIM_TIME)
     }
 }
 
 impl ObjectStore for ClusterStore {
     async fn execute(&self, mut command: Command) -> Outcome {
-        command.options.timeout_ms = self.timeout_ms.unwrap_or(command.options.timeout_ms);
-        self.core.execute(command).await
+        match (Entry::is_chunk(&command.key), &command.operation) {
+            (true, Operation::Get) => self.transfer_chunk(command, &self.chunk_reads).await,
+            (true, Operation::Write { content: Some(_), .. }) => self.transfer_chunk(command, &self.chunk_writes).await,
+            _ => {
+                command.options.timeout_ms = self.timeout_ms.unwrap_or(command.options.timeout_ms);
+                self.core.execute(command).await
+            }
+        }
     }
 
     async fn list(&self, mut command: ListCommand) -> Outcome {

@@ -13,52 +13,23 @@ use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::causal::Part;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// The size of a chunk in bytes.
 pub const CHUNK_BYTES: usize = MAX_INLINE_VALUE_BYTES;
 
-/// How often a writer checks whether the node serves other requests.
-const TRAFFIC_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The lowest rate of other requests, per second, for which a writer slows down.
-const MIN_TRAFFIC_RATE: f64 = 20.0;
-
 /// The upload of a PUT expires this long after its node has failed. Until then the node renews it at the interval.
 pub(super) const STREAM_LEASE: Duration = Duration::from_secs(12);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Longest pause after a chunk.
-const MAX_PAUSE: Duration = Duration::from_millis(100);
-
-/// Tells whether the node serves requests for small values.
-#[derive(Debug)]
-struct OtherTraffic {
-    store: ClusterStore,
-    /// The time of the last check, and the count of commands then.
-    checked: (Instant, u64),
-    is_present: bool,
-}
-
-impl OtherTraffic {
-    fn is_present(&mut self) -> bool {
-        let (elapsed, commands) = (self.checked.0.elapsed(), self.store.key_commands());
-        if elapsed >= TRAFFIC_INTERVAL {
-            self.is_present = (commands - self.checked.1) as f64 >= MIN_TRAFFIC_RATE * elapsed.as_secs_f64();
-            self.checked = (Instant::now(), commands);
-        }
-        self.is_present
-    }
-}
 
 /// Stores the bytes of one request as a part.
 #[derive(Debug)]
 pub struct ChunkWriter {
     writer: PartWriter<ClusterStore>,
-    /// One permit for each chunk that the node is writing.
+    /// At least one permit for each chunk that the node is writing.
     permits: FairSemaphore,
-    traffic: OtherTraffic,
+    store: ClusterStore,
     quotas: Arc<Quotas>,
     caller: Caller,
     key: Key,
@@ -80,8 +51,7 @@ impl ChunkWriter {
         (quotas, caller, key): (Arc<Quotas>, Caller, Key),
         metrics: LargeValueMetrics,
     ) -> Self {
-        let traffic = OtherTraffic { checked: (Instant::now(), store.key_commands()), store, is_present: false };
-        ChunkWriter { writer, permits, traffic, quotas, caller, key, metrics }
+        ChunkWriter { writer, permits, store, quotas, caller, key, metrics }
     }
 
     /// Starts to write the next chunk. All but the last must have [`CHUNK_BYTES`] bytes.
@@ -91,16 +61,9 @@ impl ChunkWriter {
         if chunk.is_empty() {
             return Ok(());
         }
-        let permit = self.writer.alongside(self.permits.acquire(1)).await?;
+        let permit = self.writer.alongside(self.permits.acquire(self.store.write_permits())).await?;
         self.metrics.received_bytes.inc_by(chunk.len() as u64);
-        let started = Instant::now();
-        self.writer.write(chunk, (permit, charges)).await?;
-        // Small writes share the log with chunks, so a saturated disk would delay each of them by the whole backlog.
-        if self.traffic.is_present() {
-            self.writer.flush().await?;
-            tokio::time::sleep(started.elapsed().min(MAX_PAUSE)).await;
-        }
-        Ok(())
+        Ok(self.writer.write(chunk, (permit, charges)).await?)
     }
 
     /// Awaits `other` while the writes continue. Waiting in any other way would hold up the writes of other requests.

@@ -86,7 +86,7 @@ impl Drivers {
         let DriverParts { settings, boot_id, sharding, view, transport, disk, store, metrics, .. } = parts;
         let Opened { log, reader, recovered } = store;
         metrics.count_corrupt(recovered.lost_records());
-        let shards = sharding.shards();
+        let (shards, durability) = (sharding.shards(), settings.storage.durability);
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
         let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));
         let finder = finder_of(&disk, &reader, parts.cluster.clone());
@@ -96,7 +96,6 @@ impl Drivers {
         let (storage, flusher) = storage.map_err(cannot_start)?;
         let scanner = Scanner::start(&finder, &flusher).map_err(cannot_start)?;
 
-        let durability = settings.storage.durability;
         let config = NodeConfig { durability, cached_versions: cache.versions, ..settings.repair.timings() };
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
         let options = NodeOptions { node: view.me, boot_id, shards, seed: rand::random(), config };
@@ -106,7 +105,7 @@ impl Drivers {
         let (activity, space) = (node.client_activity(), memory.as_ref().map_or(space, |memory| memory.space()));
         let (reserve, started) = (reserve_of(settings), parts.clock.started());
         let load = NodeLoad {
-            activity,
+            activity: activity.clone(),
             disk: Arc::clone(&disk),
             reserve,
             started: started.into_std(),
@@ -155,6 +154,7 @@ impl Drivers {
         let mut drivers = drivers.into_iter();
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
         let core = CoreHandle::sharded(requests, sharding, status.clone()).with_consistency(context.consistency);
+        let core = core.with_activity(activity);
         Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports: context.reports })
     }
 }
@@ -179,10 +179,10 @@ fn start_maintenance(
     metrics: &Arc<Metrics>,
 ) -> std::io::Result<[StopOnDrop; 3]> {
     let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), shards.clone());
-    compactor::start(compactor, settings.storage.compaction.0, load, Arc::clone(metrics))?;
+    compactor::start(compactor, settings.storage.compaction.0, load, Arc::clone(&finder), Arc::clone(metrics))?;
     let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, &settings.node.data_dir, Arc::clone(metrics))?;
     let (indexer, stop_indexer) = MaintenanceHandle::new(flusher.clone(), shards.clone());
-    indexer::start(indexer, finder, settings.storage.reserve_bytes.0, Arc::clone(metrics))?;
+    indexer::start(indexer, finder, settings, Arc::clone(metrics))?;
     Ok([stop_compactor, stop_scrubber, stop_indexer])
 }

@@ -24,14 +24,23 @@ pub enum Clients {
 pub struct ClientActivity {
     /// Microseconds plus one, or 0 if there has been no request.
     last_request: Arc<AtomicU64>,
+    key_requests: Arc<AtomicU64>,
 }
 
 impl ClientActivity {
     /// Records `input` if a client is waiting for its result.
     pub(crate) fn record(&self, now: Time, input: &Input) {
+        if is_key_request(input) {
+            self.key_requests.fetch_add(1, Ordering::Relaxed);
+        }
         if is_client_request(input) {
             self.last_request.fetch_max(now.0.saturating_add(1), Ordering::Relaxed);
         }
+    }
+
+    /// Returns the number of requests for clients' keys that the node has received, directly or as a replica.
+    pub fn key_requests(&self) -> u64 {
+        self.key_requests.load(Ordering::Relaxed)
     }
 
     /// Returns whether the node has received a client request within the last second.
@@ -40,6 +49,15 @@ impl ClientActivity {
             Some(at) if now.since(Time(at)) < IDLE_AFTER => Clients::Active,
             _ => Clients::Idle,
         }
+    }
+}
+
+fn is_key_request(input: &Input) -> bool {
+    match input {
+        Input::Command { command, .. } => !command.key.is_internal(),
+        Input::Message { message: Message::Read(read), .. } => !read.key.is_internal(),
+        Input::Message { message: Message::Replicate(write), .. } => !write.key.is_internal(),
+        _ => false,
     }
 }
 
@@ -78,5 +96,6 @@ mod tests {
         activity.clone().record(seconds(5), &client_request());
         assert_eq!(activity.clients(Time(5_999_999)), Clients::Active);
         assert_eq!(activity.clients(seconds(6)), Clients::Idle);
+        assert_eq!(activity.key_requests(), 1);
     }
 }
