@@ -2,10 +2,12 @@
 //!
 //! The tenant is a property of the running task, so all work of a request is charged without the help of its handler.
 
+mod coalescer;
 mod keyed_lock;
 mod pacer;
 mod semaphore;
 
+pub(crate) use coalescer::Coalescer;
 pub(crate) use keyed_lock::KeyedLock;
 pub use pacer::Pacer;
 pub use semaphore::{FairSemaphore, Permit};

@@ -213,9 +213,7 @@ impl StrongCandidates {
         }
         if self.needs_majority {
             let (replicas, options) = (core.status().replicas, &mut command.options);
-            let is_minority = options.r.of(replicas).is_some_and(|r| r <= replicas / 2);
-            (options.r, options.sloppiness) =
-                (if is_minority { Quorum::Majority } else { options.r }, Sloppiness::Strict);
+            (options.r, options.sloppiness) = (options.r.at_least_majority(replicas), Sloppiness::Strict);
         }
         let (from, limit) = (command.query.from.clone(), command.query.limit);
         let page = stored_keys(core, command).await?;
@@ -261,13 +259,8 @@ impl StrongCandidates {
         let strong: Vec<&[u8]> = strong.iter().map(KeyPrefix::as_bytes).collect();
         let switched = core.consistency().await_switch(&strong, timeout_ms).await;
         let timeout_ms = switched.map_err(|failure| failed(failure, core, None))?;
-        let operation = StrongOperation::ListUnstored { prefix: prefix.clone() };
-        match core.execute_strong(StrongCommand { operation, timeout_ms }).await {
-            Outcome::Strong(StrongOutcome::Keys(keys)) => {
-                Ok(keys.into_iter().chain(self.own_writes.keys().cloned()).collect())
-            }
-            other => Err(unexpected(other, core)),
-        }
+        let keys = core.unstored_keys(prefix, timeout_ms).await.map_err(|outcome| unexpected(outcome, core))?;
+        Ok(keys.into_iter().chain(self.own_writes.keys().cloned()).collect())
     }
 }
 

@@ -1,15 +1,17 @@
 //! The channel between the request handlers and the shard drivers.
 
 use super::consistency::ConsistencyMap;
-use crate::fairness::current_tenant;
+use crate::fairness::{Coalescer, current_tenant};
+use bytes::Bytes;
 use dunlin_api::ClusterStatus;
-use dunlin_core::node::{Input, Sharding};
+use dunlin_core::node::{ClientActivity, Input, Sharding};
 use dunlin_core::replication::{
     ChangesCommand, Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
+    StrongOutcome,
 };
-use dunlin_model::base::Tenant;
+use dunlin_model::base::{Key, Tenant};
+use dunlin_model::causal::Filled;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -21,6 +23,9 @@ pub const REQUEST_QUEUE_CAPACITY: usize = 16_384;
 /// How long to wait for an outcome beyond the request's own timeout. The core enforces that timeout itself, so this
 /// matters only if the driver thread hangs.
 const RESPONSE_GRACE: Duration = Duration::from_secs(2);
+
+/// A listing waits for the request of another listing for at most its timeout divided by this number.
+const COALESCING_DIVISOR: u64 = 10;
 
 /// A request for the core.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +51,8 @@ pub struct CoreHandle {
     sharding: Sharding,
     status: watch::Receiver<Arc<ClusterStatus>>,
     consistency: ConsistencyMap,
-    key_commands: Arc<AtomicU64>,
+    unstored_keys: Arc<Coalescer<(Tenant, Bytes), Vec<Key>>>,
+    activity: ClientActivity,
 }
 
 impl CoreHandle {
@@ -66,13 +72,18 @@ impl CoreHandle {
             sharding,
             status,
             consistency: ConsistencyMap::default(),
-            key_commands: Arc::default(),
+            unstored_keys: Arc::default(),
+            activity: ClientActivity::default(),
         }
     }
 
-    /// Returns the number of commands for clients' keys that this node has submitted.
-    pub(crate) fn key_commands(&self) -> u64 {
-        self.key_commands.load(Ordering::Relaxed)
+    /// Sets the record of the requests that the shards receive.
+    pub(crate) fn with_activity(self, activity: ClientActivity) -> CoreHandle {
+        CoreHandle { activity, ..self }
+    }
+
+    pub(crate) fn activity(&self) -> &ClientActivity {
+        &self.activity
     }
 
     /// Sets the map of strong keys. Without it, all keys count as eventual.
@@ -124,12 +135,49 @@ impl CoreHandle {
         if impossible(command.options.r) || impossible(command.options.w) {
             return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
         }
-        self.key_commands.fetch_add(u64::from(!command.key.is_internal()), Ordering::Relaxed);
         let lost = match command.operation {
             Operation::Get => Self::read_lost,
             Operation::Write { .. } => Self::write_lost,
         };
         self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost).await
+    }
+
+    /// Returns the strong keys with `prefix` that are pending or locked. This visits every partition, so concurrent
+    /// listings share a request.
+    pub(super) async fn unstored_keys(&self, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
+        let read = async {
+            let operation = StrongOperation::ListUnstored { prefix: prefix.clone() };
+            match self.execute_strong(StrongCommand { operation, timeout_ms }).await {
+                Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
+                other => Err(other),
+            }
+        };
+        let max_wait = Duration::from_millis(timeout_ms / COALESCING_DIVISOR);
+        self.unstored_keys.run((current_tenant(), prefix.clone()), max_wait, read).await
+    }
+
+    /// Reads `keys` concurrently, without a future and a timer for each. Returns their states in order, with `None` for
+    /// a read that has failed.
+    pub(super) async fn try_get_all(&self, keys: &[Key], options: Options) -> Vec<Option<Filled>> {
+        let (tenant, mut states) = (current_tenant(), Vec::with_capacity(keys.len()));
+        let submit = |key: &Key| {
+            let (sender, receiver) = oneshot::channel();
+            let request = ClientRequest::Command(Command { key: key.clone(), operation: Operation::Get, options });
+            if let Some(commands) = self.commands.get(self.sharding.of_key(key)) {
+                // An error drops the sender, which the receiver reports.
+                let _ = commands.try_send((request, sender, tenant));
+            }
+            receiver
+        };
+        let receivers: Vec<_> = keys.iter().map(submit).collect();
+        let receive = async {
+            for receiver in receivers {
+                states.push(if let Ok(Outcome::Read(read)) = receiver.await { Some(read.state) } else { None });
+            }
+        };
+        let _ = tokio::time::timeout(Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE, receive).await;
+        states.resize(keys.len(), None);
+        states
     }
 
     async fn submit(

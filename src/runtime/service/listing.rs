@@ -299,29 +299,38 @@ impl Listing {
 
     /// Reads `keys` concurrently and returns their states in the same order.
     async fn read(&self, keys: &[Key], agreed: &HashSet<u64>) -> Result<Vec<(Key, KeyView)>, ServiceError> {
-        let outcomes = join_all(keys.iter().map(|key| self.read_key(key, agreed))).await;
-        let view = |(key, outcome): (&Key, Outcome)| match outcome {
-            Outcome::Read(result) => Ok((key.clone(), self.view_of(key, result.state))),
-            other => Err(unexpected(other, &self.core)),
-        };
-        keys.iter().zip(outcomes).map(view).collect()
+        let mut states = self.read_agreed(keys, agreed).await;
+        let missing = keys.iter().zip(&mut states).filter(|(_, state)| state.is_none());
+        let reads: Vec<_> = missing
+            .map(|(key, state)| async move { self.read_key(key).await.map(|read| *state = Some(read)) })
+            .collect();
+        join_all(reads).await.into_iter().collect::<Result<(), _>>()?;
+        Ok(keys.iter().zip(states).filter_map(|(key, state)| Some((key.clone(), self.view_of(key, state?)))).collect())
     }
 
-    /// One replica suffices for an eventual key if its entry hash is among those on which a quorum has `agreed`.
-    async fn read_key(&self, key: &Key, agreed: &HashSet<u64>) -> Outcome {
-        if let Some(outcome) = self.strong.own_write(key) {
-            return outcome;
-        }
-        let get = |options| self.core.execute(Command { key: key.clone(), operation: Operation::Get, options });
-        let is_eventual = self.core.consistency().of(key.as_bytes()) == Consistency::Eventual;
+    /// Reads eventual keys from one replica. Returns the state of each key whose entry hash is among those on which a
+    /// quorum has `agreed`.
+    async fn read_agreed(&self, keys: &[Key], agreed: &HashSet<u64>) -> Vec<Option<Filled>> {
+        let is_strong = |key: &Key| self.core.consistency().of(key.as_bytes()) == Consistency::Strong;
         let one = Options { r: Quorum::Count(1), ..self.options };
-        if is_eventual && !agreed.is_empty() && one != self.options && one.read_repair != ReadRepair::Blocking {
-            let outcome = get(one).await;
-            if matches!(&outcome, Outcome::Read(read) if agreed.contains(&entry_hash(key, &read.state.versions))) {
-                return outcome;
-            }
+        if agreed.is_empty() || one.read_repair == ReadRepair::Blocking || keys.iter().any(is_strong) {
+            return vec![None; keys.len()];
         }
-        get(self.options).await
+        let states = self.core.try_get_all(keys, one).await.into_iter().zip(keys);
+        states.map(|(state, key)| state.filter(|state| agreed.contains(&entry_hash(key, &state.versions)))).collect()
+    }
+
+    async fn read_key(&self, key: &Key) -> Result<Filled, ServiceError> {
+        let outcome = match self.strong.own_write(key) {
+            Some(outcome) => outcome,
+            None => {
+                self.core.execute(Command { key: key.clone(), operation: Operation::Get, options: self.options }).await
+            }
+        };
+        match outcome {
+            Outcome::Read(result) => Ok(result.state),
+            other => Err(unexpected(other, &self.core)),
+        }
     }
 
     /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.

@@ -16,7 +16,7 @@ use dunlin_model::filter::IndexDefinition;
 use dunlin_model::policy::Namespaces;
 use dunlin_model::ring::PartitionId;
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{Sender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -51,7 +51,8 @@ struct Request {
     queued_at: Instant,
     id: u64,
     query: KeyQuery,
-    partitions: BTreeSet<PartitionId>,
+    /// Sorted.
+    partitions: Vec<PartitionId>,
     indexes: Vec<IndexDefinition>,
 }
 
@@ -180,20 +181,15 @@ impl ListingPool {
     }
 
     /// Starts building a page. [`Self::recv`] returns the result.
-    pub(crate) fn begin(&self, id: u64, query: KeyQuery, partitions: Vec<PartitionId>) {
+    pub(crate) fn begin(&self, id: u64, query: KeyQuery, mut partitions: Vec<PartitionId>) {
+        partitions.sort_unstable();
         let indexes = if query.filter.is_some() { self.finder.definitions() } else { Vec::new() };
         let queue = match &query.filter {
             Some(filter) if filter.has_pattern() => &self.pattern_scans,
             Some(filter) if IndexDefinition::choose(&indexes, &query.prefix, filter).is_none() => &self.scans,
             _ => &self.listings,
         };
-        queue.push(Request {
-            queued_at: Instant::now(),
-            id,
-            query,
-            partitions: partitions.into_iter().collect(),
-            indexes,
-        });
+        queue.push(Request { queued_at: Instant::now(), id, query, partitions, indexes });
     }
 
     /// Waits for the next finished page, forever if none is pending. Cancel-safe.
@@ -222,7 +218,7 @@ impl Worker {
     }
 
     fn page(&self, Request { query, partitions, indexes, .. }: &Request) -> Option<KeyPage> {
-        let wanted = |partition| partitions.contains(&partition);
+        let wanted = |partition| partitions.binary_search(&partition).is_ok();
         for _ in 0..MAX_ATTEMPTS {
             // The slice starts at the first key, so that a slow start does not reduce the page to one key.
             let started = OnceCell::new();
