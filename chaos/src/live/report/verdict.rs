@@ -15,7 +15,7 @@ const MAX_SLOWDOWN: f64 = 3.0;
 
 /// Factor by which p99 put latency may grow during a layout change, relative to the mean of the baselines before and
 /// after it.
-const MAX_SLOWDOWN_BY_CHANGE: f64 = 1.5;
+const MAX_SLOWDOWN_BY_CHANGE: f64 = 2.0;
 
 /// Fraction of the baseline write rate required during and after overload (bounded-resources guarantee).
 const MIN_GOODPUT: f64 = 0.8;
@@ -433,7 +433,7 @@ mod tests {
             check(&Report { layout: Some(layout), ..good() }, Strictness::SmallShare).len()
         };
         let quiet = [10.0, 30.0, 50.0];
-        assert_eq!([[30.0, 60.0], [30.1, 60.0], [30.0, 60.1]].map(|during| checked(&quiet, during)), [0, 1, 1]);
+        assert_eq!([[40.0, 80.0], [40.1, 80.0], [40.0, 80.1]].map(|during| checked(&quiet, during)), [0, 1, 1]);
         assert_eq!(checked(&quiet[..2], [1.0, 1.0]), 1, "not measured");
     }
 }

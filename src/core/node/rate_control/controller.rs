@@ -7,18 +7,19 @@ use crate::node::context::UNLIMITED_RATE;
 use crate::replication::ClientLoad;
 use std::collections::VecDeque;
 
-/// The lowest rate in bytes per second, about 1,000 small objects. Transfers finish however slow the clients are.
-const MIN_RATE: u64 = 4 << 20;
+/// The lowest rate in bytes per second, about 500 small objects. Transfers finish however slow the clients are.
+const MIN_RATE: u64 = 2 << 20;
 
 /// The first rate beside busy clients.
-const START_RATE: u64 = 16 << 20;
+const START_RATE: u64 = 8 << 20;
 
 /// Transfers start without a limit if clients send at most this many requests per second.
 const LIGHT_LOAD: u64 = 100;
 
 /// The tolerated latency in percent of the baseline. The aim is that the clients' 99th percentile at most doubles. The
-/// margin covers the periods above the target, and the time that requests wait before the core sees them.
-const TARGET_PERCENT: u64 = 130;
+/// margin covers the periods above the target, the time that requests wait before the core sees them, and the writes
+/// to both old and new owners during a layout change, which are part of the baseline.
+const TARGET_PERCENT: u64 = 120;
 
 /// The new rate in percent after a period within the target.
 const INCREASE_PERCENT: u64 = 120;
@@ -199,7 +200,7 @@ mod tests {
     #[test]
     fn latency_at_half_load_at_most_doubles_however_long_the_transfer_takes() {
         let (share, slowdown) = Model::new(PEAK / 2).run(PEAK / 2, 600);
-        assert!(slowdown < 2.0 && share > 0.07, "{slowdown} times slower at a share of {share}");
+        assert!(slowdown < 1.7 && share > 0.04, "{slowdown} times slower at a share of {share}");
     }
 
     #[test]
@@ -217,7 +218,7 @@ mod tests {
         let mut model = Model::new(PEAK / 10);
         model.run(PEAK / 10, 10);
         model.run(PEAK / 2, 6);
-        assert!(model.run(PEAK / 2, 10).0 > 0.07);
+        assert!(model.run(PEAK / 2, 10).0 > 0.04);
     }
 
     #[test]

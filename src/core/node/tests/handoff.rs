@@ -191,8 +191,8 @@ fn handoff_yields_to_the_clients_of_another_node_but_finishes() {
     serve(&mut scene, 4, 700);
     assert!(scene.event_count(f, NodeEvent::TransfersBackedOff) >= 3);
     let at_last = serve(&mut scene, 4, 100);
-    assert!((50..150).contains(&at_last), "{at_last} hints were delivered beside slowed clients");
-    serve(&mut scene, 4, 1_500);
+    assert!((25..75).contains(&at_last), "{at_last} hints were delivered beside slowed clients");
+    serve(&mut scene, 4, 5_000);
     assert_eq!(scene.hints(f, c), 0);
     scene.wait(1_000);
     scene.settle();
@@ -313,4 +313,20 @@ fn handoff_timer_runs_only_while_there_are_hints() {
     hinted(&mut scene);
     scene.wait(250);
     assert_eq!(scene.packets(f, c).len(), 1);
+}
+
+#[test]
+fn delivery_is_not_repeated_while_bulk_data_advances() {
+    let mut scene = Scene::of(4);
+    let (_, c, f) = hinted(&mut scene);
+    let deliveries = |scene: &Scene| {
+        scene.packets(f, c).iter().filter(|packet| matches!(packet.message, Message::Replicate(_))).count()
+    };
+    for _ in 0..5 {
+        scene.wait(1_000);
+        scene.deliver_packet(Packet { from: c, to: f, message: Message::BulkProgress });
+    }
+    assert_eq!(deliveries(&scene), 1);
+    scene.wait(2_500);
+    assert_eq!(deliveries(&scene), 2);
 }
