@@ -1,6 +1,6 @@
 //! The high-level client, with node discovery, routing by key and failover.
 
-use super::cluster_map::ClusterMap;
+use super::cluster_map::{ClusterMap, Failure};
 use super::connection::{Client, ClientError, ResponseBody};
 use super::operation::{increment, only_result, sum, touch};
 use super::query::{Found, Query, QueryPage};
@@ -27,6 +27,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 ///
 /// It discovers the nodes, sends each request to a replica of the key, and fails over to other nodes. A failed node is
 /// tried last until it passes a background probe. Cloning is cheap, and clones share connections. Requires a Tokio runtime.
+///
+/// It prefers the nodes with the lowest round-trip time. Requests that may use `local_quorum` stay in one zone while that
+/// zone can serve them: the nearest, or that of the first URL if several are equally near.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -183,7 +186,7 @@ impl Cluster {
         self.send(request).await.map(drop)
     }
 
-    /// Sends a request, trying the key's primaries first and then the other nodes. A write tries the primaries in
+    /// Sends a request, trying near nodes first, and among those the key's primaries. A write tries the primaries in
     /// preference order, and a read in random order.
     ///
     /// For reads, 304, 404 (no value) and 409 (siblings) are returned as responses, not as errors. A write whose
@@ -235,9 +238,10 @@ impl Cluster {
                 };
                 // A healthy node responds with an error if the node of the transaction has failed.
                 let is_forwarded = failed.is_ok() && request.is_in_transaction() && Some(node) != preferred;
+                let failure = if failed.is_ok() { Failure::ErrorResponse } else { Failure::NoResponse };
                 let step = state.on_failure(failed);
                 if !is_forwarded && !matches!(step, Step::Fail(RequestError::Refused(_))) {
-                    map.record_failure(node);
+                    map.record_failure(node, failure);
                 }
                 match step {
                     Step::Fail(error) => return Err(error),

@@ -2,6 +2,7 @@
 
 use super::connection::{Client, ClientError};
 use super::placement::Placement;
+use super::proximity::{Proximity, measure};
 use super::request::Request;
 use super::security::Security;
 use dunlin_api::{ClusterStatus, MemberState, MemberStatus};
@@ -10,7 +11,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use rand::seq::SliceRandom;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
@@ -36,15 +37,29 @@ pub(super) struct ClusterMap {
     discovered_at: Instant,
     /// For each node, the time of its next probe, in milliseconds since `discovered_at`.
     probe_at: Vec<AtomicU64>,
+    /// For each node, whether it has failed without a response.
+    is_silent: Vec<AtomicBool>,
+    proximity: Proximity,
     next: AtomicUsize,
 }
 
-/// A node's URL and identity. `name` and `id` are empty until the node has responded.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+/// A node's URL and description. The other fields are empty until the node has responded.
+#[derive(Debug, Clone, Default)]
 struct Node {
     url: String,
     name: String,
     id: Option<NodeId>,
+    zone: Option<String>,
+    /// The lowest round-trip time so far. Unlike an average, it does not depend on the load.
+    round_trip: Option<Duration>,
+    local_quorum_default: bool,
+}
+
+/// How an attempt on a node has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Failure {
+    ErrorResponse,
+    NoResponse,
 }
 
 impl ClusterMap {
@@ -57,7 +72,12 @@ impl ClusterMap {
         security: &Security,
         before: Option<&ClusterMap>,
     ) -> Result<ClusterMap, ClientError> {
-        let mut candidate: Vec<Node> = seeds.iter().map(|url| Node { url: url.clone(), ..Node::default() }).collect();
+        // Any node may respond at the URL of a seed, so its identity is not kept.
+        let seed = |url: &String| {
+            let known = before.iter().flat_map(|map| &map.nodes).find(|node| node.url == *url);
+            Node { url: url.clone(), name: String::new(), id: None, ..known.cloned().unwrap_or_default() }
+        };
+        let mut candidate: Vec<Node> = seeds.iter().map(seed).collect();
         candidate.extend(before.iter().flat_map(|map| &map.nodes).filter(|node| !seeds.contains(&node.url)).cloned());
         let (mut nodes, mut members) = (Vec::new(), Vec::new());
         let pages = pages(&candidate, security).await?;
@@ -69,7 +89,7 @@ impl ClusterMap {
             let is_seed = seeds.contains(&candidate.url);
             match page.filter(|page| candidate.matches(page)) {
                 Some(page) => {
-                    nodes.push(Node { url: candidate.url, name: page.node.name, id: Some(page.node.id) });
+                    nodes.push(candidate.described_by(&page));
                     members.extend(page.members);
                 }
                 None if is_seed => nodes.push(candidate),
@@ -79,23 +99,32 @@ impl ClusterMap {
         let others = others(members, &nodes, seeds, security);
         // A `Client` cannot be built from an empty list of URLs.
         let pages = if others.is_empty() { Vec::new() } else { self::pages(&others, security).await? };
-        let confirmed =
-            others.into_iter().zip(pages).filter(|(other, page)| page.as_ref().is_some_and(|page| other.matches(page)));
-        nodes.extend(confirmed.map(|(other, _)| other));
+        for (other, page) in others.into_iter().zip(pages) {
+            nodes.extend(page.filter(|page| other.matches(page)).map(|page| other.described_by(&page)));
+        }
         Self::from_nodes(nodes, security, before).await
     }
 
     async fn from_nodes(
-        nodes: Vec<Node>,
+        mut nodes: Vec<Node>,
         security: &Security,
         before: Option<&ClusterMap>,
     ) -> Result<ClusterMap, ClientError> {
-        let client = match before.filter(|before| before.nodes == nodes) {
+        let urls = |nodes: &[Node]| Vec::from_iter(nodes.iter().map(|node| node.url.clone()));
+        let client = match before.filter(|before| urls(&before.nodes) == urls(&nodes)) {
             Some(before) => Arc::clone(&before.client),
-            None => Arc::new(Client::with_security(nodes.iter().map(|node| node.url.clone()), security.clone())?),
+            None => Arc::new(Client::with_security(urls(&nodes), security.clone())?),
         };
+        join_all(nodes.iter_mut().enumerate().map(|(index, node)| node.measure(&client, index))).await;
+        let places = Vec::from_iter(nodes.iter().map(|node| (node.round_trip(), node.zone.as_ref())));
+        let proximity = Proximity::new(&places, before.map(|before| &before.proximity));
         let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
-        let placement = match names.iter().position(|name| !name.is_empty()) {
+        let nearest = (0..)
+            .zip(&nodes)
+            .filter(|(_, node)| node.id.is_some())
+            .map(|(index, _)| index)
+            .min_by_key(|index| proximity.distance_rank(*index));
+        let placement = match nearest {
             Some(node) => {
                 timeout(DISCOVERY_TIMEOUT, Placement::fetch(&client, node, &names)).await.ok().and_then(Result::ok)
             }
@@ -103,11 +132,12 @@ impl ClusterMap {
         };
         let failed_before = |node| Some(before?.has_failed(before?.index_of(client.url(node))?));
         let probe_at = (nodes.iter().enumerate())
-            .map(|(index, node)| if failed_before(index).unwrap_or(node.id.is_none()) { 0 } else { NEVER })
+            .map(|(index, node)| if node.id.is_none() || failed_before(index) == Some(true) { 0 } else { NEVER })
             .map(AtomicU64::new)
             .collect();
+        let is_silent = nodes.iter().map(|node| AtomicBool::new(node.id.is_none())).collect();
         let next = AtomicUsize::new(rand::random::<u16>().into());
-        Ok(ClusterMap { client, nodes, placement, discovered_at: Instant::now(), probe_at, next })
+        Ok(ClusterMap { client, nodes, placement, discovered_at: Instant::now(), probe_at, is_silent, proximity, next })
     }
 
     pub(super) fn client(&self) -> Arc<Client> {
@@ -115,26 +145,36 @@ impl ClusterMap {
     }
 
     pub(super) fn is_stale(&self) -> bool {
-        self.discovered_at.elapsed() >= REFRESH_INTERVAL
+        // A client that started before the cluster knows no zones yet.
+        let is_empty = self.nodes.iter().all(|node| node.id.is_none());
+        self.discovered_at.elapsed() >= REFRESH_INTERVAL || (is_empty && self.age_ms() >= PROBE_INTERVAL_MS)
     }
 
-    /// Returns all node indexes in the order to try: the key's primaries first, failed nodes last.
+    /// Returns all node indexes in the order to try: near nodes first, failed nodes last, and the key's primaries first
+    /// among equals. A request that may use `local_quorum` tries all responding nodes of a zone before the next zone.
     pub(super) fn attempt_order(&self, request: &Request) -> Vec<usize> {
         let routed = self.placement.as_ref().zip(request.key.as_deref());
-        let mut order: Vec<usize> = routed.into_iter().flat_map(|(placement, key)| placement.primaries(key)).collect();
+        let mut primaries: Vec<usize> =
+            routed.into_iter().flat_map(|(placement, key)| placement.primaries(key)).collect();
         // Any primary can serve a read, but the others forward conditional and strong writes to the first one.
         if request.method.is_safe() {
-            order.shuffle(&mut rand::rng());
+            primaries.shuffle(&mut rand::rng());
         }
-        let first = self.next.fetch_add(1, Ordering::Relaxed);
-        for turn in 0..self.nodes.len() {
-            let node = (first.wrapping_add(turn)) % self.nodes.len();
-            if !order.contains(&node) {
-                order.push(node);
-            }
+        let is_local = request.has_local_quorum() || self.nodes.iter().any(|node| node.local_quorum_default);
+        let rank = |(node, is_silent): (usize, &AtomicBool)| {
+            let has_failed = self.has_failed(node);
+            let zone =
+                is_local.then(|| (has_failed && is_silent.load(Ordering::Relaxed), self.proximity.zone_rank(node)));
+            ((zone, has_failed, self.proximity.distance_rank(node)), node)
+        };
+        let mut ranked: Vec<_> = self.is_silent.iter().enumerate().map(rank).collect();
+        ranked.sort_unstable();
+        let turn = self.next.fetch_add(1, Ordering::Relaxed);
+        for equals in ranked.chunk_by_mut(|one, other| one.0 == other.0) {
+            equals.rotate_left(turn % equals.len());
+            equals.sort_by_key(|(_, node)| primaries.iter().position(|primary| primary == node).unwrap_or(usize::MAX));
         }
-        order.sort_by_key(|node| self.has_failed(*node));
-        order
+        ranked.into_iter().map(|(_, node)| node).collect()
     }
 
     pub(super) fn index_of(&self, url: &str) -> Option<usize> {
@@ -142,8 +182,9 @@ impl ClusterMap {
     }
 
     /// Moves `node` to the end of the attempt order until a probe or a request succeeds there.
-    pub(super) fn record_failure(&self, node: usize) {
-        if let Some(probe_at) = self.probe_at.get(node) {
+    pub(super) fn record_failure(&self, node: usize, failure: Failure) {
+        if let Some((probe_at, is_silent)) = self.probe_at.get(node).zip(self.is_silent.get(node)) {
+            is_silent.store(failure == Failure::NoResponse, Ordering::Relaxed);
             probe_at.store(self.age_ms() + PROBE_INTERVAL_MS, Ordering::Relaxed);
         }
     }
@@ -182,6 +223,22 @@ impl ClusterMap {
 }
 
 impl Node {
+    fn described_by(self, page: &ClusterStatus) -> Node {
+        let zone = page.members.iter().find(|member| member.id == page.node.id).map(|member| member.zone.clone());
+        let (name, id) = (page.node.name.clone(), Some(page.node.id));
+        Node { name, id, zone, local_quorum_default: page.local_quorum_default, ..self }
+    }
+
+    fn round_trip(&self) -> Duration {
+        self.round_trip.unwrap_or(Duration::MAX)
+    }
+
+    async fn measure(&mut self, client: &Client, index: usize) {
+        if self.id.is_some() {
+            self.round_trip = Some(measure(client, index, self.round_trip(), DISCOVERY_TIMEOUT).await);
+        }
+    }
+
     /// Returns whether `page` came from this node. A node of another cluster may have taken over the address.
     fn matches(&self, page: &ClusterStatus) -> bool {
         self.id.is_none_or(|id| id == page.node.id)
@@ -204,10 +261,10 @@ fn others(members: Vec<MemberStatus>, nodes: &[Node], seeds: &[String], security
     // All nodes of a cluster use the same scheme.
     let scheme = if is_safe { "https" } else { "http" };
     let mut others: Vec<Node> = Vec::new();
-    for MemberStatus { id, name, state, addresses, .. } in members {
+    for MemberStatus { id, state, addresses, .. } in members {
         let is_known = nodes.iter().chain(&others).any(|node| node.id == Some(id));
         if state == MemberState::Alive && !addresses.http.is_empty() && !is_known {
-            others.push(Node { url: format!("{scheme}://{}", addresses.http), name, id: Some(id) });
+            others.push(Node { url: format!("{scheme}://{}", addresses.http), id: Some(id), ..Node::default() });
         }
     }
     others
@@ -221,12 +278,13 @@ mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
-    /// Starts a fake node that responds to `times` requests with `page` and then exits.
-    fn node(listener: TcpListener, page: Value, times: usize) -> std::thread::JoinHandle<()> {
+    /// Starts a fake node that responds to `times` requests with `page` and then exits. `/livez` does not count.
+    fn node(listener: TcpListener, page: Value, mut times: usize) -> std::thread::JoinHandle<()> {
         std::thread::spawn(move || {
-            for stream in listener.incoming().take(times) {
-                let mut stream = stream.unwrap();
-                let head = BufReader::new(stream.try_clone().unwrap()).lines();
+            while times > 0 {
+                let (mut stream, _) = listener.accept().unwrap();
+                let mut head = BufReader::new(stream.try_clone().unwrap()).lines();
+                times -= usize::from(!head.next().unwrap().unwrap().contains("/livez"));
                 head.take_while(|line| line.as_ref().is_ok_and(|line| !line.is_empty())).for_each(drop);
                 let page = page.to_string();
                 let length = page.len();
@@ -234,6 +292,31 @@ mod tests {
                     .unwrap();
             }
         })
+    }
+
+    #[test]
+    fn requests_spread_over_near_nodes_and_local_quorums_stay_in_one_zone() {
+        let node = |(ms, zone): (u64, &str)| Node {
+            url: "http://node".into(),
+            zone: Some(zone.into()),
+            round_trip: Some(Duration::from_millis(ms)),
+            ..Node::default()
+        };
+        let nodes = [(60, "far"), (2, "east"), (1, "east"), (0, "west")].map(node).into();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let mut map = runtime.block_on(ClusterMap::from_nodes(nodes, &Security::default(), None)).unwrap();
+        (0..4).for_each(|node| map.record_success(node));
+        let shares = |map: &ClusterMap, r| {
+            let mut shares = [0; 4];
+            (0..6).for_each(|_| shares[map.attempt_order(&Request::get(b"k").query("r", r))[0]] += 1);
+            shares
+        };
+        assert_eq!([shares(&map, "1"), shares(&map, "local_quorum")], [[0, 2, 2, 2], [0, 3, 3, 0]]);
+        map.nodes[0].local_quorum_default = true;
+        (1..3).for_each(|node| map.record_failure(node, Failure::ErrorResponse));
+        assert_eq!(shares(&map, "1"), [0, 3, 3, 0]);
+        (1..3).for_each(|node| map.record_failure(node, Failure::NoResponse));
+        assert_eq!(shares(&map, "1"), [0, 0, 0, 6]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::request::{InvalidResponse, Request, Response};
 use super::security::Security;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_LENGTH, ETAG, HeaderValue};
 use hyper::{Method, StatusCode, Uri};
@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::de::DeserializeOwned;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// Default response timeout. It exceeds the largest server-side `timeout` that a request can set.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
@@ -29,6 +30,9 @@ pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// A body extends the timeout of its request by one second for each full multiple of this size in bytes.
 const BODY_BYTES_PER_SECOND: u64 = 256 << 10;
+
+/// The same for a node that still responds to probes. Socket buffers hide the progress of a body from its sender.
+const MIN_BODY_BYTES_PER_SECOND: u64 = 4 << 10;
 
 /// An HTTP client for a fixed list of nodes, without discovery or retries. Requires a Tokio runtime.
 #[derive(Debug)]
@@ -134,7 +138,9 @@ impl Client {
         })
     }
 
-    /// Sets the response timeout, which a body extends by 4 s per MiB. The default is [`RESPONSE_TIMEOUT`].
+    /// Sets the response timeout, which restarts whenever bytes arrive. The default is [`RESPONSE_TIMEOUT`].
+    ///
+    /// A request body extends it by 4 s per MiB, and by up to 256 s per MiB while the node responds to probes.
     pub fn with_timeout(mut self, timeout: Duration) -> Client {
         self.timeout = timeout;
         self
@@ -187,8 +193,12 @@ impl Client {
     ) -> Result<(Response, ResponseBody), ClientError> {
         let turn = request.node.unwrap_or_else(|| self.next.fetch_add(1, Ordering::Relaxed));
         let base = self.url(turn).to_owned();
-        let sending = with_transfer_time(timeout, request.body.len() as u64);
-        let (head, incoming) = within(&base, sending, self.round_trip(&base, request)).await?.into_parts();
+        let stalled = self.until_stalled(&base, timeout, request.body.len() as u64);
+        let (head, incoming) = tokio::select! {
+            biased;
+            response = self.round_trip(&base, request) => response?.into_parts(),
+            waited = stalled => return Err(ClientError::TimedOut { url: base.clone(), timeout_ms: waited.as_millis() }),
+        };
         let mut response = Response { status: head.status, headers: head.headers, body: bytes::Bytes::new() };
         let mut body = ResponseBody { incoming: Some(incoming), url: base, timeout };
         if !response.status.is_success() {
@@ -224,6 +234,20 @@ impl Client {
     /// Deletes the versions of a key that the coordinator reads.
     pub async fn delete(&self, key: &[u8]) -> Result<Response, ClientError> {
         self.send(Request::delete(key)).await
+    }
+
+    /// Waits for as long as a request with a body of `bytes` may take, and returns that time.
+    async fn until_stalled(&self, base: &str, timeout: Duration, bytes: u64) -> Duration {
+        let at_rate = |rate| timeout.saturating_add(Duration::from_secs(bytes / rate));
+        let (started, period) = (Instant::now(), at_rate(BODY_BYTES_PER_SECOND));
+        let probe = || Box::pin(within(base, timeout, self.round_trip(base, Request::raw(Method::GET, "/readyz"))));
+        sleep(period).await;
+        let mut waited = period;
+        while waited.saturating_add(period) <= at_rate(MIN_BODY_BYTES_PER_SECOND) && probe().await.is_ok() {
+            sleep(period).await;
+            waited = started.elapsed();
+        }
+        waited
     }
 
     async fn round_trip(&self, base: &str, request: Request) -> Result<hyper::Response<Incoming>, ClientError> {
@@ -273,23 +297,23 @@ impl ResponseBody {
 
     /// Returns `response` with the unread body, if there is one.
     async fn collect_into(&mut self, response: Response, max_bytes: usize) -> Result<Response, ClientError> {
-        let Some(incoming) = self.incoming.take() else { return Ok(response) };
+        let Some(incoming) = &self.incoming else { return Ok(response) };
         let size = incoming.size_hint().lower();
         if size > max_bytes as u64 && response.headers.contains_key(ETAG) {
             let reason = format!("the value has {size} bytes, above the limit of {max_bytes}; read it as a stream");
             return Err(ClientError::Request(reason));
         }
-        let collect = async {
-            let collected = Limited::new(incoming, max_bytes).collect().await;
-            collected.map_err(|error| ClientError::Broken { url: self.url.clone(), reason: error.to_string() })
-        };
-        let body = within(&self.url, with_transfer_time(self.timeout, size), collect).await?;
-        Ok(Response { body: body.to_bytes(), ..response })
+        let mut body = Vec::with_capacity(max_bytes.min(MAX_RESPONSE_BYTES).min(size as usize));
+        while let Some(bytes) = self.next().await? {
+            if body.len() + bytes.len() > max_bytes {
+                let reason = format!("the response exceeds the length limit of {max_bytes} bytes");
+                return Err(ClientError::Broken { url: self.url.clone(), reason });
+            }
+            body.extend_from_slice(&bytes);
+        }
+        self.incoming = None;
+        Ok(Response { body: body.into(), ..response })
     }
-}
-
-fn with_transfer_time(timeout: Duration, body_bytes: u64) -> Duration {
-    timeout.saturating_add(Duration::from_secs(body_bytes / BODY_BYTES_PER_SECOND))
 }
 
 async fn within<T>(
@@ -333,6 +357,27 @@ mod tests {
         let client = Client::new([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
         let outcome = client.send(Request::put(b"key", "value").context("token\r")).await;
         assert!(matches!(outcome, Err(ClientError::Request(_))), "{outcome:?}");
+    }
+
+    #[tokio::test]
+    async fn slow_request_and_response_outlast_the_timeout() {
+        use std::io::{Read, Write};
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::new([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
+        let node = std::thread::spawn(move || {
+            let [mut put, mut probe] = [(); 2].map(|()| listener.accept().unwrap().0);
+            probe.read_exact(&mut [0]).unwrap();
+            probe.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            put.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 30\r\n\r\n").unwrap();
+            for _ in 0..30 {
+                std::thread::sleep(Duration::from_millis(50));
+                put.write_all(b"x").unwrap();
+            }
+            put
+        });
+        let response = client.with_timeout(Duration::from_secs(1)).put(b"key", vec![0; 20_000]).await;
+        assert_eq!(response.unwrap().body.len(), 30);
+        node.join().unwrap();
     }
 
     #[test]

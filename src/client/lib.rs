@@ -13,6 +13,7 @@ mod connection;
 mod large;
 mod operation;
 mod placement;
+mod proximity;
 mod query;
 mod read_result;
 mod request;

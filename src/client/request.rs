@@ -146,6 +146,11 @@ impl Request {
         self.headers.contains_key(header::TRANSACTION) || self.path.starts_with("/transactions/")
     }
 
+    /// Returns whether `r` or `w` is `local_quorum`.
+    pub(super) fn has_local_quorum(&self) -> bool {
+        self.path.split(['?', '&']).any(|parameter| matches!(parameter, "r=local_quorum" | "w=local_quorum"))
+    }
+
     /// Pins the request to the node with this index (modulo the number of nodes) instead of using round-robin.
     pub fn at(mut self, node: usize) -> Request {
         self.node = Some(node);

@@ -127,3 +127,24 @@ fn writes_go_to_the_first_primary_and_reads_to_all_primaries() {
         });
     }
 }
+
+#[test]
+fn client_stays_in_a_zone_that_is_ready_without_the_other_zone() {
+    let names = ["a", "b", "c", "d"];
+    let addresses = names.map(|name| format!("{name}=localhost:{}", free_port_pair()));
+    let flags = ["--replicas=4", "--zones=a=east,b=east,c=west,d=west"];
+    let files = crate::support::manual_cluster::Cluster::init_with_flags(&addresses, 8, &flags);
+    let mut nodes = Vec::from(names.map(|name| files.serve(name, &["--defaults-r", "local_quorum"])));
+    nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&names));
+    let used = runtime().block_on(async {
+        let cluster = Cluster::connect([nodes[0].url()]).await.unwrap();
+        responders(&cluster, vec![Request::get(b"key"); KEYS]).await
+    });
+    assert_eq!(BTreeSet::from_iter(used.iter().map(|name| name.as_str() < "c")).len(), 1, "{used:?}");
+
+    nodes.truncate(2);
+    let status = wait_for("the loss of the majority", || {
+        Some(nodes[0].get_json("/cluster")).filter(|status| status["unavailable"].get(0).is_some())
+    });
+    assert_eq!(status["ready"], true, "{status}");
+}

@@ -63,10 +63,15 @@ impl Cluster {
 
     /// Like [`Cluster::init_at`], with the given replication factor.
     pub(crate) fn init_with_replicas(nodes: &[String], partitions: usize, replicas: usize) -> Cluster {
+        Cluster::init_with_flags(nodes, partitions, &["--replicas", &replicas.to_string()])
+    }
+
+    /// Like [`Cluster::init_at`], with further flags of `dunlin cluster init`.
+    pub(crate) fn init_with_flags(nodes: &[String], partitions: usize, flags: &[&str]) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         let mut init = dunlin();
         init.args(["cluster", "init", "--partitions", &partitions.to_string(), "--nodes", &nodes.join(",")]);
-        init.args(["--replicas", &replicas.to_string(), "--dir"]).arg(directory.path().join("cluster"));
+        init.args(flags).arg("--dir").arg(directory.path().join("cluster"));
         let output = init.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Cluster { directory }

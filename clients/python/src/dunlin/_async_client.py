@@ -10,7 +10,7 @@ from typing import Any, BinaryIO, TypeVar, cast
 import httpx
 
 from ._concurrency import AsyncScheduler
-from ._connection import LOCK_LIMITS, Connection, failure_of, response_of
+from ._connection import POLL_SECONDS, Connection, failure_of, in_pieces, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
 from ._lock import Lock
@@ -45,8 +45,8 @@ class AsyncClient(Connection):
 
     def _open(self, limits: httpx.Limits, **settings: Any) -> None:
         self._http = httpx.AsyncClient(limits=limits, **settings)
-        self._lock_http = httpx.AsyncClient(limits=LOCK_LIMITS, **settings)
-        self._scheduler = AsyncScheduler(self._run_unlimited)
+        self._lock_http = httpx.AsyncClient(limits=self._lock_limits(), **settings)
+        self._scheduler = AsyncScheduler(lambda steps: self._drive(steps, self._lock_http))
 
     async def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
@@ -232,6 +232,7 @@ class AsyncClient(Connection):
         initial: whether to start with a put for each existing key.
         after: the `cursor` of an event, to resume an earlier watch of the same prefix.
         """
+        await self._check_nodes()
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
         while True:
             await asyncio.sleep(watch.attempt.after)
@@ -358,12 +359,21 @@ class AsyncClient(Connection):
         return await self._run(steps, self._lock_http)
 
     async def _run(self, steps: Steps[T], pool: httpx.AsyncClient | None = None) -> T:
-        for probe in self._operations.nodes.due_probes():
-            self._scheduler.start(probe)
+        await self._check_nodes()
+        return await self._drive(steps, pool or self._http)
+
+    async def _check_nodes(self) -> None:
+        nodes = self._operations.nodes
+        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
+            self._scheduler.start(steps)
+        while nodes.awaits_measurements():
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def _drive(self, steps: Steps[T], pool: httpx.AsyncClient) -> T:
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(await self._send(attempt, pool or self._http))
+                attempt = steps.send(await self._send(attempt, pool))
         except StopIteration as done:
             result: T = done.value
             return result
@@ -372,6 +382,7 @@ class AsyncClient(Connection):
         if attempt.after:
             await asyncio.sleep(attempt.after)
         try:
-            return response_of(await pool.request(**self._request(attempt)), attempt.url)
+            request = in_pieces(pool.build_request(**self._request(attempt)))
+            return response_of(await pool.send(request), attempt.url)
         except httpx.TransportError as error:
             return failure_of(error)

@@ -12,7 +12,7 @@ from typing import Any, BinaryIO, TypeVar, cast
 import httpx
 
 from ._concurrency import Scheduler
-from ._connection import LOCK_LIMITS, Connection, failure_of, response_of
+from ._connection import POLL_SECONDS, Connection, failure_of, in_pieces, response_of
 from ._delivery import Attempt, Outcome, Response, Steps
 from ._large import Download, Uploads
 from ._lock import Lock
@@ -47,8 +47,8 @@ class Client(Connection):
 
     def _open(self, limits: httpx.Limits, **settings: Any) -> None:
         self._http = httpx.Client(limits=limits, **settings)
-        self._lock_http = httpx.Client(limits=LOCK_LIMITS, **settings)
-        self._scheduler = Scheduler(self._run_unlimited)
+        self._lock_http = httpx.Client(limits=self._lock_limits(), **settings)
+        self._scheduler = Scheduler(lambda steps: self._drive(steps, self._lock_http))
 
     def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
@@ -234,6 +234,7 @@ class Client(Connection):
         initial: whether to start with a put for each existing key.
         after: the `cursor` of an event, to resume an earlier watch of the same prefix.
         """
+        self._check_nodes()
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
         while True:
             time.sleep(watch.attempt.after)
@@ -360,12 +361,21 @@ class Client(Connection):
         return self._run(steps, self._lock_http)
 
     def _run(self, steps: Steps[T], pool: httpx.Client | None = None) -> T:
-        for probe in self._operations.nodes.due_probes():
-            self._scheduler.start(probe)
+        self._check_nodes()
+        return self._drive(steps, pool or self._http)
+
+    def _check_nodes(self) -> None:
+        nodes = self._operations.nodes
+        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
+            self._scheduler.start(steps)
+        while nodes.awaits_measurements():
+            time.sleep(POLL_SECONDS)
+
+    def _drive(self, steps: Steps[T], pool: httpx.Client) -> T:
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(self._send(attempt, pool or self._http))
+                attempt = steps.send(self._send(attempt, pool))
         except StopIteration as done:
             result: T = done.value
             return result
@@ -374,6 +384,7 @@ class Client(Connection):
         if attempt.after:
             time.sleep(attempt.after)
         try:
-            return response_of(pool.request(**self._request(attempt)), attempt.url)
+            request = in_pieces(pool.build_request(**self._request(attempt)))
+            return response_of(pool.send(request), attempt.url)
         except httpx.TransportError as error:
             return failure_of(error)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import copy
 import ssl
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable, Iterator
 from os import PathLike
 from typing import TYPE_CHECKING, Any, TypedDict, TypeVar
 
@@ -26,12 +26,21 @@ CONNECT_SECONDS = 2.0
 GRACE_SECONDS = 1.0
 """Time added to the server-side timeout to allow for network delay and a busy node."""
 
+MIN_BYTES_PER_SECOND = 32 << 10
+"""The rate at which a body extends the wait for the response. Socket buffers hide the progress of its last bytes."""
+
+PIECE_BYTES = 64 << 10
+"""A longer body is sent in pieces of this size, because httpx applies its write timeout to each piece."""
+
 IDLE_SECONDS = 10.0
 """Idle timeout for pooled connections. It must be well below the server's 30 seconds."""
 
-LOCK_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=8, keepalive_expiry=IDLE_SECONDS)
-"""The limits of the pool for locks and probes. A renewal must never wait for a connection, and the pool's cost for
-each request grows with the product of its idle and its total connections."""
+LOCK_IDLE_CONNECTIONS = 8
+"""Idle connections in the pool for locks and probes, unless there are more nodes. The pool's cost for each request
+grows with the product of its idle and its total connections."""
+
+POLL_SECONDS = 0.002
+"""How often the first requests check whether the nodes have been measured."""
 
 Path = str | PathLike[str]
 C = TypeVar("C", bound="Connection")
@@ -89,6 +98,11 @@ class Connection:
         """Creates the connection pools."""
         raise NotImplementedError
 
+    def _lock_limits(self) -> httpx.Limits:
+        """Returns the limits of the pool for locks and probes. A renewal must never wait for a connection."""
+        idle = max(LOCK_IDLE_CONNECTIONS, len(self._operations.nodes.ordered()))
+        return httpx.Limits(max_connections=None, max_keepalive_connections=idle, keepalive_expiry=IDLE_SECONDS)
+
     def with_options(self: C, **changes: Unpack[OptionChanges]) -> C:
         """Returns a client with different `Options` that shares this pool, e.g. `db.with_options(w="all")`."""
         other = copy.copy(self)
@@ -98,13 +112,31 @@ class Connection:
     def _request(self, attempt: Attempt) -> dict[str, Any]:
         request = attempt.request
         waiting = request.timeout + GRACE_SECONDS
+        reading = waiting + len(request.body or b"") // MIN_BYTES_PER_SECOND
         return {
             "method": request.method,
             "url": attempt.url + request.path,
             "headers": {**self._credentials, **request.headers},
             "content": request.body,
-            "timeout": httpx.Timeout(waiting, connect=CONNECT_SECONDS),
+            "timeout": httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading),
         }
+
+
+class _Pieces(httpx.ByteStream):
+    def __iter__(self) -> Iterator[bytes]:
+        for body in super().__iter__():
+            for start in range(0, len(body), PIECE_BYTES):
+                yield body[start : start + PIECE_BYTES]
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        for piece in self:
+            yield piece
+
+
+def in_pieces(request: httpx.Request) -> httpx.Request:
+    """Makes the write timeout of `request` restart whenever a piece of its body has been sent."""
+    request.stream = _Pieces(request.content)
+    return request
 
 
 def response_of(response: httpx.Response, url: str) -> Response:

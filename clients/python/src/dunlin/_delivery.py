@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import math
 import random
 import time
 from collections.abc import Generator, Iterable, Iterator, Mapping
@@ -15,6 +16,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from . import errors
 from ._placement import Placement
+from ._proximity import TOLERANCE_SECONDS, Proximity
 
 T = TypeVar("T")
 
@@ -30,15 +32,27 @@ MAX_BACKOFF_SECONDS = 1.0
 RING_SECONDS = 1.0
 """Timeout for fetching the ring. The request that triggered the refresh waits for it."""
 
+MEASURE_SECONDS = 30.0
+"""The time between two measurements of a node's zone and round-trip time."""
+
+SAMPLES = 8
+"""A node counts as far only if this many samples are slow, because a busy machine delays some of them."""
+
+INITIAL_WAIT_SECONDS = 0.2
+"""How long the first requests wait for further samples after the first one."""
+
+MAX_INITIAL_WAIT_SECONDS = 2.0
+"""How long the first requests wait for the measurements if no node responds."""
+
 
 @dataclass(frozen=True)
 class Options:
     """Request options. `None` selects the server's default."""
 
     r: int | str | None = None
-    """Read quorum: a number, "one", "quorum" or "all"."""
+    """Read quorum: a number, "one", "quorum", "local_quorum" or "all". With 1, a plain write reads no other replica."""
     w: int | str | None = None
-    """Write quorum: a number, "one", "quorum" or "all"."""
+    """Write quorum: a number, "one", "quorum", "local_quorum" or "all"."""
     sloppy: bool | None = None
     """Whether fallback nodes may replace unreachable replicas."""
     timeout: float = 2.0
@@ -72,6 +86,11 @@ class Request:
     def is_in_transaction(self) -> bool:
         """Whether the request is served by the node that began its transaction."""
         return "dunlin-transaction" in self.headers or self.path.startswith("/transactions/")
+
+    @property
+    def has_local_quorum(self) -> bool:
+        """Whether `r` or `w` is `local_quorum`."""
+        return "=local_quorum" in self.path
 
 
 @dataclass(frozen=True)
@@ -116,7 +135,9 @@ Steps: TypeAlias = Generator[Attempt, Outcome, T]
 
 
 class Nodes:
-    """Selects among the user's URLs: a key's primaries first, then round-robin. Failed nodes come last.
+    """Selects among the user's URLs: near nodes first, failed nodes last, and a key's primaries first among equals.
+
+    A request that may use `local_quorum` tries all responding nodes of a zone before the next zone.
 
     The `Dunlin-Node` header of each response shows which node a URL leads to, so no other address is ever used.
     """
@@ -129,29 +150,51 @@ class Nodes:
         self._probe_at: dict[str, float] = {}
         self._names: dict[str, str] = {}
         self._placement = Placement()
+        self._silent: set[str] = set()
+        self._proximity = Proximity(self._urls)
+        self._measure_at = dict.fromkeys(self._urls if len(self._urls) > 1 else (), -math.inf)
+        self._unmeasured = set(self._measure_at)
+        self._wait_until = math.inf
 
     def ordered(self, request: Request | None = None) -> list[str]:
         """Returns all node URLs in the order in which to try them."""
-        first = next(self._counter) % len(self._urls)
-        urls = self._urls[first:] + self._urls[:first]
+        ranks, turn = self._ranks(request), next(self._counter)
+        urls: list[str] = []
+        for _, group in itertools.groupby(sorted(ranks, key=ranks.__getitem__), ranks.__getitem__):
+            equals = list(group)
+            urls += equals[turn % len(equals) :] + equals[: turn % len(equals)]
         # A URL that has never responded keeps its turn, because otherwise its name would remain unknown.
         if request is not None and request.key is not None and urls[0] in self._names:
             primaries = self._placement.primaries(request.key)
             # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
             if not request.writes:
                 primaries = random.sample(primaries, len(primaries))
-            ranks = {name: rank for rank, name in enumerate(primaries)}
-            urls.sort(key=lambda url: ranks.get(self._names.get(url, ""), len(ranks)))
+            positions = {name: position for position, name in enumerate(primaries)}
+            urls.sort(key=lambda url: (ranks[url], positions.get(self._names.get(url, ""), len(positions))))
+        return urls
+
+    def _ranks(self, request: Request | None) -> dict[str, tuple[float, ...]]:
+        is_local = (request is not None and request.has_local_quorum) or self._proximity.has_local_quorum_default()
+        zones = self._proximity.zone_ranks() if is_local else {}
         preferred = None if request is None else request.preferred
-        return sorted(urls, key=lambda url: (url != preferred, url in self._probe_at))
+        ranks: dict[str, tuple[float, ...]] = {}
+        for url, distance in self._proximity.distance_ranks().items():
+            has_failed = url in self._probe_at
+            zone = (has_failed and url in self._silent, zones[url]) if is_local else ()
+            ranks[url] = (url != preferred, *zone, has_failed, distance)
+        return ranks
 
     def responded(self, url: str, response: Response) -> None:
         """Records that a URL works, and which node it leads to."""
         self._names[url] = response.headers.get("dunlin-node", "")
         self._probe_at.pop(url, None)
 
-    def failed(self, url: str) -> None:
+    def failed(self, url: str, outcome: Outcome | None = None) -> None:
         """Moves a node to the end of the order until a probe or a request succeeds there."""
+        if isinstance(outcome, Response):
+            self._silent.discard(url)
+        else:
+            self._silent.add(url)
         if len(self._urls) > 1:
             self._probe_at[url] = time.monotonic() + PROBE_SECONDS
 
@@ -159,7 +202,7 @@ class Nodes:
         """Yields the probes of failed nodes that should start now."""
         for url, probe_at in self._probe_at.copy().items():
             if time.monotonic() >= probe_at:
-                self.failed(url)
+                self._probe_at[url] = time.monotonic() + PROBE_SECONDS
                 yield self._probe(url)
 
     def _probe(self, url: str) -> Steps[None]:
@@ -167,6 +210,36 @@ class Nodes:
         outcome = yield Attempt(url, Request("GET", "/readyz", PROBE_SECONDS / 2), 0.0)
         if isinstance(outcome, Response) and outcome.status < 500:
             self._probe_at.pop(url, None)
+
+    def due_measurements(self) -> Iterator[Steps[None]]:
+        """Yields the measurements of zones and round-trip times that should start now."""
+        now = time.monotonic()
+        for url, measure_at in self._measure_at.items():
+            if now >= measure_at:
+                self._measure_at[url] = now + MEASURE_SECONDS
+                self._wait_until = min(self._wait_until, now + MAX_INITIAL_WAIT_SECONDS)
+                yield self._measure(url)
+
+    def awaits_measurements(self) -> bool:
+        """Returns whether requests should wait, because the nearest zone is not known yet."""
+        return bool(self._unmeasured) and time.monotonic() < self._wait_until
+
+    def _measure(self, url: str) -> Steps[None]:
+        location = self._proximity.locations[url]
+        # This request also opens the connection, so that no sample includes a handshake.
+        outcome = yield Attempt(url, Request("GET", "/cluster", PROBE_SECONDS / 2), 0.0)
+        if isinstance(outcome, Response) and outcome.status < 500:
+            location.update(outcome.json())
+            for _ in range(SAMPLES):
+                sent_at = time.monotonic()
+                if isinstance((yield Attempt(url, Request("GET", "/livez", PROBE_SECONDS / 2), 0.0)), Response):
+                    location.round_trip = min(location.round_trip, time.monotonic() - sent_at)
+                    self._wait_until = min(self._wait_until, time.monotonic() + INITIAL_WAIT_SECONDS)
+                if location.round_trip <= TOLERANCE_SECONDS:
+                    break
+        else:
+            self._measure_at[url] = time.monotonic() + PROBE_SECONDS
+        self._unmeasured.discard(url)
 
     def refresh_placement(self) -> Steps[None]:
         """Fetches the ring if that is due. A failure is not an error, because any node can serve any request."""
@@ -204,7 +277,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
             is_forwarded = isinstance(outcome, Response) and request.is_in_transaction and url != request.preferred
             # A final failure counts too. Otherwise the caller's next write of the key would go to the same node.
             if not is_forwarded and isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull):
-                nodes.failed(url)
+                nodes.failed(url, outcome)
             if not _is_retryable(failure, request, options) or time.monotonic() >= last_start:
                 raise _final_error(failure, in_doubt)
             retry_after = max(retry_after, _retry_after(outcome))
