@@ -33,7 +33,7 @@ pub struct HttpLimits {
     pub max_listings: usize,
     /// Timeout for receiving the headers of a request. Also the idle timeout of a connection.
     pub header_timeout: Duration,
-    /// Timeout for receiving a request body, or each MiB of a large value.
+    /// Timeout for receiving each 16 KiB of a request body.
     pub body_timeout: Duration,
     /// A connection is closed if the client reads no part of a response for this long.
     pub write_timeout: Duration,

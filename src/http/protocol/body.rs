@@ -13,6 +13,7 @@ use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Bodies up to this size are copied. Otherwise they would pin the connection's read buffer during the write, and the
 /// next request would have to allocate a new buffer.
@@ -22,6 +23,9 @@ const COPIED_BYTES: usize = 4 << 10;
 /// connection, which can destroy the response before the client reads it.
 const DRAIN_BYTES: usize = 4 << 20;
 
+/// The timeout of a body restarts after this many bytes. A client cannot hold its buffer by sending single bytes.
+const PROGRESS_BYTES: usize = 16 << 10;
+
 /// Maximum time to spend discarding an unread body.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -30,7 +34,7 @@ pub(crate) struct BodyLimits<'a> {
     /// Checks that the caller has kept its access while the body arrived.
     pub(crate) service: &'a KeyValueService,
     pub(crate) max_bytes: usize,
-    /// Applies to the whole body, or to each of its [`Pieces`].
+    /// Applies to each [`PROGRESS_BYTES`] of the body.
     pub(crate) timeout: Duration,
 }
 
@@ -50,10 +54,11 @@ pub(crate) async fn read(
     budget: &BodyBudget,
 ) -> Result<Received, Problem> {
     check_length(headers, body, limits)?;
-    within(limits, collect(body, limits.max_bytes, budget)).await
+    let progress = Notify::new();
+    within(limits, &progress, collect(body, limits.max_bytes, budget, &progress)).await
 }
 
-/// Reads a body of any size in pieces. Each piece has its own timeout and its own share of the budget.
+/// Reads a body of any size in pieces. Each piece has its own share of the budget.
 #[derive(Debug)]
 pub(crate) struct Pieces<'a> {
     body: &'a mut Incoming,
@@ -80,10 +85,11 @@ impl<'a> Pieces<'a> {
     pub(crate) async fn next(&mut self, bytes: usize) -> Result<Received, Problem> {
         let partial = self.budget.track(0);
         let evicted = partial.evicted();
+        let progress = Notify::new();
         tokio::select! {
             biased;
             problem = evicted => Err(problem),
-            piece = within(self.limits, self.collect(bytes, partial)) => piece,
+            piece = within(self.limits, &progress, self.collect(bytes, partial, &progress)) => piece,
         }
     }
 
@@ -92,13 +98,18 @@ impl<'a> Pieces<'a> {
         self.unused.is_none()
     }
 
-    async fn collect(&mut self, bytes: usize, mut partial: PartialBodyGuard<'a>) -> Result<Received, Problem> {
+    async fn collect(
+        &mut self,
+        bytes: usize,
+        mut partial: PartialBodyGuard<'a>,
+        progress: &Notify,
+    ) -> Result<Received, Problem> {
         // A client that has sent nothing yet gets no buffer.
         let mut piece = BytesMut::with_capacity(self.received.min(bytes));
         let mut reserved = self.budget.acquire(0).await?;
         while let Some(unused) = &mut self.unused {
             if unused.is_empty() {
-                self.unused = next_chunk(self.body, self.received, self.limits.max_bytes).await?;
+                self.unused = next_chunk(self.body, self.received, self.limits.max_bytes, progress).await?;
                 self.received += self.unused.as_ref().map_or(0, Bytes::len);
             } else if piece.len() < bytes {
                 let data = unused.split_to(unused.len().min(bytes - piece.len()));
@@ -123,16 +134,22 @@ fn check_length(headers: &HeaderMap, body: &Incoming, limits: BodyLimits<'_>) ->
     Ok(())
 }
 
-async fn within<T>(limits: BodyLimits<'_>, receive: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+async fn within<T>(
+    limits: BodyLimits<'_>,
+    progress: &Notify,
+    receive: impl Future<Output = Result<T, Problem>>,
+) -> Result<T, Problem> {
     let _stage = in_stage(Stage::ReceivingBody);
+    let stalled = async { while tokio::time::timeout(limits.timeout, progress.notified()).await.is_ok() {} };
     let received = tokio::select! {
         biased;
-        received = tokio::time::timeout(limits.timeout, receive) => received,
+        received = receive => Some(received),
+        () = stalled => None,
         Err(problem) = current_is_shed().map(|()| confirm_caller(limits.service)) => return Err(problem),
     };
     confirm_caller(limits.service)?;
-    received.unwrap_or_else(|_| {
-        let detail = format!("the request body was not received within {} s", limits.timeout.as_secs_f32());
+    received.unwrap_or_else(|| {
+        let detail = format!("the request body has stalled for {} s", limits.timeout.as_secs_f32());
         Err(Problem::transient(Code::RequestTimeout, detail))
     })
 }
@@ -143,8 +160,13 @@ pub(crate) fn confirm_caller(service: &KeyValueService) -> Result<(), Problem> {
     if authenticator.is_open() { Ok(()) } else { Ok(authenticator.confirm(&current_caller(), service.now())?) }
 }
 
-async fn collect(body: &mut Incoming, max_bytes: usize, budget: &BodyBudget) -> Result<Received, Problem> {
-    let Some(first) = next_chunk(body, 0, max_bytes).await? else {
+async fn collect(
+    body: &mut Incoming,
+    max_bytes: usize,
+    budget: &BodyBudget,
+    progress: &Notify,
+) -> Result<Received, Problem> {
+    let Some(first) = next_chunk(body, 0, max_bytes, progress).await? else {
         return Ok(Received { value: Bytes::new(), _permit: budget.acquire(0).await? });
     };
     let reserved = budget.acquire(first.len()).await?;
@@ -156,7 +178,7 @@ async fn collect(body: &mut Incoming, max_bytes: usize, budget: &BodyBudget) -> 
     tokio::select! {
         biased;
         problem = partial.evicted() => Err(problem),
-        whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), reserved), partial) => whole,
+        whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), reserved), partial, progress) => whole,
     }
 }
 
@@ -166,8 +188,9 @@ async fn collect_rest<'a>(
     max_bytes: usize,
     (mut collected, mut reserved): (BytesMut, Permit),
     mut partial: PartialBodyGuard<'a>,
+    progress: &Notify,
 ) -> Result<Received, Problem> {
-    while let Some(data) = next_chunk(body, collected.len(), max_bytes).await? {
+    while let Some(data) = next_chunk(body, collected.len(), max_bytes, progress).await? {
         reserved.merge(partial.grow(data.len()).await?);
         collected.extend_from_slice(&data);
     }
@@ -175,13 +198,23 @@ async fn collect_rest<'a>(
 }
 
 /// Returns the next data chunk, or `None` at the end of the body. `received` is the size so far.
-async fn next_chunk(body: &mut Incoming, received: usize, max_bytes: usize) -> Result<Option<Bytes>, Problem> {
+async fn next_chunk(
+    body: &mut Incoming,
+    received: usize,
+    max_bytes: usize,
+    progress: &Notify,
+) -> Result<Option<Bytes>, Problem> {
     while let Some(frame) = body.frame().await {
         let malformed =
             |_| Problem::new(Code::RequestMalformed, "the request body is truncated or has invalid chunked encoding");
         match frame.map_err(malformed)?.into_data() {
             Ok(data) if received + data.len() > max_bytes => return Err(too_large(max_bytes)),
-            Ok(data) => return Ok(Some(data)),
+            Ok(data) => {
+                if received % PROGRESS_BYTES + data.len() >= PROGRESS_BYTES {
+                    progress.notify_one();
+                }
+                return Ok(Some(data));
+            }
             // Trailers are ignored.
             Err(_) => {}
         }

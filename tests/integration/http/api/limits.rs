@@ -7,7 +7,7 @@ use dunlin_client::{Method, Request};
 use dunlin_http::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
 use serde_json::json;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[test]
@@ -185,5 +185,21 @@ fn cross_thread_wakeups_work_until_the_last_connection_closes() {
         let (response, ()) = tokio::join!(api.raw("GET /kv?timeout=60s HTTP/1.1\r\nHost: x\r\n\r\n"), ends);
         assert!(response.starts_with("HTTP/1.1 504"), "{response}");
         served.await.unwrap();
+    });
+}
+
+#[test]
+fn body_that_keeps_arriving_outlasts_the_timeout() {
+    let limits = HttpLimits { body_timeout: Duration::from_secs(1), ..HttpLimits::default() };
+    with_limits(limits, VALUE_LIMIT, async |api| {
+        let mut stream = TcpStream::connect(api.address).await.unwrap();
+        stream.write_all(b"PUT /kv/k HTTP/1.1\r\nHost: x\r\nContent-Length: 600000\r\n\r\n").await.unwrap();
+        for _ in 0..30 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            stream.write_all(&[0; 20_000]).await.unwrap();
+        }
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 201");
     });
 }
