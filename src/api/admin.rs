@@ -331,8 +331,8 @@ fn namespace_schema() -> ObjectBuilder {
             one_of(&["eventual", "strong"], "If omitted in a request, it is kept or inherited from a shorter prefix"),
         )
         .property("ttl_ms", field(Type::Integer, "Default time to live in milliseconds").minimum(Some(1)))
-        .property("r", field(Type::String, "Default read quorum: a number, `one`, `quorum` or `all`"))
-        .property("w", field(Type::String, "Default write quorum: a number, `one`, `quorum` or `all`"))
+        .property("r", field(Type::String, "Default read quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))
+        .property("w", field(Type::String, "Default write quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))
         .property("sloppy", field(Type::Boolean, "Whether fallback nodes count toward quorums by default"))
         .property("compression", one_of(&["none", "lz4", "zstd"], "Compression of newly written records"))
         .property(

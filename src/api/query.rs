@@ -42,7 +42,7 @@ pub struct Query {
     /// Include values and context tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub values: Option<bool>,
-    /// Read quorum: a number, `one`, `quorum` or `all`.
+    /// Read quorum: a number, `one`, `quorum`, `local_quorum` or `all`.
     #[schema(value_type = Option<NumberOrText>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub r: Option<Value>,

@@ -44,6 +44,9 @@ pub struct ClusterStatus {
     /// Whether a write, `fsync` or read on this node has been hanging for two seconds or more.
     #[serde(default)]
     pub disk_stalled: bool,
+    /// Whether `local_quorum` is a default of this node or of a namespace. Clients should then stay in one zone.
+    #[serde(default)]
+    pub local_quorum_default: bool,
     /// The names of the nodes that refuse puts for lack of disk space or memory.
     #[serde(default)]
     pub full_nodes: Vec<String>,

@@ -72,10 +72,10 @@ pub(super) struct SetNamespace {
     /// Default time to live, e.g. 10m or 7d
     #[arg(long, value_parser = duration)]
     ttl: Option<Duration>,
-    /// Read quorum: 1..N, one, quorum or all
+    /// Read quorum: 1..N, one, quorum, local_quorum or all
     #[arg(long)]
     r: Option<String>,
-    /// Write quorum: 1..N, one, quorum or all
+    /// Write quorum: 1..N, one, quorum, local_quorum or all
     #[arg(long)]
     w: Option<String>,
     /// Allow fallback nodes to replace unreachable replicas

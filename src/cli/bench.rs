@@ -96,10 +96,10 @@ pub(super) struct Bench {
     /// Skip loading the keys because they already exist
     #[arg(long)]
     no_prepare: bool,
-    /// Read quorum: 1..N, one, quorum or all
+    /// Read quorum: 1..N, one, quorum, local_quorum or all
     #[arg(long)]
     r: Option<String>,
-    /// Write quorum: 1..N, one, quorum or all
+    /// Write quorum: 1..N, one, quorum, local_quorum or all
     #[arg(long)]
     w: Option<String>,
     /// Allow fallback nodes to replace unreachable replicas: true or false

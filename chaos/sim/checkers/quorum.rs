@@ -12,9 +12,9 @@ pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppine
     };
     let wanted = match requested {
         Quorum::Count(count) => usize::from(count),
-        Quorum::Majority | Quorum::All => requested.of(replicas).unwrap_or(replicas),
+        Quorum::Majority | Quorum::LocalMajority | Quorum::All => requested.of(replicas).unwrap_or(replicas),
     };
-    let strict = sloppiness == Sloppiness::Strict;
+    let strict = sloppiness == Sloppiness::Strict || requested == Quorum::LocalMajority;
     let faults = [
         (got < wanted, format!("the response counts {got} replicas, but {wanted} were requested")),
         (strict && hinted > 0, format!("the response to a strict request counts {hinted} hints")),

@@ -15,7 +15,7 @@ pub(crate) fn full_layout(config: &RunConfig, random: &mut Random) -> Arc<Layout
         .map(|number| LayoutNode {
             id: NodeId(random.u64()),
             name: format!("n{number}"),
-            zone: "one".into(),
+            zone: (number % config.zones).to_string(),
             capacity: 1,
             address: format!("n{number}:1"),
             membership_address: format!("n{number}:2"),
@@ -66,6 +66,8 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
     let others = layout.nodes.iter().enumerate().filter(|(number, _)| *number != me);
     let peers: BTreeMap<NodeId, PeerState> = others.map(|(number, node)| (node.id, state(number))).collect();
     Arc::new(View {
+        configured_zone: Default::default(),
+        round_trips: Default::default(),
         full: Default::default(),
         me: layout.nodes[me].id,
         namespaces: Arc::default(),

@@ -133,6 +133,8 @@ pub struct RunConfig {
     pub watchers: usize,
     /// Share of the quorums that are drawn at random instead of being a majority.
     pub other_quorums: f64,
+    /// The number of zones, among which the nodes are divided evenly.
+    pub zones: usize,
     /// The maximum padding of a value in bytes.
     pub padding: usize,
     /// The number of objects per anti-entropy page. Small values make a full sync take several pages.
@@ -250,6 +252,7 @@ impl RunConfig {
             listings: 0.0,
             watchers: 0,
             other_quorums: pick(random, &[0.0, 0.0, 0.2, 0.6]),
+            zones: pick(random, &[1, 2, 2, 3]),
             padding: pick(random, &[0, 40, 40, 500, 9_000]),
             page_objects: pick(random, &[1, 2, 4, 256]),
             recent_dots: pick(random, &[2, 16, 128, 128]),
@@ -520,6 +523,8 @@ impl RunConfig {
         if self.recent_dots < NodeConfig::default().recent_dots {
             // With a tiny version cache, writes read the stored object, as they do when there are many keys.
             config.cached_versions = self.recent_dots.saturating_sub(2);
+            // Small values then also take the paths of those that are slow to transfer.
+            config.slow_transfer_bytes = 1;
         }
         config
     }

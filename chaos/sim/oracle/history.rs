@@ -57,6 +57,8 @@ pub struct Write {
     pub status: WriteStatus,
     /// The write quorum W.
     pub copies: usize,
+    /// The zone of the node that received the write, if W is a local quorum.
+    pub zone: Option<u8>,
     /// The read quorum R, from which the coordinator reads the context if the write has no token.
     pub reads: usize,
     /// Whether only primaries count toward the quorums.
@@ -298,12 +300,19 @@ impl Oracle {
     }
 
     /// Returns the acknowledged strict writes of a key that a strict read must cover, if it starts at `begun` with the
-    /// quorum `reads`.
-    pub fn must_cover(&self, key: usize, reads: usize, begun: Time) -> impl Iterator<Item = WriteId> + '_ {
+    /// quorum `reads`. `zone` is set for a local quorum.
+    pub fn must_cover(
+        &self,
+        key: usize,
+        reads: usize,
+        zone: Option<u8>,
+        begun: Time,
+    ) -> impl Iterator<Item = WriteId> + '_ {
         self.of_key(key).iter().copied().filter(move |id| {
             let write = self.write(*id);
             let forgotten = self.unsynced_crashes.iter().any(|at| *at >= write.invoked);
-            let meets = write.strict && write.copies + reads > self.replicas && !forgotten;
+            let overlaps = write.copies + reads > self.replicas || (zone.is_some() && zone == write.zone);
+            let meets = write.strict && overlaps && !forgotten;
             meets && write.ended <= begun && self.must_survive(*id)
         })
     }
@@ -315,6 +324,7 @@ mod tests {
 
     fn put(seen: Seen) -> Write {
         Write {
+            zone: None,
             key: 0,
             kind: WriteKind::Put,
             seen,
@@ -411,7 +421,7 @@ mod tests {
         let a = oracle.begin(put(Seen::Unknown));
         oracle.end(a, WriteStatus::Acknowledged, Time(1));
         oracle.forget_unsynced(Time(5));
-        assert!(oracle.must_survive(a) && oracle.must_cover(0, 2, Time(9)).count() == 0);
+        assert!(oracle.must_survive(a) && oracle.must_cover(0, 2, None, Time(9)).count() == 0);
         oracle.forget_unsynced(Time(6));
         assert!(!oracle.must_survive(a));
     }
@@ -434,8 +444,8 @@ mod tests {
         let mut oracle = Oracle::new(1, 3);
         let a = oracle.begin(put(Seen::Unknown));
         oracle.end(a, WriteStatus::Acknowledged, Time(10));
-        assert_eq!(oracle.must_cover(0, 2, Time(10)).collect::<Vec<_>>(), [a]);
-        assert_eq!(oracle.must_cover(0, 2, Time(9)).count(), 0);
-        assert_eq!(oracle.must_cover(0, 1, Time(10)).count(), 0);
+        assert_eq!(oracle.must_cover(0, 2, None, Time(10)).collect::<Vec<_>>(), [a]);
+        assert_eq!(oracle.must_cover(0, 2, None, Time(9)).count(), 0);
+        assert_eq!(oracle.must_cover(0, 1, None, Time(10)).count(), 0);
     }
 }

@@ -7,7 +7,7 @@ use crate::sweep;
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{
-    Command, Condition, Eligibility, Failure, Message, Operation, Outcome, ReadId, ReadReply, ReadRequest, ReadResult,
+    Command, Condition, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, ReadRequest, ReadResult,
     ReplicateRequest, RequestId, StoreReply, Want, WriteId, WriteResult,
 };
 use dunlin_core::store::{Body, Record, RecordLocation, Sequence};
@@ -238,8 +238,11 @@ impl Toy {
         let needs_first_primary = job.command.operation.is_conditional() && matches!(job.origin, Origin::Client(_));
         if !primaries.contains(&self.view.me) || (needs_first_primary && to != Some(self.view.me)) {
             job.stage = Stage::Forwarded;
-            let message =
-                Message::Forward { request: number, command: job.command.clone(), eligibility: Eligibility::Any };
+            let message = Message::Forward {
+                request: number,
+                command: job.command.clone().into(),
+                forwarding: Forwarding::default(),
+            };
             effects.push(Effect::Send { to: to.into_iter().collect(), message });
             self.jobs.insert(number, job);
             return;
@@ -264,7 +267,7 @@ impl Toy {
     fn message(&mut self, now: Now, from: NodeId, message: Message, effects: &mut Vec<Effect>) {
         match message {
             Message::Forward { request, command, .. } => {
-                self.command(now, Origin::Peer(from, request), command, effects)
+                self.command(now, Origin::Peer(from, request), *command, effects)
             }
             Message::ForwardResponse { request, outcome } => {
                 if let Some(job) = self.jobs.remove(&request) {

@@ -115,7 +115,9 @@ impl Clients {
         let request = self.next_request();
         let next = match self.strong.as_mut().filter(|_| client >= cx.config().clients) {
             Some(strong) => strong.next(client, request, cx.now()),
-            None => self.workload.next(client, request, cx.now()),
+            None => {
+                self.workload.next(client, node.view().and_then(|view| view.zone().parse().ok()), request, cx.now())
+            }
         };
         self.send_request(cx, node, request, next);
     }

@@ -3,6 +3,7 @@
 use super::causal_history::{CausalHistory, Learned, Link, Replicated};
 use super::copies::eventual;
 use super::pages::{PageRequest, Pages};
+use super::quorums::{draw_options, size, zone_of};
 use crate::checkers::{
     ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available, check_dots,
     check_integrity, check_listing, check_one_winner, check_quorum, check_resurrected, check_siblings, check_stale,
@@ -71,6 +72,8 @@ struct PendingRequest {
     reads: usize,
     /// The requested W and R.
     quorums: [Quorum; 2],
+    /// The zone of the node that received the request.
+    zone: Option<u8>,
     strict: bool,
     begun: Time,
 }
@@ -148,17 +151,17 @@ impl Workload {
     }
 
     /// Draws the next request of `client`. A write is added to the history before it is sent.
-    pub(super) fn next(&mut self, client: usize, request: u64, now: Time) -> ClientRequest {
+    pub(super) fn next(&mut self, client: usize, zone: Option<u8>, request: u64, now: Time) -> ClientRequest {
         self.remaining = self.remaining.saturating_sub(1);
         if self.config.listings > 0.0 && self.random.chance(self.config.listings) {
-            let options = self.draw_options();
-            return ClientRequest::List(self.pages.next(client, request, now, options));
+            let options = draw_options(&self.config, self.replicas, &mut self.random);
+            return ClientRequest::List(self.pages.next(client, zone, request, now, options));
         }
         let key = self.draw_key();
         let explain = if request.is_multiple_of(EXPLAINED) { Explain::Yes } else { Explain::No };
-        let options = Options { explain, ..self.draw_options() };
+        let options = Options { explain, ..draw_options(&self.config, self.replicas, &mut self.random) };
         let is_read = self.random.chance(self.config.reads);
-        let mut pending = self.pending_request(client, key, &options, now);
+        let mut pending = PendingRequest { zone, ..self.pending_request(client, key, &options, now) };
         let operation = if is_read { Operation::Get } else { self.write(&mut pending) };
         self.open.insert(request, pending);
         ClientRequest::Command(Command { key: self.keys[key].clone(), operation, options })
@@ -215,45 +218,15 @@ impl Workload {
     }
 
     fn pending_request(&self, client: usize, key: usize, options: &Options, begun: Time) -> PendingRequest {
-        let count = |quorum| self.count(quorum);
+        let count = |quorum| size(&self.config, self.replicas, quorum);
         let strict = options.sloppiness == Sloppiness::Strict;
         let (copies, reads, quorums) = (count(options.w), count(options.r), [options.w, options.r]);
-        PendingRequest { client, key, write: None, copies, reads, quorums, strict, begun }
-    }
-
-    /// Returns the size of a quorum for the oracle.
-    ///
-    /// If N changes, `Majority` and `All` count as a majority of the largest N, because they overlap every majority
-    /// write. An explicit count does so only if it is such a majority, and otherwise counts as 1.
-    fn count(&self, quorum: Quorum) -> usize {
-        let max_replicas = self.config.max_replicas;
-        let count = quorum.of(max_replicas).unwrap_or(max_replicas);
-        match quorum {
-            Quorum::Count(_) if self.config.changes_replicas() && count <= max_replicas / 2 => 1,
-            _ if self.config.changes_replicas() => max_replicas / 2 + 1,
-            _ => quorum.of(self.replicas).unwrap_or(self.replicas),
-        }
+        PendingRequest { client, key, write: None, copies, reads, quorums, zone: None, strict, begun }
     }
 
     fn draw_key(&mut self) -> usize {
         let unit = self.random.unit().powf(1.0 + self.config.skew);
         ((unit * self.keys.len() as f64) as usize).min(self.keys.len() - 1)
-    }
-
-    fn draw_options(&mut self) -> Options {
-        let sloppiness = if self.random.chance(self.config.strict) { Sloppiness::Strict } else { Sloppiness::Sloppy };
-        let timeout_ms = [500, 2_000, 2_000, 5_000][self.random.below(4) as usize];
-        Options { r: self.draw_quorum(), w: self.draw_quorum(), sloppiness, timeout_ms, ..Options::default() }
-    }
-
-    fn draw_quorum(&mut self) -> Quorum {
-        if !self.random.chance(self.config.other_quorums) {
-            return Quorum::Majority;
-        }
-        match self.random.below(3) {
-            0 => Quorum::All,
-            _ => Quorum::Count(self.random.between(1, self.replicas as u64) as u8),
-        }
     }
 
     fn write(&mut self, pending: &mut PendingRequest) -> Operation {
@@ -286,6 +259,7 @@ impl Workload {
             ended: Time::NEVER,
             status: WriteStatus::Pending,
             copies: pending.copies,
+            zone: zone_of(pending.quorums[0], pending.zone),
             reads: pending.reads,
             strict: pending.strict,
             expires: ttl_ms.map(|ttl_ms| pending.begun + Duration::from_millis(ttl_ms)),
@@ -477,7 +451,15 @@ impl Workload {
         let (writes, mut violations) = self.observed_values(pending.key, result);
         let known = self.oracle.causal_past(&writes);
         let PendingRequest { key, reads, strict, begun, .. } = *pending;
-        let observed = ObservedRead { key, writes, reads, strict, begun, ended: now };
+        let observed = ObservedRead {
+            key,
+            writes,
+            reads,
+            zone: zone_of(pending.quorums[1], pending.zone),
+            strict,
+            begun,
+            ended: now,
+        };
         violations.extend(check_resurrected(&self.oracle, &observed));
         violations.extend(check_stale(&self.oracle, &observed));
         if self.config.is_fault_free() {
@@ -499,11 +481,18 @@ impl Workload {
         self.succeeded += 1;
         // A sloppy listing may use one node of a static shard.
         let is_relaxed = self.config.replica_groups && pending.options.sloppiness == Sloppiness::Sloppy;
-        let reads = if is_relaxed { 1 } else { self.count(pending.options.r) };
+        let reads = if is_relaxed { 1 } else { size(&self.config, self.replicas, pending.options.r) };
         check_listing(
             &self.oracle,
             &self.keys,
-            &ObservedPage { query: &pending.query, page: &page, reads, begun: pending.begun, ended: now },
+            &ObservedPage {
+                query: &pending.query,
+                page: &page,
+                reads,
+                zone: zone_of(pending.options.r, pending.zone),
+                begun: pending.begun,
+                ended: now,
+            },
         )
     }
 

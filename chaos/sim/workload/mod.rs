@@ -8,6 +8,7 @@ mod executions;
 mod generator;
 mod outcomes;
 mod pages;
+mod quorums;
 mod strong;
 mod strong_keys;
 

@@ -18,6 +18,7 @@ const SHARE_OF_SEARCHES: f64 = 0.4;
 #[derive(Debug, Clone)]
 pub(super) struct PageRequest {
     pub client: usize,
+    pub zone: Option<u8>,
     pub query: KeyQuery,
     pub options: Options,
     pub begun: Time,
@@ -42,7 +43,14 @@ impl Pages {
     }
 
     /// Draws a query with a random prefix and start key, and usually a small limit. Some search for a recent value.
-    pub(super) fn next(&mut self, client: usize, request: u64, begun: Time, options: Options) -> ListCommand {
+    pub(super) fn next(
+        &mut self,
+        client: usize,
+        zone: Option<u8>,
+        request: u64,
+        begun: Time,
+        options: Options,
+    ) -> ListCommand {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let is_search = self.random.chance(SHARE_OF_SEARCHES);
         let value = self.values.get(self.random.below(RECENT_VALUES as u64) as usize).filter(|_| is_search);
@@ -53,7 +61,7 @@ impl Pages {
             from: text(["", "", "key-1", "key-2", "key-5", "zz"][self.random.below(6) as usize]),
             limit: [1, 2, 3, 5, 100][self.random.below(5) as usize],
         };
-        self.open.insert(request, PageRequest { client, query: query.clone(), options, begun });
+        self.open.insert(request, PageRequest { client, zone, query: query.clone(), options, begun });
         ListCommand { query, options }
     }
 

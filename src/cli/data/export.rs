@@ -20,7 +20,7 @@ pub(crate) struct ListArgs {
     /// Maximum number of keys to print
     #[arg(long)]
     pub(super) limit: Option<usize>,
-    /// Read quorum: 1..N, one, quorum or all. A range with strong keys always needs a majority [default: that of the node]
+    /// Read quorum: 1..N, one, quorum, local_quorum or all. A range with strong keys always needs a majority [default: that of the node]
     #[arg(long)]
     pub(super) r: Option<String>,
     /// Print one JSON object per key, with its size, content type, modification time and sibling count

@@ -22,7 +22,7 @@ const BATCH_KEYS: usize = 128;
 /// acknowledged write.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ReadQuorum {
-    /// Read quorum: 1..N, one, quorum or all. With 1, a lone surviving node can be read, but writes that it missed are
+    /// Read quorum: 1..N, one, quorum, local_quorum or all. With 1, a lone surviving node can be read, but writes that it missed are
     /// left out
     #[arg(long, default_value = "quorum")]
     r: String,

@@ -47,10 +47,10 @@ pub struct Target {
     /// Credentials and TLS options.
     #[command(flatten)]
     pub login: LoginArgs,
-    /// Read quorum, also for the read before a write without context: 1..N, one, quorum or all
+    /// Read quorum: 1..N, one, quorum, local_quorum or all. With 1, a write without context reads no other replica first
     #[arg(long)]
     pub r: Option<String>,
-    /// Write quorum: 1..N, one, quorum or all
+    /// Write quorum: 1..N, one, quorum, local_quorum or all
     #[arg(long)]
     pub w: Option<String>,
     /// Allow fallback nodes to replace unreachable replicas: true or false

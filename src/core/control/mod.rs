@@ -20,6 +20,7 @@ mod layouts;
 mod paxos;
 mod plane;
 mod policies;
+mod round_trips;
 mod runs;
 mod time_sync;
 mod view;

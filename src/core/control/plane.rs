@@ -2,8 +2,9 @@
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::cluster_time::MAX_SKEW_MS;
+use super::round_trips::RoundTrips;
 use super::runs::{ModeConflict, RunEffect, RunTracker};
-use super::time_sync::TimeSync;
+use super::time_sync::{TimeSync, round_trip};
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
     PolicyInput, PolicyReplicator, RunHistory, RunInput, TransferMode, View,
@@ -31,6 +32,7 @@ pub struct Control {
     layouts: LayoutReplicator,
     policies: PolicyReplicator,
     time_sync: TimeSync,
+    round_trips: RoundTrips,
     progress: Vec<ShardProgress>,
     runs: RunTracker,
     view: Arc<View>,
@@ -240,13 +242,16 @@ impl Control {
         runs: RunHistory,
         shards: usize,
     ) -> Self {
-        let view = Arc::new(View::initial(me, &layouts).with_namespaces(policies.policies()));
+        let configured_zone = detector.members().get(&me).map(|me| me.identity.zone.clone()).unwrap_or_default();
+        let view =
+            Arc::new(View { configured_zone, ..View::initial(me, &layouts) }.with_namespaces(policies.policies()));
         let progress = vec![ShardProgress::default(); shards.max(1)];
         Self {
             detector,
             layouts,
             policies,
             time_sync: TimeSync::new(runs.clock_lag_ms()),
+            round_trips: RoundTrips::default(),
             progress,
             runs: RunTracker::new(me, runs, shards),
             view,
@@ -322,6 +327,14 @@ impl Control {
     }
 
     fn on_time_message(&mut self, now: Now, from: NodeId, message: TimeMessage, effects: &mut Vec<ControlEffect>) {
+        if let TimeMessage::Response { sent_at, .. } = message
+            && let Some(sample) = round_trip(Time(sent_at), now.time)
+            && let Some(estimate) = self.round_trips.record(from, sample, self.view.round_trip(from))
+        {
+            let mut view = View::clone(&self.view);
+            view.round_trips.insert(from, estimate);
+            self.publish_view(view, effects);
+        }
         match self.time_sync.on_message(now, &self.view.time, from, message) {
             Some(message) => effects.push(ControlEffect::SendTime { to: vec![from], message }),
             None => self.update_time(now, effects),

@@ -92,7 +92,7 @@ impl TimeSync {
             }
             TimeMessage::Response { sent_at, wall, cluster } => (Time(sent_at), wall, cluster),
         };
-        if sent_at <= now.time && now.time.since(sent_at) <= MAX_ROUND_TRIP {
+        if round_trip(sent_at, now.time).is_some() {
             // The peer read its clock at some point of the round trip. Assuming the point that implies the least skew
             // keeps a slow response from looking like a wrong clock.
             let expected = offset_of(time.correct(now).wall, now.time);
@@ -140,6 +140,11 @@ impl TimeSync {
         };
         differs_noticeably(time, &new).then_some(new)
     }
+}
+
+/// Returns the round-trip time of a request, or `None` if its response is too late or is for an earlier process.
+pub(super) fn round_trip(sent_at: Time, now: Time) -> Option<Duration> {
+    Some(now.since(sent_at)).filter(|elapsed| sent_at <= now && *elapsed <= MAX_ROUND_TRIP)
 }
 
 fn differs_noticeably(old: &ClusterTime, new: &ClusterTime) -> bool {

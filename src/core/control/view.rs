@@ -5,10 +5,11 @@ use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayout
 use super::runs::StoreCheck;
 use crate::replication::Sloppiness;
 use dunlin_model::base::NodeId;
-use dunlin_model::policy::{Namespaces, Policies, Quorum, parse_namespaces};
+use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// An immutable snapshot of peer reachability, data ownership and namespace settings.
 #[derive(Debug, Clone)]
@@ -31,6 +32,10 @@ pub struct View {
     pub namespaces: Arc<Namespaces>,
     /// The correction of the local wall clock.
     pub time: ClusterTime,
+    /// The zone in this node's settings. A layout that contains the node overrides it.
+    pub configured_zone: String,
+    /// The network round-trip time to each distant peer, without queueing, rounded to 10 ms.
+    pub round_trips: BTreeMap<NodeId, Duration>,
 }
 
 /// The state of a peer for request routing.
@@ -62,6 +67,8 @@ impl View {
             store_check: StoreCheck::initial(me, layouts.live()),
             checked_by: BTreeSet::new(),
             namespaces: Arc::default(),
+            configured_zone: String::new(),
+            round_trips: BTreeMap::new(),
             time: ClusterTime::initial(me, layouts.live().read_layout()),
         }
     }
@@ -83,14 +90,34 @@ impl View {
         node == self.me || (self.layouts.freshness == LayoutFreshness::Current && is_up())
     }
 
-    /// Returns whether full owners keep a put from reaching `w` owners in some live layout. Refusing it is better than
-    /// an unknown outcome, or than hints that cannot be delivered.
-    pub(crate) fn lacks_space(&self, partition: PartitionId, w: Quorum) -> bool {
-        let lacks_space = |owners: &[NodeId]| {
-            let usable = owners.iter().filter(|owner| self.is_up(**owner) && !self.full.contains(owner)).count();
-            owners.iter().any(|owner| self.full.contains(owner)) && Some(usable) < w.of(owners.len())
-        };
-        !self.full.is_empty() && self.layouts.versions.iter().any(|layout| lacks_space(layout.primaries(partition)))
+    /// Returns this node's zone.
+    pub fn zone(&self) -> &str {
+        let me = self.layout().node(self.me).or_else(|| self.layouts.newest().node(self.me));
+        me.map_or(&self.configured_zone, |me| &me.zone)
+    }
+
+    /// Returns the round-trip time to `node`, or zero if the node is near or has not been measured.
+    pub(crate) fn round_trip(&self, node: NodeId) -> Duration {
+        self.round_trips.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Returns a number that orders nodes by round-trip time, and then puts this node and its zone first.
+    pub(crate) fn distance(&self, node: NodeId) -> u64 {
+        let is_in_other_zone = !self.layout().is_in_zone(node, self.zone());
+        if node == self.me { 0 } else { 1 + self.round_trip(node).as_micros() as u64 + u64::from(is_in_other_zone) }
+    }
+
+    /// Returns whether full nodes keep a put from reaching `required` of the `owners`. Refusing it is better than an
+    /// unknown outcome, or than hints that cannot be delivered.
+    pub(crate) fn lacks_space_among(&self, owners: &[NodeId], required: usize) -> bool {
+        let usable = owners.iter().filter(|owner| self.is_up(**owner) && !self.full.contains(owner));
+        owners.iter().any(|owner| self.full.contains(owner)) && usable.count() < required
+    }
+
+    /// Like [`Self::lacks_space_among`], for a majority of the partition's owners in every live layout.
+    pub(crate) fn lacks_space(&self, partition: PartitionId) -> bool {
+        let mut owners = self.layouts.versions.iter().map(|layout| layout.primaries(partition));
+        owners.any(|owners| self.lacks_space_among(owners, owners.len() / 2 + 1))
     }
 
     /// Returns whether the local copy may count toward a read quorum of `required`.

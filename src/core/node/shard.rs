@@ -21,7 +21,7 @@ use super::strong::{self, Strong};
 use super::watch::ChangeLog;
 use crate::control::View;
 use crate::replication::{
-    AntiEntropyMessage, ClockReport, Eligibility, Failure, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
+    AntiEntropyMessage, ClockReport, Failure, Forwarding, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
     StrongMessage, StrongResponse,
 };
 use crate::store::{PartitionTable, RecoveredHint, Sequence};
@@ -107,7 +107,7 @@ impl Shard {
             }
             Input::Command { request, command } => {
                 cx.client_latency.on_start(request, now.time);
-                self.coordinator.start(cx, store, Origin::Client { request }, command, Eligibility::Complete)
+                self.coordinator.start(cx, store, Origin::Client { request }, command, Forwarding::default())
             }
             Input::Message { from, message } => self.on_message(from, message),
             Input::Store { id, response, .. } => self.on_store_response(id, response),
@@ -157,8 +157,8 @@ impl Shard {
             Message::Forward { request, command, .. } if cx.is_strong(&command.key) => {
                 cx.fail(Origin::Peer { node: from, request }, Failure::NotReady)
             }
-            Message::Forward { request, command, eligibility } => {
-                coordinator.start(cx, store, Origin::Peer { node: from, request }, command, eligibility)
+            Message::Forward { request, command, forwarding } => {
+                coordinator.start(cx, store, Origin::Peer { node: from, request }, *command, forwarding)
             }
             Message::ForwardResponse { request, outcome } => {
                 coordinator.on_forward_response(cx, store, from, ForwardId(request), outcome)
@@ -180,10 +180,13 @@ impl Shard {
                     self.strong.on_message(cx, store, from, StrongMessage::Response(id, StrongResponse::Stored(reply)))
                 }
                 RequestId::Read(read) => coordinator.on_repair_response(cx, from, read, &reply),
-                RequestId::Probe(_) => {}
+                RequestId::Probe(_) | RequestId::ChunkRead(_) => {}
             },
             Message::Strong(message) => self.strong.on_message(cx, store, from, message),
             Message::AntiEntropy(message) => self.on_anti_entropy_message(from, message),
+            Message::ReadAnnouncement(read) => coordinator.on_read_announcement(from, read),
+            Message::ReplicateChosen(stamp, write) => self.replica.serve_chosen(cx, store, from, stamp, *write),
+            Message::BulkProgress => cx.peers.on_bulk_progress(from, cx.now.time),
             Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),
             Message::LatencyResponse { request, load } => self.rate_control.on_response(cx, from, request, load),
             // `Node` handles listings and watches, and `Control` handles the rest.
@@ -374,7 +377,7 @@ impl Shard {
             ReadTag::Expiry(hash) => match self.expiry.on_local_read(cx, hash, found) {
                 Some(delete) if cx.is_strong(&delete.key) => self.strong.expire(cx, delete.key),
                 Some(delete) => {
-                    self.coordinator.start_write(cx, store, Origin::Internal, delete, Eligibility::Complete)
+                    self.coordinator.start_write(cx, store, Origin::Internal, delete, Forwarding::default())
                 }
                 None => {}
             },
@@ -422,6 +425,7 @@ impl Shard {
                 self.coordinator.hint_writes_for(cx, store, peer);
             }
             if after.is_some() {
+                cx.peers.on_message(peer);
                 self.handoff.on_peer_up(store, peer);
                 cx.timers.set(cx.now.time, AntiEntropyTimer::Bootstrap);
             }

@@ -131,6 +131,15 @@ pub enum Sloppiness {
     Strict,
 }
 
+impl Sloppiness {
+    /// Returns whether fallbacks count toward `quorum`. They never count toward a local one, whose reads would then
+    /// miss its writes.
+    #[must_use]
+    pub fn of(self, quorum: Quorum) -> Sloppiness {
+        if quorum == Quorum::LocalMajority { Sloppiness::Strict } else { self }
+    }
+}
+
 /// When a read stores its result on the replicas that lacked it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReadRepair {
@@ -145,7 +154,7 @@ pub enum ReadRepair {
 /// Per-request settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// The read quorum. A plain write reads its context from this many replicas, but from at least a majority.
+    /// The read quorum. It also selects the replicas from which a plain write reads its context (plain-write rule).
     pub r: Quorum,
     /// The number of durable copies that a write waits for.
     pub w: Quorum,

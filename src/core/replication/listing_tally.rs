@@ -37,6 +37,8 @@ enum ReplicaStatus {
     Unavailable,
     /// A forced change has given up the replica. The others suffice, however few they are.
     Fenced,
+    /// The replica is outside the zone of a local quorum.
+    Remote,
 }
 
 /// A partition has too few available replicas to reach the quorum.
@@ -109,8 +111,23 @@ impl ListingTally {
         self.set(node, &self.layout.partitioning.all().collect::<Vec<_>>(), ReplicaStatus::Fenced);
     }
 
+    /// Makes each partition need a majority of its [`Layout::local_primaries`] in `zone`.
+    pub fn restrict_to_zone(&mut self, zone: &str) {
+        let layout = Arc::clone(&self.layout);
+        self.required = 0;
+        for partition in layout.partitioning.all() {
+            let local = layout.local_primaries(partition, zone);
+            self.required = self.required.max(local.len() / 2 + 1);
+            for node in layout.primaries(partition).iter().filter(|node| !local.contains(node)) {
+                self.set(*node, &[partition], ReplicaStatus::Remote);
+            }
+        }
+    }
+
     fn required_in(&self, row: &[ReplicaStatus]) -> usize {
-        self.required.min(row.len() - count(row, ReplicaStatus::Fenced))
+        let members = row.len() - count(row, ReplicaStatus::Remote);
+        let required = if members < row.len() { members / 2 + 1 } else { self.required };
+        required.min(members - count(row, ReplicaStatus::Fenced))
     }
 
     /// Adds a node's page of keys for these partitions.

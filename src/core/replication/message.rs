@@ -7,6 +7,7 @@ use super::{
 use crate::store::{KeyPage, KeyQuery};
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
+use dunlin_model::register::Stamp;
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,9 +24,9 @@ pub enum Message {
         /// The sender's id for this attempt.
         request: u64,
         /// The command, with its timeout reduced to the remaining time.
-        command: Command,
-        /// Whether a bootstrapping replica may coordinate it.
-        eligibility: Eligibility,
+        command: Box<Command>,
+        /// The information that the sender adds.
+        forwarding: Forwarding,
     },
     /// The response to [`Message::Forward`].
     ForwardResponse {
@@ -84,6 +85,13 @@ pub enum Message {
     Strong(StrongMessage),
     /// A message about the keys that have changed, for watches.
     Watch(WatchMessage),
+    /// Bulk data between the two nodes is queued but advancing. The transport that receives the data reports this to both.
+    BulkProgress,
+    /// Precedes a large [`Message::ReadResponse`], so that the coordinator does not mistake its transfer for a failure.
+    ReadAnnouncement(ReadId),
+    /// Like [`Message::Replicate`], for a large strong write. The receiver takes the state from the chosen register with
+    /// this stamp, so that the value crosses the link only once.
+    ReplicateChosen(Stamp, Box<ReplicateRequest>),
 }
 
 impl Message {
@@ -166,6 +174,8 @@ pub enum RequestId {
     Probe(u64),
     /// A chosen write of a strong key.
     Strong(u64),
+    /// A read of a chunk, whose response is bulk data.
+    ChunkRead(ReadId),
 }
 
 impl RequestId {
@@ -173,6 +183,7 @@ impl RequestId {
     pub fn number(self) -> u64 {
         match self {
             RequestId::Read(ReadId(number))
+            | RequestId::ChunkRead(ReadId(number))
             | RequestId::Write(WriteId(number))
             | RequestId::Recheck(_, number)
             | RequestId::Handoff(HandoffId(number))
@@ -195,10 +206,32 @@ pub struct WriteId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HandoffId(pub u64);
 
+/// The information that a node adds when it forwards a client's write. The default describes a write that was not
+/// forwarded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forwarding {
+    /// Whether a bootstrapping replica may coordinate the write.
+    pub eligibility: Eligibility,
+    /// The sender's zone, if the write has a local quorum.
+    pub zone: Option<String>,
+    /// The key's state on other primaries, read after the client sent the write.
+    pub contexts: Vec<(NodeId, Outline)>,
+    /// The layout version under which `contexts` were read.
+    pub layout: u64,
+}
+
+impl Forwarding {
+    /// Returns the zone of the write's local quorums, given the coordinator's `own` zone.
+    pub fn zone_or<'a>(&'a self, own: &'a str) -> &'a str {
+        self.zone.as_deref().unwrap_or(own)
+    }
+}
+
 /// The primaries that may coordinate a forwarded write (complete-replica rule).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Eligibility {
     /// Only complete primaries. Others fail it as not ready, without writing anything.
+    #[default]
     Complete,
     /// Any owner, because no complete primary was available.
     Any,

@@ -32,8 +32,8 @@ pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
-    ClientLoad, Eligibility, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest, Refusal,
-    ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
+    ClientLoad, Eligibility, Forwarding, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest,
+    Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
 };
 pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;

@@ -47,7 +47,7 @@ pub enum StrongRequest {
     /// Continues an interactive transaction. Transports must deliver it at most once.
     Continue {
         /// The request.
-        request: InteractiveRequest,
+        request: Box<InteractiveRequest>,
         /// The time in milliseconds for which the sender waits.
         timeout_ms: u64,
     },
@@ -106,7 +106,7 @@ pub struct VoteReport<T> {
 /// The state of one key on one owner.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeyReport {
-    /// The key's pending change in the accepted register.
+    /// The key's pending change in the accepted register, unless `stored` has it. A value is then sent only once.
     pub change: Option<KeyChange>,
     /// The key's lock in the accepted register, unless it is only a read lock.
     pub lock: Option<KeyLock>,

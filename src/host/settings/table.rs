@@ -93,7 +93,7 @@ settings! {
     defaults: Defaults {
         /// The number of replicas that a read waits for (R). A write without a context first reads from as many.
         r: Quorum = "quorum", Bounds::between(1, MAX_REPLICAS as u64);
-        "one is fastest but may miss the latest write. Read-your-writes requires r + w > replicas."
+        "one is fastest, but reads may miss the latest write, and plain writes may not replace it. Read-your-writes requires r + w > replicas."
         /// The number of durable copies that a write waits for (W).
         w: Quorum = "quorum", Bounds::between(1, MAX_REPLICAS as u64);
         "With one, losing a single disk can lose writes. With all, every replica must be up."
@@ -211,7 +211,7 @@ settings! {
         /// The time limit for a client to send the request headers. It is also the idle timeout between requests.
         header_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
         "Raise it if a proxy keeps idle connections open for longer."
-        /// The time limit for a client to send a request body, or each MiB of a large value.
+        /// The time limit for a client to send each 16 KiB of a request body.
         body_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
         "Raise it for large values on slow networks."
         /// The time limit for a client to read a response.

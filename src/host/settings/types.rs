@@ -155,16 +155,16 @@ impl Setting for Quorum {
         let count = |number| u8::try_from(number).ok().filter(|count| input.bounds.contains((*count).into()));
         match (input.number(), input.text()) {
             (Some(number), _) => count(number).map(Quorum::Count),
-            (_, Some("one")) => Some(Quorum::Count(1)),
-            (_, Some("quorum")) => Some(Quorum::Majority),
-            (_, Some("all")) => Some(Quorum::All),
-            (_, Some(text)) => count(text.parse().ok()?).map(Quorum::Count),
+            (_, Some(text)) => match Quorum::parse(text)? {
+                Quorum::Count(number) => count(number.into()).map(Quorum::Count),
+                named => Some(named),
+            },
             _ => None,
         }
     }
 
     fn allowed(bounds: Bounds) -> String {
-        format!("\"one\", \"quorum\", \"all\" or a number from {} to {}", bounds.min, bounds.max)
+        format!("\"one\", \"quorum\", \"local_quorum\", \"all\" or a number from {} to {}", bounds.min, bounds.max)
     }
 }
 

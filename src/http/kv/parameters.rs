@@ -57,7 +57,8 @@ const R: Parameter = query(
     "r",
     Kind::Quorum,
     Value("one"),
-    "Read quorum. A write without a context first reads from this many replicas, and at least from a majority.",
+    "Read quorum. A write without a context first reads from as many replicas, and from at least a majority \
+     unless this is 1 or `local_quorum`.",
 );
 const W: Parameter = query("w", Kind::Quorum, Value("all"), "Write quorum: the number of durable copies to wait for");
 const SLOPPY: Parameter = query(

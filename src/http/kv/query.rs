@@ -79,16 +79,7 @@ pub(super) fn invalid_value(name: &str, allowed: &[&str]) -> Problem {
 }
 
 fn quorum(name: &str, value: &str) -> Result<Quorum, Problem> {
-    match value {
-        "one" => Ok(Quorum::Count(1)),
-        "quorum" => Ok(Quorum::Majority),
-        "all" => Ok(Quorum::All),
-        number => digits(number)
-            .and_then(|count| u8::try_from(count).ok())
-            .filter(|count| *count > 0)
-            .map(Quorum::Count)
-            .ok_or_else(|| invalid_value(name, &["1..N", "one", "quorum", "all"])),
-    }
+    Quorum::parse(value).ok_or_else(|| invalid_value(name, &["1..N", "one", "quorum", "local_quorum", "all"]))
 }
 
 /// Parses a duration from 1 to `max_ms` milliseconds. The API accepts only a subset of humantime's syntax: one integer,

@@ -61,7 +61,7 @@ pub enum Location {
 pub enum Kind {
     /// A key.
     Key,
-    /// A number of replicas, `one`, `quorum` or `all`.
+    /// A number of replicas, `one`, `quorum`, `local_quorum` or `all`.
     Quorum,
     /// `true` or `false`.
     Boolean,

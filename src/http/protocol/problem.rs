@@ -223,7 +223,7 @@ impl From<Failure> for Problem {
             }
             Failure::QuorumTooLarge { replicas } => {
                 let detail = format!("r and w must be at most {replicas}, the number of replicas");
-                let allowed = json!([format!("1..{replicas}"), "one", "quorum", "all"]);
+                let allowed = json!([format!("1..{replicas}"), "one", "quorum", "local_quorum", "all"]);
                 Problem::new(Code::ParameterInvalid, detail).limit(replicas).allowed(allowed)
             }
             Failure::Overloaded => {
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn limit_failures_report_the_limit() {
         let (status, body, _) = respond(Failure::QuorumTooLarge { replicas: 3 });
-        assert_eq!((status, &body["allowed"]), (400, &json!(["1..3", "one", "quorum", "all"])));
+        assert_eq!((status, &body["allowed"]), (400, &json!(["1..3", "one", "quorum", "local_quorum", "all"])));
         assert_eq!(respond(Failure::DiskFull).0, 507);
         let (status, body, _) = respond(Failure::TooManySiblings { limit: 64 });
         assert_eq!((status, &body["limit"]), (409, &json!(64)));

@@ -11,20 +11,41 @@ pub enum Quorum {
     All,
     /// A fixed number in `1..=N`.
     Count(u8),
+    /// More than half of the replicas in the zone of the node that received the request, like Cassandra's
+    /// `LOCAL_QUORUM`. If that zone has no replica of the key, more than half of N. Fallbacks never count.
+    LocalMajority,
 }
 
 impl Quorum {
-    /// Returns the quorum size for N = `replicas`, or `None` if a fixed number is out of range.
+    /// Parses `one`, `quorum`, `local_quorum`, `all` or a decimal number from 1 to 255.
+    pub fn parse(text: &str) -> Option<Quorum> {
+        match text {
+            "one" => Some(Quorum::Count(1)),
+            "quorum" => Some(Quorum::Majority),
+            "local_quorum" => Some(Quorum::LocalMajority),
+            "all" => Some(Quorum::All),
+            count => count.parse().ok().filter(|count| *count > 0 && !text.starts_with('+')).map(Quorum::Count),
+        }
+    }
+
+    /// Returns this quorum, or a majority of all `replicas` if this one may be smaller.
+    #[must_use]
+    pub fn at_least_majority(self, replicas: usize) -> Quorum {
+        let is_smaller = self == Quorum::LocalMajority || self.of(replicas).is_some_and(|size| size <= replicas / 2);
+        if is_smaller { Quorum::Majority } else { self }
+    }
+
+    /// Returns the quorum size among the `replicas` that count toward it, or `None` if a fixed number is out of range.
     pub fn of(self, replicas: usize) -> Option<usize> {
         match self {
-            Quorum::Majority => Some(replicas / 2 + 1),
+            Quorum::Majority | Quorum::LocalMajority => Some(replicas / 2 + 1),
             Quorum::All => Some(replicas),
             Quorum::Count(count) => Some(usize::from(count)).filter(|count| (1..=replicas).contains(count)),
         }
     }
 }
 
-/// Serializes an optional quorum in the syntax of the HTTP API: `"one"`, `"quorum"`, `"all"` or `"2"`.
+/// Serializes an optional quorum in the syntax of the HTTP API. See [`Quorum::parse`].
 pub(super) mod as_text {
     use super::Quorum;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -33,6 +54,7 @@ pub(super) mod as_text {
         match quorum {
             None => serializer.serialize_none(),
             Some(Quorum::Majority) => serializer.serialize_str("quorum"),
+            Some(Quorum::LocalMajority) => serializer.serialize_str("local_quorum"),
             Some(Quorum::All) => serializer.serialize_str("all"),
             Some(Quorum::Count(count)) => serializer.serialize_str(&count.to_string()),
         }
@@ -40,13 +62,7 @@ pub(super) mod as_text {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Quorum>, D::Error> {
         let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
-        let quorum = match text.as_str() {
-            "one" => Some(Quorum::Count(1)),
-            "quorum" => Some(Quorum::Majority),
-            "all" => Some(Quorum::All),
-            count => count.parse().ok().filter(|count| *count > 0).map(Quorum::Count),
-        };
-        let expected = "a quorum must be \"one\", \"quorum\", \"all\" or a quoted number";
-        quorum.map(Some).ok_or_else(|| serde::de::Error::custom(expected))
+        let expected = "a quorum must be \"one\", \"quorum\", \"local_quorum\", \"all\" or a quoted number";
+        Quorum::parse(&text).map(Some).ok_or_else(|| serde::de::Error::custom(expected))
     }
 }

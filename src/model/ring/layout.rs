@@ -5,7 +5,7 @@ use super::record::LayoutRecord;
 use super::spread::Spread;
 use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
 use crate::base::limits::{MAX_EPOCH, MAX_STRONG_PREFIXES};
-use crate::base::{ClusterId, KeyPrefix, NodeId};
+use crate::base::{ClusterId, KeyPrefix, NodeId, Nodes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::Xxh3;
@@ -441,6 +441,18 @@ impl Layout {
     /// Returns the partition's primaries, leader first. Empty if the partition does not exist.
     pub fn primaries(&self, partition: PartitionId) -> &[NodeId] {
         self.placement.primaries(partition)
+    }
+
+    /// Returns whether this layout places `node` in `zone`.
+    pub fn is_in_zone(&self, node: NodeId, zone: &str) -> bool {
+        self.node(node).is_some_and(|node| node.zone == zone)
+    }
+
+    /// Returns the partition's primaries in `zone`, or all its primaries if that zone has none.
+    pub fn local_primaries(&self, partition: PartitionId, zone: &str) -> Nodes {
+        let primaries = self.primaries(partition);
+        let local: Nodes = primaries.iter().copied().filter(|node| self.is_in_zone(*node, zone)).collect();
+        if local.is_empty() { Nodes::from_slice(primaries) } else { local }
     }
 
     /// Returns the partition's fallbacks in order of preference, at most [`super::MAX_FALLBACKS`].

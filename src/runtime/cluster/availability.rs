@@ -45,10 +45,11 @@ fn without_quorum(view: &View, node: &NodeStatus) -> Option<Unavailable> {
     let remedy = if down.iter().all(|node| view.layouts.declared_dead(node.id)) {
         "wait for the layout change with `dunlin cluster apply --wait`".into()
     } else {
-        let force = if 2 * down.len() >= layout.nodes.len() { " --force" } else { "" };
+        let force =
+            if 2 * down.len() >= layout.nodes.len() { " --force`, but not if they are only cut off" } else { "`" };
         format!(
             "start {names}; for nodes that are lost for good, run `dunlin cluster leave NODE --dead` and then \
-             `dunlin cluster apply{force}`"
+             `dunlin cluster apply{force}"
         )
     };
     let problem = format!("strong, strict and conditional requests and listings lack a majority without {names}");

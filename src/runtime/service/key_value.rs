@@ -19,7 +19,7 @@ use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, ReadResult,
+    self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, Quorum, ReadResult,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -107,6 +107,13 @@ impl KeyValueService {
 
     pub(crate) fn config(&self) -> &ServiceConfig {
         &self.config
+    }
+
+    /// Returns whether a request can use `local_quorum` through a default of this node or of a namespace.
+    pub fn has_local_quorum_default(&self) -> bool {
+        let (defaults, rules) = (self.config.defaults, self.authenticator().rules());
+        let of_namespaces = rules.namespaces.iter().flat_map(|(_, namespace)| [namespace.r, namespace.w]).flatten();
+        of_namespaces.chain([defaults.r, defaults.w]).any(|quorum| quorum == Quorum::LocalMajority)
     }
 
     pub(super) fn transaction_begins(&self) -> &Notify {
@@ -327,7 +334,7 @@ impl KeyValueService {
             // A transaction validates its reads, so its writes are not blind.
             Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
         };
-        let options = options.or(self.config.defaults.with_namespace(&namespace));
+        let options = options.for_write(self.config.defaults, &namespace);
         Ok(PreparedWrite { key, mode, options, conditions, default_ttl_ms: namespace.ttl_ms })
     }
 

@@ -111,6 +111,15 @@ pub enum ListDetail {
 }
 
 impl RequestOptions {
+    /// Returns the options of a write. A write to a local quorum also reads its context from one, unless the request
+    /// or the namespace chooses `r`. Otherwise it would still wait for another zone.
+    pub(super) fn for_write(self, mut defaults: Options, namespace: &Namespace) -> Options {
+        if (defaults.r, self.w.or(namespace.w).unwrap_or(defaults.w)) == (Quorum::Majority, Quorum::LocalMajority) {
+            defaults.r = Quorum::LocalMajority;
+        }
+        self.or(defaults.with_namespace(namespace))
+    }
+
     /// Returns `defaults` with these overrides applied.
     pub fn or(self, defaults: Options) -> Options {
         Options {
@@ -147,6 +156,17 @@ impl Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn write_to_a_local_quorum_reads_from_one_unless_r_is_given() {
+        let r =
+            |r, w, namespace| RequestOptions { r, w, ..Default::default() }.for_write(Options::default(), namespace).r;
+        let (local, majority) = (Some(Quorum::LocalMajority), Some(Quorum::Majority));
+        let [none, local_w, global_r] =
+            &[(None, None), (None, local), (majority, None)].map(|(r, w)| Namespace { r, w, ..Namespace::default() });
+        assert_eq!([r(None, local, none), r(None, None, local_w)], [Quorum::LocalMajority; 2]);
+        assert_eq!([r(None, None, none), r(majority, local, none), r(None, local, global_r)], [Quorum::Majority; 3]);
+    }
 
     #[test]
     fn newest_namespace_changes_only_the_default_selection() {

@@ -98,6 +98,7 @@ impl StatusBuilder {
             unavailable: unavailable(view, node),
             full_nodes: view.full.iter().map(|node| name_of(&self.members, *node)).collect(),
             disk_stalled: node.is_disk_stalled,
+            local_quorum_default: false,
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),
@@ -137,7 +138,7 @@ impl StatusBuilder {
         let mut reasons = Vec::new();
         let (up, all) = (view.layout().nodes.iter().filter(|n| view.is_up(n.id)).count(), view.layout().nodes.len());
         let needed = view.layout().copies() / 2 + 1;
-        if up < needed {
+        if up < needed && !reaches_local_quorum(view) {
             reasons.push(format!("{up} of {all} nodes are reachable, but a quorum needs {needed}"));
         }
         match view.store_check {
@@ -182,6 +183,17 @@ impl StatusBuilder {
         let last_error = last_error.map(|error| error.to_string());
         TransferStatus { owner: name_of(&self.members, *owner), copies, objects, bytes, retries, last_error }
     }
+}
+
+/// Returns whether this node's zone can serve `local_quorum` for every partition. A single replica is not enough,
+/// because clients should avoid an isolated node.
+fn reaches_local_quorum(view: &View) -> bool {
+    let layout = view.layout();
+    layout.partitioning.all().all(|partition| {
+        let local = layout.local_primaries(partition, view.zone());
+        let up = local.iter().filter(|owner| view.is_up(**owner)).count();
+        up > 1 && 2 * up > local.len()
+    })
 }
 
 /// Returns a member's name, or its id if the member is unknown.

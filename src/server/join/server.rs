@@ -404,6 +404,8 @@ mod tests {
     fn server(directory: &Path) -> JoinServer {
         let layouts = Arc::new(LiveLayouts::single(Arc::new(layout())));
         let view = Arc::new(View {
+            configured_zone: String::new(),
+            round_trips: Default::default(),
             full: Default::default(),
             me: ISSUER,
             namespaces: Arc::default(),

@@ -324,7 +324,7 @@ pub(crate) async fn unless_disk_full(
 /// Converts a quorum to the copy count used in plans, or `None` for a majority.
 fn quorum_size(quorum: Quorum) -> Option<usize> {
     match quorum {
-        Quorum::Majority => None,
+        Quorum::Majority | Quorum::LocalMajority => None,
         Quorum::All => Some(ALL_COPIES),
         Quorum::Count(count) => Some(count.into()),
     }

@@ -106,7 +106,7 @@ fn parameter(parameter: &Parameter) -> Value {
     let Parameter { name, location, kind, example, description } = *parameter;
     let mut schema = match kind {
         Kind::Key => json!({"type": "string", "minLength": 1, "maxLength": MAX_KEY_BYTES}),
-        Kind::Quorum => json!({"type": "string", "pattern": "^([1-9]|1[0-6]|one|quorum|all)$"}),
+        Kind::Quorum => json!({"type": "string", "pattern": "^([1-9]|1[0-6]|one|quorum|local_quorum|all)$"}),
         Kind::Boolean => json!({"type": "boolean"}),
         Kind::Duration => json!({"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)?$"}),
         Kind::Ttl => json!({"type": "string", "pattern": "^([0-9]+(ms|s|m|h|d)?|none)$"}),

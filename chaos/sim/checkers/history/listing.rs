@@ -16,6 +16,8 @@ pub struct ObservedPage<'a> {
     pub page: &'a KeyPage,
     /// The read quorum R for each partition.
     pub reads: usize,
+    /// The zone of the node that received the request, if R is a local quorum.
+    pub zone: Option<u8>,
     /// The time of the request.
     pub begun: Time,
     /// The time of the response.
@@ -25,7 +27,7 @@ pub struct ObservedPage<'a> {
 /// Checks a page. Each listed key must have been written, and each omitted key is checked like a strict read that
 /// returned no value. A search for one write's value is checked like a read that returned all other writes.
 pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -> Vec<Violation> {
-    let ObservedPage { query, page, reads, begun, ended } = *listed;
+    let ObservedPage { query, page, reads, zone, begun, ended } = *listed;
     let mut violations = Vec::new();
     let in_query = |key: &Key| key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref();
     let reached = |key: &Key| match &page.reach {
@@ -56,7 +58,7 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
         } else if in_query(key) && reached(key) {
             let is_other = |id: &WriteId| filter_write.is_some_and(|filter_write| filter_write != *id) && may_be(id);
             let writes: WriteSet = oracle.of_key(number).iter().copied().filter(is_other).collect();
-            let observed = ObservedRead { key: number, writes, reads, strict: true, begun, ended };
+            let observed = ObservedRead { key: number, writes, reads, zone, strict: true, begun, ended };
             violations.extend(check_stale(oracle, &observed));
         }
     }
@@ -78,7 +80,14 @@ mod tests {
         let query =
             KeyQuery { tenant: Default::default(), prefix: "k".into(), from: "k1".into(), limit: 2, filter: None };
         let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach, entry_hashes: Vec::new() };
-        let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(begun), ended: Time(begun + 1) };
+        let listed = ObservedPage {
+            zone: None,
+            query: &query,
+            page: &page,
+            reads: 2,
+            begun: Time(begun),
+            ended: Time(begun + 1),
+        };
         check_listing(oracle, &[key("k1"), key("k2")], &listed).len()
     }
 
@@ -103,7 +112,8 @@ mod tests {
             let filter = Filter { value: Some(value_of(filter_write, 0)), conditions: Vec::new() };
             let query = KeyQuery { limit: 1, filter: Some(filter.into()), ..KeyQuery::default() };
             let page = KeyPage { keys: Vec::new(), reach: PageEnd::End, entry_hashes: Vec::new() };
-            let listed = ObservedPage { query: &query, page: &page, reads: 2, begun: Time(9), ended: Time(10) };
+            let listed =
+                ObservedPage { zone: None, query: &query, page: &page, reads: 2, begun: Time(9), ended: Time(10) };
             check_listing(&oracle, &[key("k1")], &listed).len()
         };
         assert_eq!([old, new].map(violations), [0, 1]);

@@ -32,6 +32,8 @@ pub struct ObservedRead {
     pub writes: WriteSet,
     /// The read quorum R.
     pub reads: usize,
+    /// The zone of the node that received the request, if R is a local quorum.
+    pub zone: Option<u8>,
     /// Whether only primaries count toward the quorum.
     pub strict: bool,
     /// The time of the request.
@@ -55,6 +57,7 @@ mod histories {
     /// Adds a strict majority write of key 0 with N = 3, sent at `at` and acknowledged one microsecond later.
     pub(super) fn acknowledged(oracle: &mut Oracle, at: u64, kind: WriteKind, seen: Seen) -> WriteId {
         let write = Write {
+            zone: None,
             key: 0,
             kind,
             seen,
@@ -73,6 +76,14 @@ mod histories {
 
     /// Returns a strict majority read of key 0 that starts at `at`.
     pub(super) fn read(at: u64, observed: &[WriteId]) -> ObservedRead {
-        ObservedRead { key: 0, writes: set(observed), reads: 2, strict: true, begun: Time(at), ended: Time(at + 1) }
+        ObservedRead {
+            zone: None,
+            key: 0,
+            writes: set(observed),
+            reads: 2,
+            strict: true,
+            begun: Time(at),
+            ended: Time(at + 1),
+        }
     }
 }

@@ -10,7 +10,7 @@ pub fn check_stale(oracle: &Oracle, observed: &ObservedRead) -> Vec<Violation> {
         return Vec::new();
     }
     let mut must = oracle
-        .must_cover(observed.key, observed.reads, observed.begun)
+        .must_cover(observed.key, observed.reads, observed.zone, observed.begun)
         .filter(|id| !observed.writes.contains(*id))
         .peekable();
     if must.peek().is_none() {

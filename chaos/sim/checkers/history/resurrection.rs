@@ -10,7 +10,12 @@ pub fn check_resurrected(oracle: &Oracle, observed: &ObservedRead) -> Vec<Violat
     let siblings = observed.writes.iter().filter(|id| oracle.contains(*id) && !oracle.lost_any_disk());
     let mut dead = oracle.superseded_by(siblings);
     if observed.strict {
-        dead.union(&oracle.superseded_by(oracle.must_cover(observed.key, observed.reads, observed.begun)));
+        dead.union(&oracle.superseded_by(oracle.must_cover(
+            observed.key,
+            observed.reads,
+            observed.zone,
+            observed.begun,
+        )));
     }
     resurrected(&observed.writes, &dead, observed.key, "a read")
 }

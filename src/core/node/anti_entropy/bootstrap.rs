@@ -173,12 +173,17 @@ impl Bootstrap {
             && store.get(partition).is_some_and(|replica| !replica.is_complete() && !replica.is_completing())
     }
 
-    /// Returns the first primary that is up and has not been synchronized.
+    /// Returns the nearest primary that is up and has not been synchronized.
     pub(super) fn next_source(&self, cx: &Context, rebalance: &Rebalance, partition: PartitionId) -> Option<NodeId> {
         let is_candidate = |node: &NodeId| {
             *node != cx.me.node && cx.view.is_up(*node) && self.source_state(partition, *node).is_none()
         };
-        cx.primaries(partition).iter().copied().find(is_candidate).filter(|_| rebalance.may_bootstrap(cx, partition))
+        cx.primaries(partition)
+            .iter()
+            .copied()
+            .filter(is_candidate)
+            .min_by_key(|node| cx.view.distance(*node))
+            .filter(|_| rebalance.may_bootstrap(cx, partition))
     }
 
     pub(super) fn complete_if_synced(

@@ -4,6 +4,14 @@ use crate::control::ActorGcMode;
 use crate::store::Durability;
 use std::time::Duration;
 
+/// The transfer rate for which the delays before a repeated message allow, 12 Mbit/s.
+const SLOW_LINK_BYTES_PER_MS: usize = 1_500;
+
+/// Returns the time that `bytes` need on a slow link.
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_millis((bytes / SLOW_LINK_BYTES_PER_MS) as u64)
+}
+
 /// Configuration of a node. The defaults suit a cluster in one data center.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeConfig {
@@ -15,13 +23,16 @@ pub struct NodeConfig {
     pub hint_delay: Duration,
     /// Time between two attempts to deliver hints.
     pub hint_interval: Duration,
-    /// A hint is sent again if it is not acknowledged within this time.
+    /// A hint is sent again after this long without an acknowledgement or other progress.
     pub hint_timeout: Duration,
     /// A peer that has sent nothing for this long after a request is tried last. This only affects ordering, so it can
     /// be short. That matters because a write that was forwarded to a dead node cannot be retried.
     pub unresponsive_after: Duration,
     /// Minimum delay before a read is also sent to another replica.
     pub min_hedge_delay: Duration,
+    /// From this size, a read response is announced, and a strong write is stored from the registers instead of being sent
+    /// again. The default takes 5 ms at 50 Mbit/s, more than the shortest hedge delay.
+    pub slow_transfer_bytes: usize,
     /// Maximum number of objects per anti-entropy page. A full page occupies its receiver for about 2 ms.
     pub page_objects: usize,
     /// Number of recent dots per partition that can be mapped to their keys, at most 128. A peer that lacks older dots
@@ -55,6 +66,7 @@ impl Default for NodeConfig {
             hint_timeout: Duration::from_secs(2),
             unresponsive_after: Duration::from_millis(10),
             min_hedge_delay: Duration::from_millis(2),
+            slow_transfer_bytes: 32 << 10,
             page_objects: 128,
             recent_dots: 128,
             cached_versions: 128,

@@ -16,6 +16,7 @@ mod transfer_windows;
 
 pub use client_activity::{ClientActivity, Clients};
 pub use config::NodeConfig;
+pub(crate) use config::transfer_time;
 pub use effect::{Effect, NodeEvent, Reuse};
 pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
 pub use input::{Input, StoreResponse};
@@ -245,19 +246,34 @@ impl Context {
     /// Returns the peers in `nodes` that are up. Slow and unresponsive peers come last; the order is otherwise kept.
     pub(crate) fn rank_peers(&self, nodes: &[NodeId], work: Work) -> Nodes {
         let up = nodes.iter().copied().filter(|node| *node != self.me.node && self.view.is_up(*node));
-        self.peers.rank(up.collect(), work, self.now.time, self.config.unresponsive_after)
+        let farthest = nodes.iter().map(|node| self.view.round_trip(*node)).max().unwrap_or_default();
+        self.peers.rank(up.collect(), work, self.now.time, self.config.unresponsive_after, farthest)
     }
 
-    /// Returns the other primaries that are up, in the order in which to read from them.
-    pub(crate) fn primaries_to_read(&self, partition: PartitionId) -> Nodes {
-        self.rank_peers(&self.peers.batch_order(self.primaries(partition), self.now.time), Work::Read)
+    /// Like [`Self::rank_peers`], but puts the nearest of the responsive peers first.
+    pub(crate) fn nearest_peers(&self, nodes: &[NodeId], work: Work) -> Nodes {
+        let mut nodes = match work {
+            Work::Read => self.peers.batch_order(nodes, self.now.time),
+            Work::Forward => Nodes::from_slice(nodes),
+        };
+        nodes.retain(|node| *node != self.me.node);
+        nodes.sort_by_key(|node| self.view.distance(*node));
+        self.rank_peers(&nodes, work)
     }
 
-    /// Returns how long to wait for `peer` before sending a hedged read: its usual latency, but at least the configured
-    /// minimum and at most a tenth of the timeout.
-    pub(crate) fn hedge_delay(&self, peer: Option<NodeId>, want: Want, timeout_ms: u64) -> Duration {
+    /// Returns how long to wait for `peer` before sending a hedged read to `next`: its usual latency, but at least the
+    /// configured minimum and the round-trip time to `next`, and at most a tenth of the timeout.
+    pub(crate) fn hedge_delay(
+        &self,
+        peer: Option<&NodeId>,
+        next: Option<&NodeId>,
+        want: Want,
+        timeout_ms: u64,
+    ) -> Duration {
         let longest = Duration::from_millis(timeout_ms / 10).max(self.config.min_hedge_delay);
-        let usual = peer.and_then(|node| self.peers.hedge_delay(node, want)).unwrap_or(longest);
-        usual.clamp(self.config.min_hedge_delay, longest)
+        let usual = peer.and_then(|node| self.peers.hedge_delay(*node, want)).unwrap_or(longest);
+        usual
+            .max(next.map_or(Duration::ZERO, |next| self.view.round_trip(*next)))
+            .clamp(self.config.min_hedge_delay, longest)
     }
 }

@@ -18,11 +18,17 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(32);
 
+/// The number of round trips in a forwarded write: the forward, the context read and the replication.
+const FORWARD_ROUND_TRIPS: u32 = 3;
+
 /// Each new latency contributes `1 / WEIGHT` to the moving average.
 const WEIGHT: u32 = 8;
 
 /// Maximum number of timed requests in flight per peer. The oldest are dropped, since a sample is sufficient.
 const MAX_TIMED: usize = 32;
+
+/// How long the progress of bulk data can postpone a timeout. The request may have been lost while other data advances.
+const MAX_BULK_WAIT: Duration = Duration::from_secs(120);
 
 /// The kind of a timed request. Each kind has its own latency statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +49,7 @@ pub(crate) struct Peers {
 struct Peer {
     /// The time of the first request since the peer's last message.
     waiting_since: Option<Time>,
+    bulk_progress_at: Time,
     reads: Latency,
     forwards: Latency,
     values: HedgeDelay,
@@ -74,13 +81,24 @@ enum Rank {
 impl Peers {
     /// Records a request that expects a response.
     pub(crate) fn on_request(&mut self, node: NodeId, now: Time) {
-        self.peers.entry(node).or_default().waiting_since.get_or_insert(now);
+        let peer = self.peers.entry(node).or_default();
+        peer.waiting_since = peer.waiting_since.filter(|since| now.since(*since) < MAX_BACKOFF).or(Some(now));
     }
 
     /// Records a request whose latency is measured.
     pub(crate) fn on_timed_request(&mut self, node: NodeId, work: Work, request: u64, now: Time) {
         self.on_request(node, now);
         self.peers.entry(node).or_default().latency_mut(work).on_request(request, now);
+    }
+
+    /// Records that queued bulk data to or from a peer has advanced.
+    pub(crate) fn on_bulk_progress(&mut self, node: NodeId, now: Time) {
+        self.peers.entry(node).or_default().bulk_progress_at = now;
+    }
+
+    /// Returns the time from which the timeout of a bulk transfer counts, given the time of its request.
+    pub(crate) fn bulk_progress_at(&self, node: NodeId, sent_at: Time) -> Time {
+        self.peers.get(&node).map_or(sent_at, |peer| peer.bulk_progress_at.clamp(sent_at, sent_at + MAX_BULK_WAIT))
     }
 
     /// Records any message from a peer.
@@ -103,15 +121,21 @@ impl Peers {
     }
 
     /// Sorts `nodes` stably: responsive peers, then slow ones, then those silent for longer than `timeout` after a
-    /// request.
-    pub(crate) fn rank(&self, mut nodes: Nodes, work: Work, now: Time, timeout: Duration) -> Nodes {
+    /// request. `farthest` is their longest round-trip time. A delay that it explains does not count against any peer.
+    pub(crate) fn rank(&self, mut nodes: Nodes, work: Work, now: Time, timeout: Duration, farthest: Duration) -> Nodes {
         if nodes.len() < 2 {
             return nodes;
         }
+        // A near peer is also silent while it coordinates a write with distant replicas.
+        let timeout = timeout + farthest * FORWARD_ROUND_TRIPS;
+        let network = match work {
+            Work::Read => farthest,
+            Work::Forward => farthest * FORWARD_ROUND_TRIPS,
+        };
         let responsive =
             nodes.iter().filter_map(|node| self.peers.get(node)).filter(|peer| !peer.is_silent(now, timeout));
         let fastest = responsive.filter_map(|peer| peer.latency(work).average).min().unwrap_or_default();
-        let slow = (fastest * SLOW_FACTOR).max(MIN_SLOW_LATENCY);
+        let slow = (fastest * SLOW_FACTOR).max(MIN_SLOW_LATENCY + network);
         nodes.sort_by_key(|node| match self.peers.get(node) {
             Some(peer) if peer.is_silent(now, timeout) => Rank::Silent,
             Some(peer) if peer.latency(work).is_slower(slow, now) => Rank::Slow,
@@ -140,8 +164,9 @@ impl Peers {
 }
 
 impl Peer {
+    /// Silence ends after [`MAX_BACKOFF`], because a peer that gets no requests may never send a message.
     fn is_silent(&self, now: Time, timeout: Duration) -> bool {
-        self.waiting_since.is_some_and(|since| now.since(since) > timeout)
+        self.waiting_since.is_some_and(|since| now.since(since) > timeout && now.since(since) < MAX_BACKOFF)
     }
 
     fn latency(&self, work: Work) -> &Latency {
@@ -211,7 +236,7 @@ mod tests {
     }
 
     fn first(peers: &Peers, work: Work, now: Time) -> NodeId {
-        peers.rank(Nodes::from_slice(&BOTH), work, now, TIMEOUT)[0]
+        peers.rank(Nodes::from_slice(&BOTH), work, now, TIMEOUT, Duration::ZERO)[0]
     }
 
     /// Records a request sent at `from_ms` whose response takes `for_ms`.
@@ -228,6 +253,7 @@ mod tests {
         peers.on_request(NodeId(1), at(150));
         assert_eq!(first(&peers, Work::Read, at(200)), NodeId(1));
         assert_eq!(first(&peers, Work::Read, at(201)), NodeId(2));
+        assert_eq!(first(&peers, Work::Read, at(0) + MAX_BACKOFF), NodeId(1), "the request may be lost");
         peers.on_message(NodeId(1));
         assert_eq!(first(&peers, Work::Read, at(9_000)), NodeId(1));
     }

@@ -1,11 +1,15 @@
 //! The first phase of a write: reading the key's context from other replicas (plain-write rule).
 //!
 //! A write without a client context must supersede every version that was acknowledged before it started. Reading the
-//! contexts of a majority achieves that, because write quorums intersect it.
+//! contexts of a majority achieves that, because write quorums intersect it. A client can give that up, with
+//! `r=1` or a local quorum.
 
+use super::quorum;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::LocalStore;
-use crate::replication::{Message, Options, ReadReply, ReadRequest, ReadTally, RequestId, Want, WriteId};
+use crate::replication::{
+    Condition, Forwarding, Message, Options, Quorum, ReadReply, ReadRequest, ReadTally, RequestId, Want, WriteId,
+};
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
 use dunlin_model::ring::PartitionId;
 use std::time::Duration;
@@ -35,35 +39,46 @@ pub(super) enum ContextProgress {
 }
 
 impl ContextRead {
-    /// Prepares to read the contexts of a majority, or of `options.r` replicas if that is more.
+    /// Prepares to read the contexts that a write with `condition` needs, except those that came with `forwarding`.
     pub(super) fn new(
         cx: &Context,
         store: &mut LocalStore,
-        write: WriteId,
-        partition: PartitionId,
-        options: &Options,
+        (write, partition): (WriteId, PartitionId),
+        (options, condition): (&Options, &Condition),
+        forwarding: Forwarding,
     ) -> Self {
-        let primaries = cx.primaries(partition).len();
-        let own = usize::from(cx.is_primary(partition) && store.replica(partition).is_readable());
-        let majority = cx.view.layouts.surviving_quorum(cx.primaries(partition), primaries / 2 + 1).saturating_sub(own);
-        let extra = options.r.of(primaries).unwrap_or(primaries).saturating_sub(primaries / 2 + 1);
-        let mut candidates = cx.primaries_to_read(partition);
+        let layout = cx.view.layout();
+        let r = match (condition, options.r) {
+            (Condition::Always, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
+            _ => options.r.at_least_majority(layout.copies()),
+        };
+        let members = quorum::members(layout, partition, r, forwarding.zone_or(cx.view.zone()));
+        let own = usize::from(members.contains(&cx.me.node) && store.replica(partition).is_readable());
+        let from_peers = |quorum| quorum::size(cx, &members, quorum).unwrap_or(members.len()).saturating_sub(own);
+        let mut tally = ReadTally::new(from_peers(r));
+        for (node, outline) in forwarding.contexts {
+            if forwarding.layout == layout.version && node != cx.me.node && members.contains(&node) {
+                tally.add_response(node, ReadReply::Outline(outline));
+            }
+        }
+        let mut candidates = if tally.is_enough() { Nodes::new() } else { cx.nearest_peers(&members, Work::Read) };
+        candidates.retain(|node| !tally.has(*node));
         candidates.reverse();
         let timeout_ms = options.timeout_ms;
         Self {
             write,
-            tally: ReadTally::new(majority + extra),
-            majority,
+            tally,
+            majority: from_peers(Quorum::Majority),
             candidates,
             in_flight: NodeMap::default(),
-            layout: cx.view.layout().version,
+            layout: layout.version,
             timeout_ms,
             give_up_at: cx.now.time + Duration::from_millis(timeout_ms - timeout_ms / 2),
         }
     }
 
     pub(super) fn start(&mut self, cx: &mut Context, key: &Key) -> ContextProgress {
-        self.query(cx, key, self.tally.required())
+        self.query(cx, key, self.tally.required().saturating_sub(self.tally.responses()))
     }
 
     /// Queries up to `count` more primaries.
@@ -81,7 +96,7 @@ impl ContextRead {
             &to,
             Message::Read(ReadRequest { request, key: key.clone(), known: None, want: Want::Outline, layout }),
         );
-        let hedge_at = cx.now.time + cx.hedge_delay(to.first().copied(), Want::Outline, self.timeout_ms);
+        let hedge_at = cx.now.time + cx.hedge_delay(to.first(), self.candidates.last(), Want::Outline, self.timeout_ms);
         cx.timers.set(hedge_at.min(self.give_up_at), CoordinatorTimer::WriteContexts(self.write));
         ContextProgress::Waiting
     }

@@ -1,15 +1,16 @@
 //! The replication phase of a write: copies on the primaries, and hints on fallbacks for primaries that are unavailable
 //! (sloppy quorum).
 
-use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
+use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work, transfer_time};
 use crate::node::local::{Completion, LocalStore};
 use crate::replication::{
     CopyKind, Message, Refusal, ReplicateRequest, RequestId, Sloppiness, StoreReply, UnconfirmedCopy, WriteId,
     WriteTally,
 };
 use crate::store::{Body, HintBody};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
-use dunlin_model::causal::{Actor, Dot, Filled};
+use dunlin_model::causal::{Actor, Dot, Filled, bytes_of_all};
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -63,6 +64,12 @@ impl NewVersion {
     /// collector assumes that some primary has every version that is in transit (chunk-collection rule).
     pub(super) fn is_seen_by_collector(&self) -> bool {
         self.key.is_internal() || self.state.versions.iter().any(|version| version.content.is_chunked())
+    }
+
+    /// Returns how long to wait for a primary. A hint for a value that is still in transit would slow the link further.
+    fn hint_delay(&self, cx: &Context) -> Duration {
+        let bytes = bytes_of_all(&self.state.versions).min(MAX_INLINE_VALUE_BYTES);
+        cx.config.hint_delay + transfer_time(bytes)
     }
 
     fn message(&self, cx: &Context, request: RequestId, hint_for: Vec<NodeId>) -> Message {
@@ -169,7 +176,7 @@ impl Copies {
         } else {
             self.spread_hints(cx, version);
         }
-        cx.timers.set(cx.now.time + cx.config.hint_delay, CoordinatorTimer::WriteHint(self.write));
+        cx.timers.set(cx.now.time + version.hint_delay(cx), CoordinatorTimer::WriteHint(self.write));
     }
 
     /// Sends a hint for all primaries to as many further fallbacks as are needed to reach W copies.
@@ -213,7 +220,7 @@ impl Copies {
         } else if !self.tally.is_enough() {
             self.spread_hints(cx, version);
         }
-        cx.timers.set(cx.now.time + cx.config.hint_delay, CoordinatorTimer::WriteHint(self.write));
+        cx.timers.set(cx.now.time + version.hint_delay(cx), CoordinatorTimer::WriteHint(self.write));
     }
 
     /// Handles the response of a primary or a fallback.

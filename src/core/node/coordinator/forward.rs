@@ -5,12 +5,17 @@
 //!
 //! A conditional write tries the primaries strictly in preference order, so that all nodes choose the same one
 //! (first-primary rule). It cannot avoid a primary that is merely late, as other writes do. Instead it first probes the
-//! primary with a read, so that a dead primary delays the write but does not leave its outcome unknown.
+//! primary with a read, so that a dead primary delays the write but does not leave its outcome unknown. The
+//! probe also reads the contexts of the primaries that are nearer, which usually saves the coordinator that round trip.
 
+use super::quorum;
 use crate::control::View;
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
-use crate::replication::{Command, Eligibility, Failure, Message, Outcome, ReadRequest, RequestId, Want};
-use dunlin_model::base::{NodeId, Time};
+use crate::replication::{
+    Command, Eligibility, Failure, Forwarding, Message, Options, Outcome, Quorum, ReadReply, ReadRequest, RequestId,
+    Want,
+};
+use dunlin_model::base::{NodeId, Nodes, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -32,7 +37,7 @@ struct Forward {
     untried: Vec<NodeId>,
     /// The primaries that responded `NotReady`. They are tried again if no complete primary is found.
     not_ready: Vec<NodeId>,
-    eligibility: Eligibility,
+    forwarding: Forwarding,
     local: LocalAttempt,
 }
 
@@ -68,20 +73,24 @@ impl Forwards {
         command: Command,
         local: LocalAttempt,
     ) -> Option<Command> {
-        let primaries = cx.primaries(cx.partition_of(&command.key));
+        let (partition, Options { r, w, .. }) = (cx.partition_of(&command.key), command.options);
+        let primaries = cx.primaries(partition);
         let mut untried = if command.operation.is_conditional() {
             let is_usable =
                 |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
             primaries.iter().copied().filter(is_usable).collect()
         } else {
-            cx.rank_peers(primaries, Work::Forward).into_vec()
+            let members = quorum::members(cx.view.layout(), partition, w, cx.view.zone());
+            let others: Nodes = primaries.iter().copied().filter(|node| !members.contains(node)).collect();
+            [members, others].iter().flat_map(|nodes| cx.nearest_peers(nodes, Work::Forward)).collect::<Vec<_>>()
         };
         untried.reverse();
         let Some(to) = untried.pop().filter(|to| *to != cx.me.node) else { return Some(command) };
         let deadline = cx.now.time + Duration::from_millis(command.options.timeout_ms);
         cx.emit(NodeEvent::CommandForwarded);
-        let (stage, not_ready, eligibility) = (Stage::Probing, Vec::new(), Eligibility::Complete);
-        let forward = Forward { origin, command, deadline, to, stage, untried, not_ready, eligibility, local };
+        let zone = [r, w].contains(&Quorum::LocalMajority).then(|| cx.view.zone().to_owned());
+        let (stage, not_ready, forwarding) = (Stage::Probing, Vec::new(), Forwarding { zone, ..Forwarding::default() });
+        let forward = Forward { origin, command, deadline, to, stage, untried, not_ready, forwarding, local };
         self.attempt(cx, forward).map(|(_, command)| command)
     }
 
@@ -98,20 +107,27 @@ impl Forwards {
         None
     }
 
-    fn probe(&mut self, cx: &mut Context, forward: Forward) {
+    fn probe(&mut self, cx: &mut Context, mut forward: Forward) {
         let id = ForwardId(cx.next_id());
         cx.timers.set(forward.deadline.min(cx.now.time + PROBE_TIMEOUT), CoordinatorTimer::ForwardDeadline(id));
         cx.peers.on_request(forward.to, cx.now.time);
         let (request, key, layout) = (RequestId::Probe(id.0), forward.command.key.clone(), cx.view.layout().version);
-        cx.send(&[forward.to], Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
+        (forward.forwarding.layout, forward.forwarding.contexts) = (layout, Vec::new());
+        let is_nearer = |node: &NodeId| cx.view.is_up(*node) && cx.view.distance(*node) < cx.view.distance(forward.to);
+        let to: Nodes =
+            cx.primaries(cx.partition_of(&key)).iter().copied().filter(is_nearer).chain([forward.to]).collect();
+        cx.send(&to, Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
         self.0.insert(id, Forward { stage: Stage::Probing, ..forward });
     }
 
-    /// Forwards the write to the primary that has responded to its probe.
-    pub(super) fn on_probe_response(&mut self, cx: &mut Context, from: NodeId, id: ForwardId) {
-        if self.0.get(&id).is_some_and(|forward| (forward.to, forward.stage) == (from, Stage::Probing))
-            && let Some(forward) = self.remove(cx, id)
-        {
+    /// Forwards the write if the response is from the chosen primary, and otherwise keeps the context in it.
+    pub(super) fn on_probe_response(&mut self, cx: &mut Context, from: NodeId, id: ForwardId, reply: ReadReply) {
+        let Some(forward) = self.0.get_mut(&id).filter(|forward| forward.stage == Stage::Probing) else { return };
+        if forward.to != from {
+            if let ReadReply::Outline(outline) = reply {
+                forward.forwarding.contexts.push((from, outline));
+            }
+        } else if let Some(forward) = self.remove(cx, id) {
             self.send(cx, forward);
         }
     }
@@ -125,8 +141,8 @@ impl Forwards {
             &[forward.to],
             Message::Forward {
                 request: id.0,
-                command: forward.remaining_command(cx.now.time),
-                eligibility: forward.eligibility,
+                command: forward.remaining_command(cx.now.time).into(),
+                forwarding: forward.forwarding.clone(),
             },
         );
         self.0.insert(id, Forward { stage: Stage::Forwarded, ..forward });
@@ -159,12 +175,16 @@ impl Forwards {
             _ => false,
         };
         let mut next = if retry { forward.next_target(&cx.view) } else { None };
-        if retry && next.is_none() && forward.eligibility == Eligibility::Complete && !forward.not_ready.is_empty() {
+        if retry
+            && next.is_none()
+            && forward.forwarding.eligibility == Eligibility::Complete
+            && !forward.not_ready.is_empty()
+        {
             // No complete primary is available, so a bootstrapping one may coordinate (complete-replica rule).
             if forward.local == LocalAttempt::LastResort && cx.is_replica(cx.partition_of(&forward.command.key)) {
                 return Some((forward.origin, forward.remaining_command(cx.now.time)));
             }
-            forward.eligibility = Eligibility::Any;
+            forward.forwarding.eligibility = Eligibility::Any;
             forward.untried = std::mem::take(&mut forward.not_ready);
             next = forward.next_target(&cx.view);
         }
@@ -192,8 +212,8 @@ impl Forwards {
                 None => Failure::NotReady,
             },
             Stage::Forwarded => {
-                let replicas = cx.primaries(cx.partition_of(&forward.command.key)).len();
-                let required = forward.command.options.w.of(replicas).unwrap_or(0);
+                let (partition, w) = (cx.partition_of(&forward.command.key), forward.command.options.w);
+                let required = w.of(quorum::members(cx.view.layout(), partition, w, cx.view.zone()).len()).unwrap_or(0);
                 Failure::OutcomeUnknown { required, acks: 0, coordinator: Some(forward.to) }
             }
         };

@@ -25,6 +25,9 @@ const MAX_LOCAL_PAGES: usize = 256;
 /// Another replica is queried if a node has not responded within the listing's timeout divided by this number.
 const HEDGE_DIVISOR: u32 = 10;
 
+/// How long a late node is avoided. The alternative may be in another zone.
+const LATE_BACKOFF: Duration = Duration::from_secs(30);
+
 /// The listings that a node coordinates or serves. They span all partitions, so they do not belong to a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Listings {
@@ -32,8 +35,8 @@ pub(crate) struct Listings {
     requests: BTreeMap<u64, PageRequest>,
     local_pages: BTreeMap<u64, LocalPage>,
     timers: BTreeSet<(Time, ListingTimer)>,
-    /// Nodes that were late and have not responded since. They are queried last.
-    late: BTreeSet<NodeId>,
+    /// Nodes that were late and have not responded since. They are queried last until the given time.
+    late: BTreeMap<NodeId, Time>,
     last_id: u64,
 }
 
@@ -139,7 +142,12 @@ impl Listings {
             .iter()
             .filter(|node| cx.view.layouts.is_fenced(node.id))
             .for_each(|node| tally.mark_fenced(node.id));
-        if !cx.view.trusts_own_copy(required, options.sloppiness) {
+        if options.r == Quorum::LocalMajority {
+            tally.restrict_to_zone(cx.view.zone());
+        }
+        // The local quorum of a partition can be one replica.
+        let smallest = if options.r == Quorum::LocalMajority { 1 } else { required };
+        if !cx.view.trusts_own_copy(smallest, options.sloppiness) {
             tally.mark_unavailable(cx.view.me, &layout.partitioning.all().collect::<Vec<_>>());
         }
         let id = self.next_id();
@@ -202,10 +210,11 @@ impl Listings {
     fn request_missing(&mut self, cx: &mut ListingContext<'_>, id: u64) {
         let Some(listing) = self.open.get_mut(&id) else { return };
         let rank = |node: NodeId| {
-            let rank = if node == cx.view.me { 0 } else { 1 + u64::from(self.late.contains(&node)) };
-            cx.view.is_up(node).then_some(rank)
+            if node != cx.view.me && self.late.get(&node) > Some(&cx.now) { u64::MAX } else { cx.view.distance(node) }
         };
-        let missing = match listing.tally.missing(rank) {
+        let up = listing.tally.layout().nodes.iter().filter(|node| cx.view.is_up(node.id));
+        let ranks: BTreeMap<NodeId, u64> = up.map(|node| (node.id, rank(node.id))).collect();
+        let missing = match listing.tally.missing(|node| ranks.get(&node).copied()) {
             Ok(missing) => missing,
             Err(uncovered) => {
                 cx.fail(
@@ -239,7 +248,7 @@ impl Listings {
 
     fn hedge(&mut self, cx: &mut ListingContext<'_>, request: u64) {
         let Some(PageRequest { listing: id, node, partitions }) = self.requests.get(&request) else { return };
-        self.late.insert(*node);
+        self.late.insert(*node, cx.now + LATE_BACKOFF);
         if let Some(listing) = self.open.get_mut(id) {
             listing.tally.mark_late(*node, partitions);
         }

@@ -17,8 +17,8 @@ use crate::control::ActorGcMode;
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
 use crate::replication::{
-    Command, Eligibility, Failure, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness, StoreReply, TallyRow,
-    WriteId,
+    Command, Eligibility, Failure, Forwarding, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness,
+    StoreReply, TallyRow, WriteId,
 };
 use crate::store::DiskSpace;
 use copies::{Copies, NewVersion};
@@ -44,14 +44,14 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    /// Starts a command from a client or a forwarding peer. `eligibility` applies only to writes.
+    /// Starts a command from a client or a forwarding peer. `forwarding` applies only to writes.
     pub(crate) fn start(
         &mut self,
         cx: &mut Context,
         store: &mut LocalStore,
         origin: Origin,
         command: Command,
-        eligibility: Eligibility,
+        forwarding: Forwarding,
     ) {
         if self.open_commands() >= MAX_OPEN_COMMANDS {
             cx.emit(NodeEvent::Overloaded);
@@ -67,7 +67,7 @@ impl Coordinator {
                 Ok(read) => _ = self.reads.insert(read.id(), read),
                 Err(failure) => cx.fail(origin, failure),
             },
-            Operation::Write { .. } => self.start_write(cx, store, origin, command, eligibility),
+            Operation::Write { .. } => self.start_write(cx, store, origin, command, forwarding),
         }
     }
 
@@ -79,14 +79,14 @@ impl Coordinator {
         store: &mut LocalStore,
         origin: Origin,
         command: Command,
-        eligibility: Eligibility,
+        forwarding: Forwarding,
     ) {
         let partition = cx.partition_of(&command.key);
-        let quorums = match write_quorums(cx, partition, &command.options) {
+        let quorums = match write_quorums(cx, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
             Ok(quorums) => quorums,
             Err(failure) => return cx.fail(origin, failure),
         };
-        let eligible = match eligibility {
+        let eligible = match forwarding.eligibility {
             Eligibility::Complete => {
                 // A provisional actor is never collected. With actor GC enabled, prefer any other coordinator.
                 let avoid = cx.config.actor_gc != ActorGcMode::Never && cx.me.actor.is_provisional();
@@ -96,14 +96,14 @@ impl Coordinator {
         };
         // Deletes may use the disk reserve; puts may not.
         let is_put = matches!(command.operation, Operation::Write { content: Some(_), .. });
-        if is_put && cx.view.lacks_space(partition, command.options.w) {
+        if is_put && quorums.iter().any(|quorum| cx.view.lacks_space_among(&quorum.replicas, quorum.required)) {
             return cx.fail(origin, Failure::DiskFull);
         }
         let has_space = store.space() == DiskSpace::Available || !is_put;
         let is_able = eligible && has_space && store.may_allocate(cx, partition);
         let needs_first_primary = command.operation.is_conditional() && matches!(origin, Origin::Client { .. });
         if is_able && !needs_first_primary {
-            return self.coordinate(cx, store, origin, command, quorums);
+            return self.coordinate(cx, store, origin, command, quorums, forwarding);
         }
         match origin {
             Origin::Peer { .. } if !has_space => cx.fail(origin, Failure::DiskFull),
@@ -121,16 +121,17 @@ impl Coordinator {
     /// or as a fallback.
     fn coordinate_unforwarded(&mut self, cx: &mut Context, store: &mut LocalStore, origin: Origin, command: Command) {
         let partition = cx.partition_of(&command.key);
-        let quorums = match write_quorums(cx, partition, &command.options) {
+        let quorums = match write_quorums(cx, partition, &command.options, cx.view.zone()) {
             Ok(quorums) => quorums,
             Err(failure) => return cx.fail(origin, failure),
         };
-        let may_be_fallback = command.options.sloppiness == Sloppiness::Sloppy && cx.may_hold_hints(cx.me.node);
+        let may_be_fallback =
+            command.options.sloppiness.of(command.options.w) == Sloppiness::Sloppy && cx.may_hold_hints(cx.me.node);
         if !may_be_fallback && !cx.is_replica(partition) {
             let required = quorums.iter().map(|quorum| quorum.required).max().unwrap_or_default();
             return cx.fail(origin, Failure::TooFewReplicas { required, reachable: 0 });
         }
-        self.coordinate(cx, store, origin, command, quorums);
+        self.coordinate(cx, store, origin, command, quorums, Forwarding::default());
     }
 
     fn coordinate(
@@ -140,8 +141,9 @@ impl Coordinator {
         origin: Origin,
         command: Command,
         quorums: Vec<TallyRow>,
+        forwarding: Forwarding,
     ) {
-        let Some(write) = Write::new(cx, store, origin, command, quorums) else { return };
+        let Some(write) = Write::new(cx, store, origin, command, quorums, forwarding) else { return };
         let id = write.id();
         self.writes.insert(id, Box::new(write));
         self.step_write(cx, id, |write, cx, clock| write.start(cx, store, clock));
@@ -254,13 +256,19 @@ impl Coordinator {
     ) {
         cx.peers.on_response(from, Work::Read, request.number(), cx.now.time);
         match request {
-            RequestId::Read(id) => self.step_read(id, |read| read.on_response(cx, store, from, reply)),
+            RequestId::Read(id) | RequestId::ChunkRead(id) => {
+                self.step_read(id, |read| read.on_response(cx, store, from, reply))
+            }
             RequestId::Write(id) => {
                 self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
             }
-            RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id)),
+            RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id), reply),
             RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) | RequestId::Strong(_) => {}
         }
+    }
+
+    pub(crate) fn on_read_announcement(&mut self, from: NodeId, id: ReadId) {
+        self.step_read(id, |read| read.on_announcement(from));
     }
 
     /// Handles the response to a blocking read repair. After a refusal, the read needs other replicas or times out.

@@ -1,7 +1,9 @@
 //! One coordinated read: query R replicas, hedge against slow ones, merge the responses and start read repair.
 
 use super::blocking_repair::{ALL_REPLICAS_TIMEOUT, BlockingRepair};
+use super::quorum;
 use super::read_repair::repair_stale_replicas;
+use crate::large::Entry;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin, Work};
 use crate::node::local::{Found, LocalStore, ReadTag};
 use crate::replication::{
@@ -13,6 +15,9 @@ use dunlin_model::ring::{Layout, PartitionId};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A chunk is requested from another replica after this long without progress. A second copy slows down a busy link.
+const CHUNK_HEDGE_DELAY: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(super) struct Read {
     id: ReadId,
@@ -22,10 +27,14 @@ pub(super) struct Read {
     partition: PartitionId,
     timeout_ms: u64,
     tally: ReadTally,
+    /// The number of primaries that count toward the quorum.
+    replicas: usize,
     /// The nodes not queried yet, in reverse order of preference.
     candidates: Nodes,
     /// The peers that were queried and have not refused, with the time of the request.
     queried: NodeMap<Time>,
+    /// The peers that have announced a large response, which has not arrived yet.
+    announced: Nodes,
     local_in_flight: bool,
     /// The number of responses that came from fallbacks.
     hinted: usize,
@@ -45,10 +54,9 @@ impl Read {
     ) -> Result<Box<Read>, Failure> {
         let Command { key, options, .. } = command;
         let partition = cx.partition_of(&key);
-        let replicas = cx.primaries(partition).len();
-        let required = options.r.of(replicas).ok_or(Failure::QuorumTooLarge { replicas })?;
-        let required = cx.view.layouts.surviving_quorum(cx.primaries(partition), required).max(1);
-        let mut candidates = read_candidates(cx, store, partition, options.sloppiness);
+        let members = quorum::members(cx.view.layout(), partition, options.r, cx.view.zone());
+        let required = quorum::size(cx, &members, options.r)?.max(1);
+        let mut candidates = read_candidates(cx, store, partition, &members, options.sloppiness.of(options.r));
         if !cx.view.trusts_own_copy(required, options.sloppiness) {
             candidates.retain(|node| *node != cx.me.node);
         }
@@ -66,8 +74,10 @@ impl Read {
             partition,
             timeout_ms: options.timeout_ms,
             tally: ReadTally::new(required),
+            replicas: members.len(),
             candidates,
             queried: NodeMap::default(),
+            announced: Nodes::new(),
             local_in_flight: false,
             hinted: 0,
             layout: Arc::clone(cx.view.layout()),
@@ -79,7 +89,7 @@ impl Read {
             read.candidates.pop();
             read.query_local(cx, store);
             if read.local_in_flight {
-                let hedge_at = cx.now.time + cx.hedge_delay(None, Want::Values, read.timeout_ms);
+                let hedge_at = cx.now.time + cx.hedge_delay(None, None, Want::Values, read.timeout_ms);
                 cx.timers.set(hedge_at, CoordinatorTimer::ReadHedge(id));
             }
         } else {
@@ -109,11 +119,14 @@ impl Read {
             self.queried.insert(*node, cx.now.time);
             cx.peers.on_timed_request(*node, Work::Read, self.id.0, cx.now.time);
         }
-        let (request, known, layout) = (RequestId::Read(self.id), self.tally.known(), self.layout.version);
+        let is_chunk = Entry::is_chunk(&self.key);
+        let request = if is_chunk { RequestId::ChunkRead(self.id) } else { RequestId::Read(self.id) };
+        let (known, layout) = (self.tally.known(), self.layout.version);
         cx.send(&to, Message::Read(ReadRequest { request, key: self.key.clone(), known, want: Want::Values, layout }));
         let hedge_delay = match self.blocking_repair {
             Some(_) => ALL_REPLICAS_TIMEOUT,
-            None => cx.hedge_delay(to.first().copied(), Want::Values, self.timeout_ms),
+            None if is_chunk => CHUNK_HEDGE_DELAY,
+            None => cx.hedge_delay(to.first(), self.candidates.last(), Want::Values, self.timeout_ms),
         };
         cx.timers.set(cx.now.time + hedge_delay, CoordinatorTimer::ReadHedge(self.id));
         if local.is_some() {
@@ -145,8 +158,15 @@ impl Read {
         self.advance(cx, store);
     }
 
+    pub(super) fn on_announcement(&mut self, from: NodeId) {
+        if self.queried.get(&from).is_some() && !self.tally.has(from) && !self.announced.contains(&from) {
+            self.announced.push(from);
+        }
+    }
+
     pub(super) fn on_response(&mut self, cx: &mut Context, store: &mut LocalStore, from: NodeId, reply: ReadReply) {
         let Some(sent_at) = self.queried.get(&from).copied() else { return };
+        self.announced.retain(|node| *node != from);
         cx.peers.record_read_latency(from, Want::Values, sent_at, cx.now.time);
         if matches!(reply, ReadReply::Same | ReadReply::SameVersions { .. }) {
             cx.emit(NodeEvent::ReadUnchanged);
@@ -167,7 +187,7 @@ impl Read {
         if self.blocking_repair.as_ref().is_some_and(|repair| repair.is_waiting(self.in_flight())) {
             return;
         }
-        if self.tally.is_enough() && !self.awaits_first_primary(cx) {
+        if self.tally.is_enough() && !self.awaits_first_primary(cx) && (self.hinted == 0 || self.announced.is_empty()) {
             let (result, layout) = (self.result(), self.layout.version);
             if let Some(repair) = self.blocking_repair.as_mut().filter(|repair| repair.is_needed(cx)) {
                 return repair.store(cx, self.id, self.key.clone(), result, layout);
@@ -209,7 +229,7 @@ impl Read {
         ReadResult {
             state: self.tally.merged().clone(),
             responses: self.tally.responses(),
-            replicas: self.layout.primaries(self.partition).len(),
+            replicas: self.replicas,
             hinted: self.hinted,
         }
     }
@@ -219,10 +239,22 @@ impl Read {
         if let Some(repair) = &mut self.blocking_repair {
             repair.on_late();
             self.advance(cx, store);
+        } else if let Some(due) = self.transfer_deadline(cx).filter(|due| *due > cx.now.time) {
+            cx.timers.set(due, CoordinatorTimer::ReadHedge(self.id));
         } else if !self.candidates.is_empty() && !self.tally.is_enough() {
             cx.emit(NodeEvent::ReadHedged);
             self.query(cx, store, 1);
         }
+    }
+
+    /// Returns until when to wait for large responses that are in transit, before another node is queried.
+    fn transfer_deadline(&self, cx: &Context) -> Option<Time> {
+        let awaited = self.queried.iter().filter(|(node, _)| !self.tally.has(**node));
+        if Entry::is_chunk(&self.key) {
+            return awaited.map(|(node, sent_at)| cx.peers.bulk_progress_at(*node, *sent_at) + CHUNK_HEDGE_DELAY).max();
+        }
+        let suffices = self.tally.responses() + self.announced.len() >= self.tally.required();
+        awaited.map(|(_, sent_at)| *sent_at + Duration::from_millis(self.timeout_ms / 2)).min().filter(|_| suffices)
     }
 
     pub(super) fn on_deadline(&mut self, cx: &mut Context) {
@@ -243,12 +275,18 @@ impl Read {
 
 /// Returns the nodes that a read may query, in order of preference: this node if it is a readable primary, the other
 /// primaries, then the fallbacks.
-fn read_candidates(cx: &Context, store: &mut LocalStore, partition: PartitionId, sloppiness: Sloppiness) -> Nodes {
+fn read_candidates(
+    cx: &Context,
+    store: &mut LocalStore,
+    partition: PartitionId,
+    primaries: &[NodeId],
+    sloppiness: Sloppiness,
+) -> Nodes {
     let mut nodes = Nodes::new();
-    if cx.is_primary(partition) && store.replica(partition).is_readable() {
+    if primaries.contains(&cx.me.node) && store.replica(partition).is_readable() {
         nodes.push(cx.me.node);
     }
-    nodes.extend(cx.primaries_to_read(partition));
+    nodes.extend(cx.nearest_peers(primaries, Work::Read));
     if sloppiness == Sloppiness::Sloppy {
         let fallbacks = cx.view.layout().fallbacks(partition);
         nodes.extend(fallbacks.contains(&cx.me.node).then_some(cx.me.node));

@@ -14,8 +14,8 @@ use super::hybrid_clock::HybridClock;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError};
 use crate::replication::{
-    Command, Condition, CopyKind, Failure, NewContent, Operation, Options, Outcome, ReadReply, ReadTally, TallyRow,
-    WriteId, WriteResult, WriteTally,
+    Command, Condition, CopyKind, Failure, Forwarding, NewContent, Operation, Options, Outcome, ReadReply, ReadTally,
+    TallyRow, WriteId, WriteResult, WriteTally,
 };
 use crate::store::{Body, DiskSpace, HintBody, PreviousEntry};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
@@ -66,6 +66,7 @@ impl Write {
         origin: Origin,
         command: Command,
         quorums: Vec<TallyRow>,
+        forwarding: Forwarding,
     ) -> Option<Write> {
         let Command { key, operation: Operation::Write { content, seen, condition }, options } = command else {
             return None;
@@ -74,8 +75,15 @@ impl Write {
         let deadline = cx.now.time + Duration::from_millis(options.timeout_ms);
         cx.timers.set(deadline, CoordinatorTimer::WriteDeadline(id));
         cx.traces.start(id.0, origin, &options, cx.me.node, cx.now.time);
-        let copies = Copies::new(cx, id, partition, WriteTally::new(quorums, options.sloppiness), options.sloppiness);
-        let phase = Phase::ReadingContexts(ContextRead::new(cx, store, id, partition, &options));
+        let copies = Copies::new(
+            cx,
+            id,
+            partition,
+            WriteTally::new(quorums, options.sloppiness.of(options.w)),
+            options.sloppiness,
+        );
+        let phase =
+            Phase::ReadingContexts(ContextRead::new(cx, store, (id, partition), (&options, &condition), forwarding));
         Some(Write {
             id,
             origin: Some(origin),
@@ -165,6 +173,7 @@ impl Write {
         if step(read, cx, &self.key) == ContextProgress::Waiting {
             return Ok(());
         }
+        cx.timers.cancel(CoordinatorTimer::WriteContexts(self.id));
         // A plain write continues with the contexts it has. A condition can only be checked against a majority.
         let missing = read.missing_for_majority();
         if self.condition != Condition::Always && missing > 0 {

@@ -116,12 +116,18 @@ impl Rebalance {
             && !layouts.is_abandoned(partition, cx.me.node)
     }
 
-    /// Returns whether this node is leaving a partition and a majority of the new owners do not have its data yet. It
-    /// must be a majority, because a read under the new layout may query any majority.
+    /// Returns whether this node is leaving a partition and too few of the new owners have its data yet. A read under the
+    /// new layout may query any majority of them, or of those in this node's zone.
     pub(crate) fn awaits_handover(&self, cx: &Context, partition: PartitionId) -> bool {
-        let owners = cx.view.layouts.newest().primaries(partition).len();
-        is_leaving(cx, partition)
-            && self.leaving.get(&partition).is_none_or(|leaving| leaving.covered_by.len() <= owners / 2)
+        let newest = cx.view.layouts.newest();
+        let is_covered = |leaving: &Leaving| {
+            let has_majority = |owners: &[NodeId]| {
+                owners.iter().filter(|owner| leaving.covered_by.contains(owner)).count() > owners.len() / 2
+            };
+            has_majority(newest.primaries(partition))
+                && has_majority(&newest.local_primaries(partition, cx.view.zone()))
+        };
+        is_leaving(cx, partition) && !self.leaving.get(&partition).is_some_and(is_covered)
     }
 
     /// Records that a new owner has all data of a partition that this node is leaving, if its clock shows so.

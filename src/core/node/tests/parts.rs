@@ -15,6 +15,8 @@ const SHARDS: usize = 2;
 fn parts() -> Vec<Node> {
     let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![LayoutNode::numbered(1)]).unwrap();
     let view = Arc::new(View {
+        configured_zone: Default::default(),
+        round_trips: Default::default(),
         full: Default::default(),
         me: NodeId(1),
         namespaces: Arc::default(),

@@ -102,6 +102,18 @@ impl Scene {
     pub(super) fn new(partitions: u32, shards: &[usize]) -> Self {
         let nodes = (1..=shards.len() as u64).map(LayoutNode::numbered).collect();
         let layout = Layout::first(ClusterId(1), Partitioning::new(partitions).unwrap(), 3, nodes).unwrap();
+        Self::with_layout(layout, shards)
+    }
+
+    /// Creates a cluster in zones that are 60 ms apart. Each character of `zones` is the zone of one node.
+    pub(super) fn in_zones(zones: &str, replicas: usize) -> Self {
+        let nodes =
+            zones.chars().zip(1..).map(|(zone, id)| LayoutNode { zone: zone.into(), ..LayoutNode::numbered(id) });
+        let layout = Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), replicas, nodes.collect()).unwrap();
+        Self::with_layout(layout, &vec![1; zones.len()])
+    }
+
+    fn with_layout(layout: Layout, shards: &[usize]) -> Self {
         let mut scene = Self {
             layout: Arc::new(layout),
             nodes: BTreeMap::new(),
@@ -228,7 +240,10 @@ impl Scene {
         let state = |id: &NodeId| if down.contains(id) { PeerState::Down } else { PeerState::Up { boot_id: 0 } };
         let peers = self.layout.nodes.iter().map(|node| node.id).filter(|id| *id != me);
         let layouts = self.nodes.get(&me).and_then(|test_node| test_node.layouts.clone());
+        let distant = self.layout.nodes.iter().filter(|node| !self.layout.is_in_zone(me, &node.zone));
         Arc::new(View {
+            configured_zone: String::new(),
+            round_trips: distant.map(|node| (node.id, Duration::from_millis(60))).collect(),
             full: Default::default(),
             me,
             namespaces: Arc::default(),

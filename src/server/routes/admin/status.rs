@@ -58,17 +58,12 @@ pub(super) async fn get_metrics(request: ApiRequest) -> Response {
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
 ))]
 pub(super) async fn get_cluster(request: ApiRequest) -> Response {
-    let status = request.state.service.core().status();
-    if request.caller.authorize(Role::Metrics, b"").is_ok() {
-        return response::json(StatusCode::OK, &*status);
+    let service = &request.state.service;
+    let mut status = ClusterStatus::clone(&service.core().status());
+    status.local_quorum_default = service.has_local_quorum_default();
+    if request.caller.authorize(Role::Metrics, b"").is_err() {
+        status = ClusterStatus { hints: Vec::new(), transfers: Vec::new(), bootstrap: None, memory: None, ..status };
     }
-    let status = ClusterStatus {
-        hints: Vec::new(),
-        transfers: Vec::new(),
-        bootstrap: None,
-        memory: None,
-        ..ClusterStatus::clone(&status)
-    };
     response::json(StatusCode::OK, &status)
 }
 

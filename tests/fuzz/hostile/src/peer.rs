@@ -94,6 +94,8 @@ impl TestNode {
         let node = Node::new(
             options,
             Arc::new(View {
+                configured_zone: String::new(),
+                round_trips: Default::default(),
                 full: Default::default(),
                 me: ME,
                 namespaces: Arc::default(),

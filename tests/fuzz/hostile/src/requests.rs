@@ -8,7 +8,7 @@ use crate::frames::message;
 use crate::http::check_response;
 use crate::support::conversation::{Transcript, converse, converse_again};
 use crate::support::messages::{cursor, key, transaction_id};
-use dunlin_core::replication::{Eligibility, ListMessage, Message};
+use dunlin_core::replication::{Forwarding, ListMessage, Message};
 use httparse::{EMPTY_HEADER, Status};
 use serde_json::Value;
 
@@ -143,7 +143,8 @@ fn parse(bytes: &[u8]) -> Response {
 
 /// A peer closes the connection after a frame that it cannot decode, so no client may be able to cause one.
 fn check_forwardable(Transcript { commands, listings, .. }: &Transcript) {
-    let forward = |command| Message::Forward { request: 1, command, eligibility: Eligibility::Complete };
+    let forward =
+        |command| Message::Forward { request: 1, command: Box::new(command), forwarding: Forwarding::default() };
     let list = |query| Message::List(ListMessage::Request { request: 1, query, partitions: Vec::new(), layout: 1 });
     for sent in commands.iter().cloned().map(forward).chain(listings.iter().cloned().map(list)) {
         assert_eq!(message(&rmp_serde::to_vec(&sent).unwrap()), Some(sent));

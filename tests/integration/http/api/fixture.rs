@@ -116,6 +116,7 @@ pub(crate) fn status() -> ClusterStatus {
         missing_votes: 0,
         memory: None,
         disk_stalled: false,
+        local_quorum_default: false,
         ready: true,
         reasons: Vec::new(),
         rows: Arc::new(rows.collect()),

@@ -1,8 +1,8 @@
 //! The replica's part in large values.
 
 use crate::large::Entry;
-use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, written};
-use crate::replication::{Command, Operation, Options, Outcome, Quorum, Sloppiness};
+use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, written};
+use crate::replication::{Command, Message, Operation, Options, Outcome, Quorum, Sloppiness};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{ChunkList, DotSet, UploadId};
 
@@ -60,4 +60,20 @@ fn internal_keys_are_counted_apart_from_those_of_clients() {
     assert_eq!(counts(&mut scene), (1, 1));
     written(scene.run(node, of_open_record(delete("k"))));
     assert_eq!(counts(&mut scene), (1, 0));
+}
+
+#[test]
+fn chunk_read_is_hedged_only_without_progress() {
+    let mut scene = Scene::of(4);
+    let [to] = scene.fallbacks();
+    let read = Command { key: Entry::Chunk { part: 1, index: 0 }.key(upload()), ..get("k") };
+    scene.command(to, read.with(|options| (options.r, options.timeout_ms) = (Quorum::Count(1), 10_000)));
+    let from = scene.recipients(to)[0];
+    for _ in 0..5 {
+        scene.wait(500);
+        scene.deliver_packet(Packet { from, to, message: Message::BulkProgress });
+    }
+    assert_eq!(scene.recipients(to), [from]);
+    scene.wait(1_500);
+    assert_eq!(scene.recipients(to).len(), 2);
 }

@@ -8,3 +8,4 @@ mod forwards;
 mod listings;
 mod reads;
 mod writes;
+mod zones;

@@ -1,5 +1,5 @@
 use crate::node::NodeEvent;
-use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
+use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
 use crate::replication::{Failure, Message, Outcome, Quorum, ReadReply, Sloppiness};
 use dunlin_model::causal::DotSet;
 
@@ -170,4 +170,28 @@ fn bootstrapping_replica_does_not_count_towards_r() {
     scene.deliver(c, a);
     assert_eq!(failure(scene.outcome(request)), Failure::TooFewReplicas { required: 3, reachable: 2 });
     scene.assert_idle();
+}
+
+#[test]
+fn fallback_does_not_replace_a_primary_whose_large_response_is_in_transit() {
+    let mut scene = Scene::of(4);
+    let [a, b, c] = scene.primaries();
+    let write = put_sibling("k", vec![b'x'; 100_000].into());
+    scene.command(a, write.with(|options| options.sloppiness = Sloppiness::Strict));
+    scene.settle_without(&[c]);
+    scene.lose(a, c);
+    let request = scene.command(c, get("k"));
+    let source = scene.recipients(c)[0];
+    scene.deliver(c, source);
+    let [announcement, response] = scene.lose(source, c).try_into().unwrap();
+    scene.deliver_packet(announcement);
+    scene.wait(900);
+    assert_eq!(scene.event_count(c, NodeEvent::ReadHedged), 0);
+    for _ in 0..4 {
+        scene.wait(200);
+        scene.settle_without(&[a, b]);
+    }
+    assert_eq!(scene.event_count(c, NodeEvent::ReadHedged), 2);
+    scene.deliver_packet(response);
+    assert_eq!(values(&scene.outcome(request).unwrap()).len(), 1);
 }

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::{
     AntiEntropyMessage, Ballot, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command,
-    Comparison, Condition, Eligibility, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation,
+    Comparison, Condition, Explanation, Failure, Forwarding, InteractiveOperation, InteractiveRequest, KeyOperation,
     KeyReport, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message,
     NewContent, NodePosition, Operation, Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse,
-    PulledObject, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
+    PulledObject, ReadId, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
     ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome,
     StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId, VoteReport, VoterCoverage, Wait, Want,
     WatchMessage, WriteId, WriteResult,
@@ -225,7 +225,7 @@ fn strong_requests() -> Vec<StrongRequest> {
         StrongRequest::Accept(partition, vote().accepted.unwrap()),
         StrongRequest::Read(key),
         StrongRequest::ListUnstored(STRONG_PREFIX.into()),
-        StrongRequest::Continue { request, timeout_ms: 50 },
+        StrongRequest::Continue { request: Box::new(request), timeout_ms: 50 },
         StrongRequest::Execute { transaction, timeout_ms: 50 },
         StrongRequest::ListOpen,
     ];
@@ -280,8 +280,16 @@ fn request_messages() -> Vec<Message> {
         Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 1, coordinator: Some(NodeId(2)) }),
     ];
     let command = |operation| Command { key: key("k"), operation, options: Options::default() };
-    let forward =
-        |operation| Message::Forward { request: 1, command: command(operation), eligibility: Eligibility::Complete };
+    let forward = |operation| Message::Forward {
+        request: 1,
+        command: command(operation).into(),
+        forwarding: Forwarding {
+            zone: Some("east".into()),
+            contexts: vec![(NodeId(3), Filled::default())],
+            layout: 1,
+            ..Forwarding::default()
+        },
+    };
     let mut messages: Vec<Message> = operations.map(forward).into();
     messages.extend(outcomes.map(|outcome| Message::ForwardResponse { request: 1, outcome }));
     messages
@@ -373,5 +381,18 @@ fn anti_entropy_messages() -> Vec<Message> {
             keys: Key::new("changed").into_iter().collect(),
             end: 3,
         }),
+        Message::BulkProgress,
+        Message::ReadAnnouncement(ReadId(1)),
+        Message::ReplicateChosen(
+            Stamp::default(),
+            Box::new(ReplicateRequest {
+                request: Some(RequestId::Strong(1)),
+                key: key("k"),
+                state: Filled::default(),
+                dots: DotSet::EMPTY,
+                hint_for: Vec::new(),
+                layout: 1,
+            }),
+        ),
     ]
 }

@@ -110,8 +110,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
     <//>`;
   const quorum = (label, name) => html`
     <${Field} label=${label} name=${name} defaultValue=${old[name]} placeholder="Default"
-      pattern="[0-9]+|one|quorum|all"
-      title="A number, one, quorum or all" />`;
+      pattern="[0-9]+|one|quorum|local_quorum|all"
+      title="A number, one, quorum, local_quorum or all" />`;
 
   return html`
     <${Dialog} title=${namespace ? `Edit ${nameOf(old.prefix)}` : 'New namespace'} action="Save" onSubmit=${save}>

@@ -1,0 +1,37 @@
+//! Draws the options of requests, and translates their quorums for the oracle.
+
+use dunlin_core::replication::{Options, Quorum, Sloppiness};
+use dunlin_model::base::Random;
+
+use crate::config::RunConfig;
+
+/// Draws the quorums and the timeout of a request to a key with `replicas` replicas.
+pub(super) fn draw_options(config: &RunConfig, replicas: usize, random: &mut Random) -> Options {
+    let sloppiness = if random.chance(config.strict) { Sloppiness::Strict } else { Sloppiness::Sloppy };
+    let timeout_ms = [500, 2_000, 2_000, 5_000][random.below(4) as usize];
+    let mut quorum = || match random.chance(config.other_quorums).then(|| random.below(6)) {
+        None => Quorum::Majority,
+        Some(0) => Quorum::All,
+        Some(1..=3) if config.zones > 1 => Quorum::LocalMajority,
+        Some(_) => Quorum::Count(random.between(1, replicas as u64) as u8),
+    };
+    Options { r: quorum(), w: quorum(), sloppiness, timeout_ms, ..Options::default() }
+}
+
+/// Returns the size of a quorum for the oracle. A local quorum can be as small as 1.
+///
+/// If N changes, `Majority` and `All` count as a majority of the largest N, because they overlap every majority
+/// write. An explicit count does so only if it is such a majority, and otherwise counts as 1.
+pub(super) fn size(config: &RunConfig, replicas: usize, quorum: Quorum) -> usize {
+    match quorum {
+        Quorum::LocalMajority => 1,
+        Quorum::Count(count) if config.changes_replicas() && usize::from(count) <= config.max_replicas / 2 => 1,
+        _ if config.changes_replicas() => config.max_replicas / 2 + 1,
+        _ => quorum.of(replicas).unwrap_or(replicas),
+    }
+}
+
+/// Returns `zone` if `quorum` is local to it.
+pub(super) fn zone_of(quorum: Quorum, zone: Option<u8>) -> Option<u8> {
+    zone.filter(|_| quorum == Quorum::LocalMajority)
+}

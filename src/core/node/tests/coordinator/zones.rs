@@ -1,0 +1,129 @@
+//! Requests use the nearest replicas, and local quorums need no other zone.
+
+use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
+use crate::replication::{Command, Condition, Failure, ListCommand, Outcome, Quorum};
+use crate::store::KeyQuery;
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::DotSet;
+
+const EAST: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const WEST: [NodeId; 3] = [NodeId(4), NodeId(5), NodeId(6)];
+
+fn using(quorum: Quorum, command: Command) -> Command {
+    command.with(|options| (options.r, options.w) = (quorum, quorum))
+}
+
+/// Runs a command, and returns how many round trips between zones it took.
+fn round_trips(scene: &mut Scene, at: NodeId, command: Command) -> usize {
+    let (layout, request) = (scene.first_layout(), scene.command(at, command));
+    let nodes = || layout.nodes.iter().map(|node| node.id);
+    for crossings in 0..20 {
+        for node in &layout.nodes {
+            let others: Vec<NodeId> = nodes().filter(|other| !layout.is_in_zone(*other, &node.zone)).collect();
+            while let Some((from, to)) = pairs(nodes().filter(|node| !others.contains(node))).find(|(from, to)| {
+                scene.flush(*from);
+                !scene.packets(*from, *to).is_empty()
+            }) {
+                scene.deliver(from, to);
+            }
+        }
+        if let Some(outcome) = scene.outcome(request) {
+            assert!(matches!(outcome, Outcome::Read(_) | Outcome::Written(_)), "{outcome:?}");
+            scene.settle();
+            return crossings / 2;
+        }
+        let crossing: Vec<_> = pairs(nodes()).flat_map(|(from, to)| scene.lose(from, to)).collect();
+        scene.wait(30);
+        crossing.into_iter().for_each(|packet| scene.deliver_packet(packet));
+    }
+    panic!("the command did not finish");
+}
+
+fn pairs(nodes: impl Iterator<Item = NodeId> + Clone) -> impl Iterator<Item = (NodeId, NodeId)> {
+    nodes.clone().flat_map(move |from| nodes.clone().map(move |to| (from, to)))
+}
+
+fn run_without(scene: &mut Scene, cut_off: &[NodeId], at: NodeId, command: Command) -> Outcome {
+    let request = scene.command(at, command);
+    scene.settle_without(cut_off);
+    scene.outcome(request).expect("the command needs no node that is cut off")
+}
+
+#[test]
+fn requests_take_the_documented_number_of_round_trips_through_every_node() {
+    let (mut scene, one) = (Scene::in_zones("aabbcc", 3), Quorum::Count(1));
+    for node in (1..=6).map(NodeId) {
+        let commands = [
+            put("k", "1"),
+            put("k", "2").with_context(&DotSet::EMPTY),
+            put("k", "3").with(|options| options.r = one),
+            get("k"),
+            using(one, put("k", "4")),
+            using(one, get("k")),
+        ];
+        assert_eq!(commands.map(|command| round_trips(&mut scene, node, command)), [2, 1, 1, 1, 0, 0]);
+        assert!(round_trips(&mut scene, node, put("k", "5").only_if(Condition::Exists)) <= 3);
+    }
+}
+
+#[test]
+fn near_replica_is_avoided_only_when_the_distance_does_not_explain_its_silence() {
+    let mut scene = Scene::in_zones("aabbcc", 3);
+    let [node, ..] = scene.fallbacks::<3>();
+    let targets = [0, 130, 70].map(|wait_ms| {
+        scene.wait(wait_ms);
+        scene.command(node, put("k", "1"));
+        scene.view(node, &[]).round_trip(*scene.recipients(node).last().unwrap()).as_millis()
+    });
+    assert_eq!(targets, [0, 0, 60]);
+}
+
+#[test]
+fn condition_is_checked_against_the_contexts_that_were_forwarded() {
+    let mut scene = Scene::in_zones("abc", 3);
+    let [a, b, c] = scene.primaries();
+    scene.down(b, a);
+    written(run_without(&mut scene, &[a], b, put("k", "1")));
+    let outcome = scene.run(c, put("k", "2").only_if(Condition::Absent));
+    assert!(matches!(outcome, Outcome::PreconditionFailed { .. }), "{outcome:?}");
+}
+
+#[test]
+fn each_zone_reads_its_writes_during_a_partition_and_the_zones_converge() {
+    let (mut scene, local) = (Scene::in_zones("eeewww", 6), Quorum::LocalMajority);
+    for ([a, b, c], other, value) in [(EAST, WEST, "east"), (WEST, EAST, "west")] {
+        for (at, missing, value) in [(a, b, "old"), (b, c, value)] {
+            scene.down(at, missing);
+            let result = written(run_without(&mut scene, &other, at, using(local, put("k", value))));
+            assert_eq!((result.acks, result.replicas), (2, 3));
+        }
+        assert_eq!(values(&run_without(&mut scene, &other, c, using(local, get("k")))), [value]);
+        let query = KeyQuery { limit: 9, ..KeyQuery::default() };
+        let listing = scene.list_command(c, ListCommand { query, options: using(local, get("k")).options });
+        scene.settle_without(&other);
+        assert!(matches!(scene.outcome(listing), Some(Outcome::Listed(page)) if page.keys.len() == 1));
+        other.into_iter().for_each(|node| scene.isolate(node));
+    }
+    (0..3).for_each(|_| scene.anti_entropy());
+    assert_eq!(values(&scene.run(EAST[2], using(local, get("k")))), ["east", "west"]);
+}
+
+#[test]
+fn neither_fallbacks_nor_other_zones_count_toward_a_local_quorum() {
+    let mut scene = Scene::in_zones("aabbcc", 3);
+    let [node, ..] = scene.fallbacks::<3>();
+    let local = scene.primaries().into_iter().min_by_key(|primary| scene.view(node, &[]).distance(*primary));
+    scene.down(node, local.unwrap());
+    for command in [get("k"), put("k", "1")] {
+        let outcome = scene.run(node, using(Quorum::LocalMajority, command));
+        assert_eq!(failure(Some(outcome)), Failure::TooFewReplicas { required: 1, reachable: 0 });
+    }
+}
+
+#[test]
+fn zone_without_a_replica_uses_a_majority_of_all_replicas() {
+    let mut scene = Scene::in_zones("abcd", 3);
+    let [node] = scene.fallbacks();
+    let result = written(scene.run(node, using(Quorum::LocalMajority, put("k", "1"))));
+    assert!(result.acks >= 2 && result.replicas == 3, "{result:?}");
+}
