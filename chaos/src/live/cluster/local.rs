@@ -25,6 +25,31 @@ pub(crate) const SMALL_DISK_RESERVE_BYTES: u64 = 16 << 20;
 /// Attempts to find two adjacent free UDP ports. On a busy machine about half of them succeed.
 const PORT_ATTEMPTS: usize = 100;
 
+/// The numbers of nodes, zones and replicas of a new cluster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Topology {
+    pub(crate) nodes: usize,
+    pub(crate) zones: usize,
+    pub(crate) replicas: usize,
+}
+
+impl Topology {
+    pub(crate) const TWO_SITES: Topology = Topology { nodes: 6, zones: 2, replicas: 6 };
+    pub(crate) const THREE_SITES: Topology = Topology { nodes: 6, zones: 3, replicas: 3 };
+
+    pub(crate) fn single_zone(nodes: usize) -> Topology {
+        Topology { nodes, zones: 1, replicas: REPLICAS.min(nodes) }
+    }
+
+    pub(crate) fn zone_of(self, node: usize) -> usize {
+        node % self.zones
+    }
+
+    pub(crate) fn nodes_in(self, zone: usize) -> Vec<usize> {
+        (zone..self.nodes).step_by(self.zones).collect()
+    }
+}
+
 /// A local cluster. Dropping it kills the nodes and removes the directory, unless that is kept.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -48,12 +73,12 @@ impl Cluster {
     /// a [`Network`] that draws its faults from that generator.
     pub(crate) fn create(
         binary: &Path,
-        (nodes, more): (usize, usize),
+        (topology, more): (Topology, usize),
         partitions: Option<u32>,
         keep: Keep,
         link_random: Option<Random>,
     ) -> Result<Cluster, String> {
-        let replicas = REPLICAS.min(nodes);
+        let Topology { nodes, replicas, .. } = topology;
         let directory = RunDirectory::create(keep)?;
         // From here on, an early return drops `directory` and removes it.
         let http = free_tcp(nodes + more)?;
@@ -65,7 +90,7 @@ impl Cluster {
         let peers = free_udp_pairs(nodes)?;
         cluster.network = link_random.map(|random| Network::start(&peers, random)).transpose()?;
         let known = cluster.network.as_ref().map_or(&peers[..], Network::proxy_addresses);
-        init_cluster(&cluster.binary, &home, &names, known, replicas, partitions)?;
+        init_cluster(&cluster.binary, &home, &names, known, topology, partitions)?;
         for ((name, http), peer) in names.iter().zip(&cluster.http).zip(&peers) {
             let mut node = NodeProcess::new(name, *http, &cluster.binary, home.join(name));
             if cluster.network.is_some() {
@@ -181,13 +206,15 @@ fn init_cluster(
     home: &Path,
     names: &[String],
     peers: &[SocketAddr],
-    replicas: usize,
+    topology: Topology,
     partitions: Option<u32>,
 ) -> Result<(), String> {
     let nodes: Vec<String> = names.iter().zip(peers).map(|(name, peer)| format!("{name}={peer}")).collect();
+    let zones = names.iter().enumerate().map(|(node, name)| format!("--zones={name}=zone{}", topology.zone_of(node)));
     let output = Command::new(binary)
-        .args(["cluster", "init", "--nodes", &nodes.join(","), "--replicas", &replicas.to_string(), "--dir"])
+        .args(["cluster", "init", "--nodes", &nodes.join(","), "--replicas", &topology.replicas.to_string(), "--dir"])
         .arg(home)
+        .args(zones.filter(|_| topology.zones > 1))
         .args(partitions.map(|partitions| format!("--partitions={partitions}")))
         .stdin(Stdio::null())
         .output()
@@ -250,7 +277,9 @@ mod tests {
     #[test]
     fn failed_creation_removes_directory() {
         let before = ours();
-        assert!(Cluster::create(Path::new("/bin/false"), (3, 0), None, Keep::Nothing, None).is_err());
+        assert!(
+            Cluster::create(Path::new("/bin/false"), (Topology::single_zone(3), 0), None, Keep::Nothing, None).is_err()
+        );
         assert_eq!(ours(), before);
     }
 

@@ -1,5 +1,6 @@
 //! The catalog of scenarios: the name, setup and availability requirement of each.
 
+use crate::live::cluster::local::Topology;
 use crate::live::cluster::memory::BodyMemory;
 use crate::live::report::verdict::Strictness;
 use crate::live::workload::registers::Disks;
@@ -66,6 +67,12 @@ pub enum Scenario {
     /// Drop 2 % and duplicate 5 % of datagrams, delay and reorder them, and limit links to 4 MiB/s for --cut: requests
     /// succeed
     BadNetwork,
+    /// Connect three zones of two nodes by links with 60 ms round trips and 50 Mbit/s: requests take no extra round
+    /// trips, and puts succeed beside four uploads for --cut
+    ThreeSites,
+    /// Partition two zones of three nodes with N = 6 for --cut, and restart nodes: both zones serve `local_quorum` with
+    /// read-your-writes, and converge afterwards
+    TwoSites,
     /// Flip bits in the sealed segments of a running node: no corrupt value is returned, all records are repaired
     Rot,
     /// Truncate sealed segments of a running node: no corrupt value is returned, all records are repaired
@@ -85,7 +92,7 @@ pub enum Scenario {
     /// Fail a sync of a single node or kill it inside a system call, --points times (needs strace): it exits and
     /// recovers as the fault requires
     Syscalls,
-    /// Add two nodes, remove two and replace one while records are rewritten: p99 put latency grows by at most half
+    /// Add two nodes, remove two and replace one while records are rewritten: p99 put latency at most doubles
     LayoutChanges,
     /// Remove and re-add a node repeatedly while a minority is killed or partitioned: every layout change finishes
     LayoutFaults,
@@ -122,13 +129,24 @@ impl Scenario {
         Self::value_variants().iter().filter_map(|scenario| Some((scenario.to_string(), describe(scenario)?))).collect()
     }
 
+    /// Returns the topology of a scenario with several zones, which overrides `--nodes`.
+    pub(crate) fn sites(self) -> Option<Topology> {
+        match self {
+            Scenario::ThreeSites => Some(Topology::THREE_SITES),
+            Scenario::TwoSites => Some(Topology::TWO_SITES),
+            _ => None,
+        }
+    }
+
     /// Returns whether the scenario needs the network proxy.
     pub(crate) fn disturbs_links(self) -> bool {
         use Scenario::{BadNetwork, Bridge, Clogged, Flapping, Lossy, OneWay, Partition, Ring, SlowLink};
         use Scenario::{Bank, Everything, Hints, LayoutFaults, Register, Soak, Watch};
         let by_links =
             matches!(self, Partition | OneWay | Flapping | Bridge | Ring | SlowLink | Clogged | Lossy | BadNetwork);
-        by_links || matches!(self, Hints | LayoutFaults | Register | Bank | Watch | Soak | Everything)
+        by_links
+            || self.sites().is_some()
+            || matches!(self, Hints | LayoutFaults | Register | Bank | Watch | Soak | Everything)
     }
 
     /// Returns how many of the nodes have a faulty clock. These run the harness executable, not the binary under test.
@@ -157,7 +175,7 @@ impl Scenario {
     /// Returns how much memory request bodies may take on a node.
     pub(crate) fn body_memory(self) -> BodyMemory {
         match self {
-            Scenario::Outage | Scenario::Overload => BodyMemory::AtLimit,
+            Scenario::Outage | Scenario::Overload | Scenario::ThreeSites => BodyMemory::AtLimit,
             Scenario::HostileUser => BodyMemory::WithTransactions,
             _ => BodyMemory::Negligible,
         }
@@ -173,7 +191,9 @@ impl Scenario {
             Scenario::LongAbsence | Scenario::Clocks | Scenario::SyncError => Strictness::ShortWindow,
             Scenario::RollingRestart | Scenario::Certificates | Scenario::HostileUser => Strictness::NoFailures,
             Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallShare,
-            Scenario::Lossy | Scenario::BadNetwork => Strictness::SmallShare,
+            Scenario::Lossy | Scenario::BadNetwork | Scenario::ThreeSites | Scenario::TwoSites => {
+                Strictness::SmallShare
+            }
             Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::SmallShare,
             Scenario::Outage | Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,

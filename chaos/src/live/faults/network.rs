@@ -1,6 +1,7 @@
 //! Network faults between nodes: partitions and degraded links.
 
 use crate::live::cluster::link::Link;
+use crate::live::cluster::local::Topology;
 use crate::live::cluster::proxy::Network;
 use crate::live::harness::Harness;
 use crate::live::report::faults::FaultKind;
@@ -46,6 +47,15 @@ pub(crate) fn degrade(harness: &mut Harness, nodes: &[usize], link: Link) -> Res
     let kind = if link.loss > 0.0 || link.duplication > 0.0 { FaultKind::Lossy } else { FaultKind::Slow };
     harness.report.faults.begin(kind, at_ms, names);
     Ok(())
+}
+
+/// Applies `link` to each pair of nodes in different zones, which also ends a partition between zones. Returns the run
+/// time in milliseconds.
+pub(crate) fn connect_zones(harness: &mut Harness, topology: Topology, link: Link) -> Result<u64, String> {
+    change_links(harness, link, |one, other| topology.zone_of(one) != topology.zone_of(other))?;
+    let at_ms = harness.log_event(&format!("links between zones: {link}"));
+    harness.report.faults.end(&[FaultKind::Cut], at_ms, None);
+    Ok(at_ms)
 }
 
 /// Splits the cluster into two halves and one bridge node that reaches both.

@@ -6,7 +6,7 @@ pub(crate) mod single_node;
 use crate::live::checkers::convergence::{CONVERGENCE_LIMIT, wait_for_convergence};
 use crate::live::checkers::read_back::{Agreement, ReadQuorum, read_back};
 use crate::live::cluster::clock::WrongClock;
-use crate::live::cluster::local::{Cluster, find_binary};
+use crate::live::cluster::local::{Cluster, Topology, find_binary};
 use crate::live::cluster::memory::MemoryReport;
 use crate::live::cluster::probe::Probe;
 use crate::live::cluster::run_error::RunError;
@@ -88,9 +88,11 @@ impl Harness {
         let binary = find_binary(options.binary.as_deref())?;
         let records = records(options, seed)?;
         let mut random = Random::from_seed(seed);
-        let (nodes, more) = (options.nodes as usize, scenario.joining_nodes());
+        let topology = scenario.sites().unwrap_or(Topology::single_zone(options.nodes as usize));
+        let (nodes, more) = (topology.nodes, scenario.joining_nodes());
         let link_random = scenario.disturbs_links().then(|| random.fork());
-        let cluster = Cluster::create(&binary, (nodes, more), options.partitions, options.keep_policy(), link_random)?;
+        let cluster =
+            Cluster::create(&binary, (topology, more), options.partitions, options.keep_policy(), link_random)?;
         let history = Arc::new(History::create(&cluster.directory().join("history.ndjson"))?);
         let tracker = Arc::new(NodeTracker::new(nodes, more));
         let registers = Registers::new(

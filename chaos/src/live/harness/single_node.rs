@@ -1,7 +1,7 @@
 //! A cluster of one node under the register workload, in which no replica can hide a lost write.
 
 use super::{POLL_INTERVAL, READY_TIMEOUT};
-use crate::live::cluster::local::{Cluster, find_binary};
+use crate::live::cluster::local::{Cluster, Topology, find_binary};
 use crate::live::cluster::probe::Probe;
 use crate::live::cluster::process::NodeProcess;
 use crate::live::config::options::Options;
@@ -38,7 +38,7 @@ impl SingleNode {
     /// Creates the node's files without starting it. `seed` determines the requests.
     pub(crate) fn create(options: &Options, seed: u64) -> Result<SingleNode, String> {
         let binary = find_binary(options.binary.as_deref())?;
-        let mut cluster = Cluster::create(&binary, (1, 0), None, options.keep_policy(), None)?;
+        let mut cluster = Cluster::create(&binary, (Topology::single_zone(1), 0), None, options.keep_policy(), None)?;
         cluster.nodes[0].set("DUNLIN_NODE_SHARDS", "auto");
         cluster.nodes[0].set("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES);
         // A nearly full shared disk must not make the node refuse writes.

@@ -12,6 +12,7 @@ mod layouts;
 mod links;
 mod overload;
 mod processes;
+mod sites;
 mod soak;
 mod strong;
 mod syscalls;
@@ -79,6 +80,8 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
         Scenario::Clogged => links::clogged(harness).await,
         Scenario::Lossy => links::lossy(harness).await,
         Scenario::BadNetwork => links::bad_network(harness).await,
+        Scenario::ThreeSites => sites::three_sites(harness).await,
+        Scenario::TwoSites => sites::two_sites(harness).await,
         Scenario::Rot => disks::rot(harness).await,
         Scenario::Truncation => disks::truncation(harness).await,
         Scenario::SlowDisk => disks::slow_disk(harness).await,
