@@ -209,7 +209,9 @@ impl SourceState {
             immutable.extend([segment_name(sealed.segment), key_file_name(sealed.segment)]);
         }
         immutable.extend(finished_tail(source, &manifest)?.into_iter().map(segment_name));
-        let newest = Some(manifest.newest).filter(|newest| *newest > 0 && sealed.get(*newest).is_none());
+        // On an idle node, the newest segment may have been sealed and then removed by compaction.
+        let newest =
+            Some(manifest.newest).filter(|newest| *newest >= sealed.first_tail.max(1) && sealed.get(*newest).is_none());
         Ok(SourceState { manifest, immutable, newest, small: found })
     }
 }
@@ -465,6 +467,21 @@ mod tests {
             store.log.install(&compaction).unwrap();
             store.log.retire(&compaction).unwrap();
         }
+    }
+
+    #[test]
+    fn idle_store_can_be_backed_up_after_its_newest_segment_was_compacted() {
+        let (disk, store) = source();
+        store.log.close().unwrap();
+        let mut store = opened(&disk, 7);
+        store.log.run_jobs().unwrap();
+        let ManifestState::Known(manifest) = Manifest::read(&*disk).unwrap() else { panic!() };
+        store.log.prioritize_compaction(manifest.newest);
+        compact(&mut store);
+        assert!(disk.open(&segment_name(manifest.newest)).is_err());
+        let target = Arc::new(MemoryDisk::default());
+        back_up(&*disk, &*target, &[], &mut no_links).unwrap();
+        assert_eq!(table(&opened(&target, 8)).hash, table(&store).hash);
     }
 
     #[test]
