@@ -101,6 +101,17 @@ impl View {
         self.round_trips.get(&node).copied().unwrap_or_default()
     }
 
+    /// Returns whether `node` is in another site: another zone at a noticeable distance. Delay alone can be due to load.
+    pub(crate) fn is_remote(&self, node: NodeId) -> bool {
+        !self.round_trip(node).is_zero() && !self.layouts.newest().is_in_zone(node, self.zone())
+    }
+
+    /// Returns the longest round-trip time to another site, or zero if there is none.
+    pub fn farthest_site(&self) -> Duration {
+        let remote = self.layouts.newest().nodes.iter().filter(|node| self.is_remote(node.id));
+        remote.map(|node| self.round_trip(node.id)).max().unwrap_or_default()
+    }
+
     /// Returns a number that orders nodes by round-trip time, and then puts this node and its zone first.
     pub(crate) fn distance(&self, node: NodeId) -> u64 {
         let is_in_other_zone = !self.layout().is_in_zone(node, self.zone());

@@ -193,7 +193,7 @@ settings! {
         /// The maximum number of requests that each shard works on at once. Further requests are queued for up to half
         /// their timeout and then refused (503).
         max_requests_in_flight: u32 = "256", Bounds::between(1, MAX_OPEN_COMMANDS as u64);
-        "Raise it if replicas are far apart, because a shard completes at most this many requests per round trip."
+        "A shard completes at most this many requests per round trip, so distant zones raise the limit up to 16 times."
         /// The maximum total size of the request bodies held in memory. Requests beyond it are refused (503). One value
         /// or one batch always fits.
         max_buffered_body_bytes: Size = "256MiB", Bounds::between(1 << 20, 1 << 40);

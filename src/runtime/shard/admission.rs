@@ -96,6 +96,11 @@ impl AdmissionQueue {
         self.paused_until = Some(until);
     }
 
+    /// See [`ConcurrencyLimiter::set_round_trip`].
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.limiter.set_round_trip(round_trip);
+    }
+
     fn can_start(&self, tenant: Tenant) -> bool {
         self.paused_until.is_none() && self.limiter.has_capacity(tenant)
     }

@@ -116,6 +116,10 @@ impl ClientRequests {
         &self.queue
     }
 
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.queue.set_round_trip(round_trip);
+    }
+
     /// Drops the queued requests whose clients have disconnected.
     pub(super) fn remove_cancelled(&mut self) {
         self.queue.remove_cancelled();

@@ -22,6 +22,12 @@ const BUSY_DIVISOR: usize = 4;
 /// The limit on the claims of one tenant, including stalled ones. It is well below the number of requests that the core accepts.
 const MAX_UNFINISHED_SLOTS: usize = MAX_OPEN_COMMANDS / 4;
 
+/// Slots are counted in this many units, so that a request which mostly waits for another site can take part of one.
+const UNITS_PER_SLOT: usize = 16;
+
+/// The limit on small requests applies once more for each multiple of this round-trip time between sites.
+const ROUND_TRIP_PER_LIMIT: Duration = Duration::from_millis(20);
+
 /// The slots that a request needs, and the tenant to which they are charged.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Claim {
@@ -33,7 +39,10 @@ pub(super) struct Claim {
 #[derive(Debug)]
 pub(super) struct ConcurrencyLimiter {
     limit: usize,
-    taken: BTreeMap<u64, (Time, Claim)>,
+    /// The start time, the claim and the units of each request.
+    taken: BTreeMap<u64, (Time, Claim, usize)>,
+    /// The units of the first slot of a request. Further slots stand for bytes, which distance does not make cheaper.
+    first_slot_units: usize,
     slots: Shares,
     /// The requests that have lost their slots.
     stalled: BTreeMap<u64, Claim>,
@@ -49,20 +58,28 @@ impl ConcurrencyLimiter {
         Self {
             limit,
             taken: BTreeMap::new(),
-            slots: Shares::new(limit),
+            first_slot_units: UNITS_PER_SLOT,
+            slots: Shares::new(limit * UNITS_PER_SLOT),
             stalled: BTreeMap::new(),
             unfinished: Shares::new(usize::MAX),
             median_latency: Duration::ZERO,
         }
     }
 
+    /// Adapts the limit to the round-trip time to the farthest site.
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.first_slot_units =
+            (UNITS_PER_SLOT / (1 + round_trip.div_duration_f32(ROUND_TRIP_PER_LIMIT) as usize)).max(1);
+    }
+
     /// Returns whether `tenant` may start a request. One free slot suffices, so that small requests do not starve large ones.
     pub(super) fn has_capacity(&self, tenant: Tenant) -> bool {
-        self.slots.shortfall(tenant, 1) == 0 && self.unfinished.held(tenant) < MAX_UNFINISHED_SLOTS.max(self.limit)
+        self.slots.shortfall(tenant, self.first_slot_units) == 0
+            && self.unfinished.held(tenant) < MAX_UNFINISHED_SLOTS.max(self.limit)
     }
 
     pub(super) fn is_busy(&self, tenant: Tenant) -> bool {
-        self.slots.held(tenant) > self.limit / BUSY_DIVISOR
+        self.slots.held(tenant) > self.limit / BUSY_DIVISOR * UNITS_PER_SLOT
     }
 
     pub(super) fn taken(&self) -> usize {
@@ -76,16 +93,17 @@ impl ConcurrencyLimiter {
 
     /// Takes the slots of a request. Request numbers must increase.
     pub(super) fn acquire(&mut self, number: u64, claim: Claim, now: Time) {
-        self.slots.add(claim.tenant, self.capped(claim));
+        let units = self.first_slot_units + self.capped(claim).saturating_sub(1) * UNITS_PER_SLOT;
+        self.slots.add(claim.tenant, units);
         self.unfinished.add(claim.tenant, claim.slots);
-        self.taken.insert(number, (now, claim));
+        self.taken.insert(number, (now, claim, units));
     }
 
     /// Releases a finished request's slot and records its latency.
     pub(super) fn release(&mut self, number: u64, now: Time) {
-        if let Some((since, claim)) = self.taken.remove(&number) {
+        if let Some((since, claim, units)) = self.taken.remove(&number) {
             self.unfinished.remove(claim.tenant, claim.slots);
-            self.slots.remove(claim.tenant, self.capped(claim));
+            self.slots.remove(claim.tenant, units);
             self.record_latency(now.since(since));
         } else if let Some(claim) = self.stalled.remove(&number) {
             self.unfinished.remove(claim.tenant, claim.slots);
@@ -95,9 +113,9 @@ impl ConcurrencyLimiter {
     /// Releases the slots of stalled requests.
     pub(super) fn release_stalled(&mut self, now: Time) {
         while self.next_release().is_some_and(|due| due <= now)
-            && let Some((number, (since, claim))) = self.taken.pop_first()
+            && let Some((number, (since, claim, units))) = self.taken.pop_first()
         {
-            self.slots.remove(claim.tenant, self.capped(claim));
+            self.slots.remove(claim.tenant, units);
             self.stalled.insert(number, claim);
             self.record_latency(now.since(since));
         }
@@ -105,7 +123,7 @@ impl ConcurrencyLimiter {
 
     /// Returns when the oldest request will count as stalled.
     pub(super) fn next_release(&self) -> Option<Time> {
-        self.taken.first_key_value().map(|(_, (since, _))| *since + self.stall_timeout())
+        self.taken.first_key_value().map(|(_, (since, ..))| *since + self.stall_timeout())
     }
 
     /// No request takes more than half of the slots, so that the total stays within what [`Shares`] overcommits.
@@ -141,6 +159,19 @@ mod tests {
             limiter.release(number, Time((number * 1_000 + took_ms) * MS));
         }
         (from + count, Time((from + count) * 1_000 * MS))
+    }
+
+    #[test]
+    fn distance_admits_more_small_requests_but_not_more_bytes() {
+        let admitted = |(round_trip_ms, slots)| {
+            let mut limiter = ConcurrencyLimiter::new(256);
+            limiter.set_round_trip(Duration::from_millis(round_trip_ms));
+            while limiter.has_capacity(ONE.tenant) {
+                limiter.acquire(limiter.taken() as u64, Claim { slots, ..ONE }, Time(0));
+            }
+            limiter.taken()
+        };
+        assert_eq!([(0, 1), (60, 1), (200, 1), (0, 33), (200, 33)].map(admitted), [256, 1024, 4096, 8, 8]);
     }
 
     #[test]

@@ -335,6 +335,7 @@ impl ShardDriver {
         }
         self.partitions_changed |= self.view.layouts.revision != snapshot.view.layouts.revision;
         self.view = Arc::clone(&snapshot.view);
+        self.clients.set_round_trip(self.view.farthest_site());
         inputs.push(Input::View(Arc::clone(&self.view)));
         snapshot.halted.clone()
     }
