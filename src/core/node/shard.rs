@@ -172,7 +172,9 @@ impl Shard {
                 self.replica.serve_replicate(cx, store, from, request)
             }
             Message::ReplicateResponse { request, reply } => match request {
-                RequestId::Write(write) => coordinator.on_replicate_response(cx, store, from, write, reply),
+                RequestId::Write(write) | RequestId::BackgroundWrite(write) => {
+                    coordinator.on_replicate_response(cx, store, from, write, reply)
+                }
                 RequestId::Recheck(write, recheck) => coordinator.on_recheck_response(cx, from, write, recheck, reply),
                 RequestId::Handoff(id) => self.handoff.on_response(cx, store, from, id, &reply),
                 RequestId::ActorGc(id) => self.actor_gc.on_residual_response(from, id, &reply),

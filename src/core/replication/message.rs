@@ -176,6 +176,8 @@ pub enum RequestId {
     Strong(u64),
     /// A read of a chunk, whose response is bulk data.
     ChunkRead(ReadId),
+    /// A copy for another site that the quorum of its write does not need. It is bulk data.
+    BackgroundWrite(WriteId),
 }
 
 impl RequestId {
@@ -185,6 +187,7 @@ impl RequestId {
             RequestId::Read(ReadId(number))
             | RequestId::ChunkRead(ReadId(number))
             | RequestId::Write(WriteId(number))
+            | RequestId::BackgroundWrite(WriteId(number))
             | RequestId::Recheck(_, number)
             | RequestId::Handoff(HandoffId(number))
             | RequestId::ActorGc(number)

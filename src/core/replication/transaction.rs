@@ -220,7 +220,7 @@ pub enum TransactionError {
     #[error("an exclusive transaction has made the prefix \"{0}\" read-only")]
     Locked(KeyPrefix),
     /// Other transactions held a key until the timeout.
-    #[error("other transactions kept a key locked until the timeout")]
+    #[error("the keys could not be locked within the timeout; other transactions may hold them")]
     Contended,
     /// A key changed after the transaction had read it, or the transaction lost its exclusive prefix.
     #[error("the transaction conflicts with another write; nothing was written, so run it again")]

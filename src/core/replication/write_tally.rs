@@ -140,6 +140,11 @@ impl WriteTally {
         self.rows.iter().all(|row| self.acks_of(row) >= row.required)
     }
 
+    /// Returns whether the primaries that `is_chosen` selects can reach the quorum of every version by themselves.
+    pub fn is_reachable_by(&self, is_chosen: impl Fn(NodeId) -> bool) -> bool {
+        self.rows.iter().all(|row| row.replicas.iter().filter(|node| is_chosen(**node)).count() >= row.required)
+    }
+
     /// Returns whether `node` has acknowledged.
     pub fn has(&self, node: NodeId) -> bool {
         self.copies.contains_key(&node)

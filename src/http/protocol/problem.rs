@@ -206,7 +206,9 @@ impl From<Failure> for Problem {
     fn from(failure: Failure) -> Problem {
         match failure {
             Failure::TooFewReplicas { required, reachable } => {
-                let detail = format!("only {reachable} of {required} required replicas are reachable; {SAFE_TO_RETRY}");
+                let detail = format!(
+                    "only {reachable} of {required} required replicas are reachable within the timeout; {SAFE_TO_RETRY}"
+                );
                 Problem::transient(Code::TooFewReplicas, detail)
                     .with(|details| (details.required, details.reachable) = (Some(required), Some(reachable)))
             }

@@ -33,7 +33,10 @@ fn is_bulk(message: &Message) -> bool {
     match message {
         // A clock must not overtake the chunks that it covers, or the peer would pull them a second time.
         Message::AntiEntropy(AntiEntropyMessage::ClockResponse { .. } | AntiEntropyMessage::PullResponse(_))
-        | Message::Replicate(ReplicateRequest { request: None | Some(RequestId::Handoff(_)), .. })
+        | Message::Replicate(ReplicateRequest {
+            request: None | Some(RequestId::Handoff(_) | RequestId::BackgroundWrite(_)),
+            ..
+        })
         | Message::ReadResponse { request: RequestId::ChunkRead(_), .. } => true,
         Message::Replicate(write) => Entry::is_chunk(&write.key) && !write.state.versions.is_empty(),
         Message::Forward { command, .. } => {

@@ -113,7 +113,7 @@ impl StreamReader {
                 Ok(_) => {}
             }
             let (mut messages, bytes, malformed) = drain(&mut decoder);
-            if preamble.kind != StreamKind::Bulk || decoder.is_empty() {
+            if preamble.kind == StreamKind::Foreground || decoder.is_empty() {
                 backlog_since = None;
             } else if backlog_since.get_or_insert_with(Instant::now).elapsed() >= BULK_PROGRESS_INTERVAL {
                 backlog_since = Some(Instant::now());

@@ -262,7 +262,7 @@ impl Context {
     }
 
     /// Returns how long to wait for `peer` before sending a hedged read to `next`: its usual latency, but at least the
-    /// configured minimum and the round-trip time to `next`, and at most a tenth of the timeout.
+    /// configured minimum and the round-trip time to `next`, and at most a tenth of the timeout beyond that to `peer`.
     pub(crate) fn hedge_delay(
         &self,
         peer: Option<&NodeId>,
@@ -270,7 +270,8 @@ impl Context {
         want: Want,
         timeout_ms: u64,
     ) -> Duration {
-        let longest = Duration::from_millis(timeout_ms / 10).max(self.config.min_hedge_delay);
+        let network = peer.map_or(Duration::ZERO, |peer| self.view.round_trip(*peer));
+        let longest = network + Duration::from_millis(timeout_ms / 10).max(self.config.min_hedge_delay);
         let usual = peer.and_then(|node| self.peers.hedge_delay(*node, want)).unwrap_or(longest);
         usual
             .max(next.map_or(Duration::ZERO, |next| self.view.round_trip(*next)))

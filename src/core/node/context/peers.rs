@@ -101,6 +101,11 @@ impl Peers {
         self.peers.get(&node).map_or(sent_at, |peer| peer.bulk_progress_at.clamp(sent_at, sent_at + MAX_BULK_WAIT))
     }
 
+    /// Returns whether a peer has sent nothing for longer than `timeout` after a request.
+    pub(crate) fn is_silent(&self, node: NodeId, now: Time, timeout: Duration) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.is_silent(now, timeout))
+    }
+
     /// Records any message from a peer.
     pub(crate) fn on_message(&mut self, node: NodeId) {
         self.peers.entry(node).or_default().waiting_since = None;

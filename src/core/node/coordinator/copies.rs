@@ -4,7 +4,7 @@
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work, transfer_time};
 use crate::node::local::{Completion, LocalStore};
 use crate::replication::{
-    CopyKind, Message, Refusal, ReplicateRequest, RequestId, Sloppiness, StoreReply, UnconfirmedCopy, WriteId,
+    CopyKind, Message, Options, Refusal, ReplicateRequest, RequestId, Sloppiness, StoreReply, UnconfirmedCopy, WriteId,
     WriteTally,
 };
 use crate::store::{Body, HintBody};
@@ -33,6 +33,8 @@ pub(super) struct Copies {
     write: WriteId,
     partition: PartitionId,
     started: Time,
+    /// From this time, hints replace even the primaries that are only behind a slow link.
+    last_quarter: Time,
     sloppiness: Sloppiness,
     /// Whether the coordinator stores the write as an owner or as a fallback. Fixed when the write starts.
     role: CopyKind,
@@ -66,12 +68,6 @@ impl NewVersion {
         self.key.is_internal() || self.state.versions.iter().any(|version| version.content.is_chunked())
     }
 
-    /// Returns how long to wait for a primary. A hint for a value that is still in transit would slow the link further.
-    fn hint_delay(&self, cx: &Context) -> Duration {
-        let bytes = bytes_of_all(&self.state.versions).min(MAX_INLINE_VALUE_BYTES);
-        cx.config.hint_delay + transfer_time(bytes)
-    }
-
     fn message(&self, cx: &Context, request: RequestId, hint_for: Vec<NodeId>) -> Message {
         let (key, state, layout) = (self.key.clone(), self.state.clone(), cx.view.layouts.newest().version);
         Message::Replicate(ReplicateRequest {
@@ -91,7 +87,7 @@ impl Copies {
         write: WriteId,
         partition: PartitionId,
         tally: WriteTally,
-        sloppiness: Sloppiness,
+        options: &Options,
     ) -> Self {
         let replicas = cx.replicas(partition);
         let mut fallbacks = cx.rank_peers(cx.view.layout().fallbacks(partition), Work::Read);
@@ -101,7 +97,8 @@ impl Copies {
             write,
             partition,
             started: cx.now.time,
-            sloppiness,
+            last_quarter: cx.now.time + Duration::from_millis(options.timeout_ms / 4 * 3),
+            sloppiness: options.sloppiness,
             role: if replicas.contains(&cx.me.node) { CopyKind::Primary } else { CopyKind::Hint },
             is_sent: false,
             is_late: false,
@@ -171,12 +168,26 @@ impl Copies {
         if self.role == CopyKind::Primary {
             let (up, down): (Nodes, Nodes) = self.missing.keys().copied().partition(|node| cx.view.is_up(*node));
             up.iter().for_each(|node| cx.peers.on_request(*node, cx.now.time));
-            cx.send(&up, version.message(cx, RequestId::Write(self.write), Vec::new()));
+            let is_local = |node| cx.view.is_up(node) && !cx.view.is_remote(node);
+            let (background, awaited): (Nodes, Nodes) =
+                up.into_iter().partition(|node| cx.view.is_remote(*node) && self.tally.is_reachable_by(is_local));
+            cx.send(&awaited, version.message(cx, RequestId::Write(self.write), Vec::new()));
+            if !background.is_empty() {
+                cx.send(&background, version.message(cx, RequestId::BackgroundWrite(self.write), Vec::new()));
+            }
             down.into_iter().for_each(|primary| self.hint_for(cx, store, version, primary));
         } else {
             self.spread_hints(cx, version);
         }
-        cx.timers.set(cx.now.time + version.hint_delay(cx), CoordinatorTimer::WriteHint(self.write));
+        cx.timers.set(self.next_hints_at(cx, version), CoordinatorTimer::WriteHint(self.write));
+    }
+
+    /// Returns until when to wait for the primaries. A hint for a value that is still in transit would slow the link further.
+    fn next_hints_at(&self, cx: &Context, version: &NewVersion) -> Time {
+        let round_trip = self.missing.keys().map(|node| cx.view.round_trip(*node)).max().unwrap_or_default();
+        let transfer = transfer_time(bytes_of_all(&version.state.versions).min(MAX_INLINE_VALUE_BYTES));
+        let earliest = cx.now.time + cx.config.hint_delay;
+        (earliest + transfer + 2 * round_trip).min(self.last_quarter).max(earliest)
     }
 
     /// Sends a hint for all primaries to as many further fallbacks as are needed to reach W copies.
@@ -216,11 +227,22 @@ impl Copies {
             return;
         }
         if self.role == CopyKind::Primary {
-            self.missing().into_iter().for_each(|primary| self.hint_for(cx, store, version, primary));
+            for primary in self.missing() {
+                let silence = cx.config.hint_delay + cx.view.round_trip(primary);
+                let is_in_transit = cx.view.is_remote(primary)
+                    && self.missing.get(&primary) == Some(&HintState::None)
+                    && !cx.peers.is_silent(primary, cx.now.time, silence);
+                if is_in_transit && self.tally.is_enough() {
+                    // If the copy is lost after all, anti-entropy repairs it.
+                    self.missing.remove(&primary);
+                } else if !is_in_transit || cx.now.time >= self.last_quarter {
+                    self.hint_for(cx, store, version, primary);
+                }
+            }
         } else if !self.tally.is_enough() {
             self.spread_hints(cx, version);
         }
-        cx.timers.set(cx.now.time + version.hint_delay(cx), CoordinatorTimer::WriteHint(self.write));
+        cx.timers.set(self.next_hints_at(cx, version), CoordinatorTimer::WriteHint(self.write));
     }
 
     /// Handles the response of a primary or a fallback.

@@ -259,7 +259,7 @@ impl Coordinator {
             RequestId::Read(id) | RequestId::ChunkRead(id) => {
                 self.step_read(id, |read| read.on_response(cx, store, from, reply))
             }
-            RequestId::Write(id) => {
+            RequestId::Write(id) | RequestId::BackgroundWrite(id) => {
                 self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
             }
             RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id), reply),

@@ -15,7 +15,7 @@ use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError};
 use crate::replication::{
     Command, Condition, CopyKind, Failure, Forwarding, NewContent, Operation, Options, Outcome, ReadReply, ReadTally,
-    TallyRow, WriteId, WriteResult, WriteTally,
+    Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
 };
 use crate::store::{Body, DiskSpace, HintBody, PreviousEntry};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
@@ -75,13 +75,8 @@ impl Write {
         let deadline = cx.now.time + Duration::from_millis(options.timeout_ms);
         cx.timers.set(deadline, CoordinatorTimer::WriteDeadline(id));
         cx.traces.start(id.0, origin, &options, cx.me.node, cx.now.time);
-        let copies = Copies::new(
-            cx,
-            id,
-            partition,
-            WriteTally::new(quorums, options.sloppiness.of(options.w)),
-            options.sloppiness,
-        );
+        let copies =
+            Copies::new(cx, id, partition, WriteTally::new(quorums, options.sloppiness.of(options.w)), &options);
         let phase =
             Phase::ReadingContexts(ContextRead::new(cx, store, (id, partition), (&options, &condition), forwarding));
         Some(Write {
@@ -366,8 +361,10 @@ impl Write {
             let (acks, hinted, replicas) = (tally.acks(), tally.hinted(), tally.replicas());
             cx.respond(origin, Outcome::Written(WriteResult { acks, hinted, replicas, ..result }));
         }
-        // Internal keys get no hints. Waiting for a primary that is down would keep every chunk of a stream in memory.
-        if self.origin.is_none() && (self.copies.covers_all_primaries() || self.key.is_internal()) {
+        // A strict write stores no hints. Waiting for a primary that is down would only keep its value in memory.
+        if self.origin.is_none()
+            && (self.copies.covers_all_primaries() || self.options.sloppiness == Sloppiness::Strict)
+        {
             self.phase = Phase::Finished;
         }
     }

@@ -1,7 +1,7 @@
 //! Requests use the nearest replicas, and local quorums need no other zone.
 
-use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
-use crate::replication::{Command, Condition, Failure, ListCommand, Outcome, Quorum};
+use crate::node::tests::scene::{CommandExt, Packet, Scene, failure, get, put, values, written};
+use crate::replication::{Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, RequestId, Sloppiness};
 use crate::store::KeyQuery;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
@@ -126,4 +126,40 @@ fn zone_without_a_replica_uses_a_majority_of_all_replicas() {
     let [node] = scene.fallbacks();
     let result = written(scene.run(node, using(Quorum::LocalMajority, put("k", "1"))));
     assert!(result.acks >= 2 && result.replicas == 3, "{result:?}");
+}
+
+#[test]
+fn strict_local_write_sends_remote_copies_in_the_background_and_does_not_stay_open() {
+    let mut scene = Scene::in_zones("eeewww", 6);
+    scene.command(
+        EAST[0],
+        using(Quorum::LocalMajority, put("k", "1"))
+            .with_context(&DotSet::EMPTY)
+            .with(|options| options.sloppiness = Sloppiness::Strict),
+    );
+    let is_background = |to| {
+        let Message::Replicate(copy) = scene.packets(EAST[0], to).remove(0).message else { panic!() };
+        matches!(copy.request, Some(RequestId::BackgroundWrite(_)))
+    };
+    assert_eq!([EAST[1], WEST[0]].map(is_background), [false, true]);
+    scene.settle_without(&WEST);
+    scene.assert_idle();
+}
+
+#[test]
+fn site_behind_a_slow_link_gets_a_hint_only_shortly_before_the_timeout() {
+    for (is_alive, expected_ms) in [(false, 400..=500), (true, 1_500..=1_800)] {
+        let mut scene = Scene::in_zones("aabbcc", 3);
+        let [a, b, c] = scene.primaries();
+        let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
+        let answered_ms = (100..2_000).step_by(100).find(|_| {
+            for from in [b, c].into_iter().filter(|_| is_alive) {
+                scene.deliver_packet(Packet { from, to: a, message: Message::BulkProgress });
+            }
+            scene.wait(100);
+            scene.settle_without(&[b, c]);
+            scene.outcome(request).is_some()
+        });
+        assert!(answered_ms.is_some_and(|ms| expected_ms.contains(&ms)), "{answered_ms:?}");
+    }
 }
