@@ -135,6 +135,8 @@ pub struct RunConfig {
     pub other_quorums: f64,
     /// The number of zones, among which the nodes are divided evenly.
     pub zones: usize,
+    /// The share of requests that use local quorums for both R and W, if there are several zones.
+    pub local_quorums: f64,
     /// The maximum padding of a value in bytes.
     pub padding: usize,
     /// The number of objects per anti-entropy page. Small values make a full sync take several pages.
@@ -253,6 +255,7 @@ impl RunConfig {
             watchers: 0,
             other_quorums: pick(random, &[0.0, 0.0, 0.2, 0.6]),
             zones: pick(random, &[1, 2, 2, 3]),
+            local_quorums: pick(random, &[0.0, 0.0, 0.0, 0.9]),
             padding: pick(random, &[0, 40, 40, 500, 9_000]),
             page_objects: pick(random, &[1, 2, 4, 256]),
             recent_dots: pick(random, &[2, 16, 128, 128]),

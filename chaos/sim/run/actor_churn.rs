@@ -81,6 +81,7 @@ pub(super) fn config(random: &mut Random) -> RunConfig {
         deletes: 0.2,
         reads: 0.3,
         other_quorums: 0.0,
+        local_quorums: 0.0,
         padding: 0,
         encoding: Encoding::Direct,
         flush_delay: Duration::from_millis(1),
