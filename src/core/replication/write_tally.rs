@@ -145,6 +145,11 @@ impl WriteTally {
         self.rows.iter().all(|row| row.replicas.iter().filter(|node| is_chosen(**node)).count() >= row.required)
     }
 
+    /// Returns whether `node` is a primary that counts toward a quorum and has not acknowledged.
+    pub fn awaits(&self, node: NodeId) -> bool {
+        !self.has(node) && self.rows.iter().any(|row| row.replicas.contains(&node))
+    }
+
     /// Returns whether `node` has acknowledged.
     pub fn has(&self, node: NodeId) -> bool {
         self.copies.contains_key(&node)

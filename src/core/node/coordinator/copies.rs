@@ -44,6 +44,8 @@ pub(super) struct Copies {
     tally: WriteTally,
     /// The other owners that have not acknowledged the write.
     missing: NodeMap<HintState>,
+    /// The owners that were sent the write only as bulk data.
+    background: Nodes,
     /// The fallbacks not used yet, in reverse order of preference.
     fallbacks: Nodes,
     /// Owners that refused the write because they did not have the layout that makes them owners.
@@ -110,6 +112,7 @@ impl Copies {
                 .collect(),
             fallbacks,
             outdated: BTreeSet::new(),
+            background: Nodes::new(),
             rechecks: Vec::new(),
         }
     }
@@ -174,6 +177,7 @@ impl Copies {
             cx.send(&awaited, version.message(cx, RequestId::Write(self.write), Vec::new()));
             if !background.is_empty() {
                 cx.send(&background, version.message(cx, RequestId::BackgroundWrite(self.write), Vec::new()));
+                self.background = background;
             }
             down.into_iter().for_each(|primary| self.hint_for(cx, store, version, primary));
         } else {
@@ -223,6 +227,11 @@ impl Copies {
     /// Sends hints for the primaries that have not acknowledged within the hint delay.
     pub(super) fn on_acks_late(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion) {
         self.is_late = true;
+        if !self.tally.is_enough() {
+            // A local replica has failed, so the quorum may need copies that are queued behind other bulk data.
+            let needed: Nodes = self.background.drain(..).filter(|node| self.tally.awaits(*node)).collect();
+            cx.send(&needed, version.message(cx, RequestId::Write(self.write), Vec::new()));
+        }
         if self.sloppiness == Sloppiness::Strict {
             return;
         }

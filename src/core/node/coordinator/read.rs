@@ -187,7 +187,7 @@ impl Read {
         if self.blocking_repair.as_ref().is_some_and(|repair| repair.is_waiting(self.in_flight())) {
             return;
         }
-        if self.tally.is_enough() && !self.awaits_first_primary(cx) && (self.hinted == 0 || self.announced.is_empty()) {
+        if self.tally.is_enough() && !self.awaits_first_primary(cx) && !self.awaits_announced() {
             let (result, layout) = (self.result(), self.layout.version);
             if let Some(repair) = self.blocking_repair.as_mut().filter(|repair| repair.is_needed(cx)) {
                 return repair.store(cx, self.id, self.key.clone(), result, layout);
@@ -225,6 +225,11 @@ impl Read {
             && (self.queried.keys().any(is_primary) || (self.local_in_flight && is_primary(&cx.me.node)))
     }
 
+    /// Returns whether the quorum rests on fallbacks, although a replica has announced a value that they may lack.
+    fn awaits_announced(&self) -> bool {
+        !self.announced.is_empty() && self.tally.responses() < self.tally.required() + self.hinted
+    }
+
     fn result(&self) -> ReadResult {
         ReadResult {
             state: self.tally.merged().clone(),
@@ -259,8 +264,9 @@ impl Read {
 
     pub(super) fn on_deadline(&mut self, cx: &mut Context) {
         let (required, responses) = (self.tally.required(), self.tally.responses());
+        let responses = if self.awaits_announced() { responses.saturating_sub(self.hinted) } else { responses };
         let timeout = Outcome::Failed(Failure::ReadTimeout { required, responses });
-        let has_result = self.tally.is_enough() && self.blocking_repair.is_none();
+        let has_result = self.tally.is_enough() && self.blocking_repair.is_none() && !self.awaits_announced();
         self.finish(cx, if has_result { Outcome::Read(self.result()) } else { timeout });
     }
 

@@ -1,7 +1,9 @@
 //! Requests use the nearest replicas, and local quorums need no other zone.
 
 use crate::node::tests::scene::{CommandExt, Packet, Scene, failure, get, put, values, written};
-use crate::replication::{Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, RequestId, Sloppiness};
+use crate::replication::{
+    Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, ReadId, RequestId, Sloppiness,
+};
 use crate::store::KeyQuery;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
@@ -162,4 +164,30 @@ fn site_behind_a_slow_link_gets_a_hint_only_shortly_before_the_timeout() {
         });
         assert!(answered_ms.is_some_and(|ms| expected_ms.contains(&ms)), "{answered_ms:?}");
     }
+}
+
+#[test]
+fn background_copy_is_sent_again_when_the_quorum_needs_it() {
+    let (mut scene, [a, b, remote]) = (Scene::in_zones("eew", 3), EAST);
+    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
+    scene.settle_without(&[b, remote]);
+    scene.wait(500);
+    scene.settle_without(&[b]);
+    assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
+}
+
+#[test]
+fn read_times_out_instead_of_missing_an_announced_value() {
+    let mut scene = Scene::in_zones("aabbcc", 3);
+    let [a, b, c] = scene.primaries();
+    let request = scene.command(a, get("k"));
+    let Packet { to, message: Message::Read(read), .. } = [b, c].map(|to| scene.lose(a, to)).concat().remove(0) else {
+        panic!()
+    };
+    scene.deliver_packet(Packet { from: to, to: a, message: Message::ReadAnnouncement(ReadId(read.request.number())) });
+    for _ in 0..20 {
+        scene.wait(100);
+        scene.settle_without(&[b, c]);
+    }
+    assert!(matches!(failure(scene.outcome(request)), Failure::ReadTimeout { .. }));
 }
