@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 /// The lowest rate in bytes per second, about 500 small objects. Transfers finish however slow the clients are.
 const MIN_RATE: u64 = 2 << 20;
 
-/// The first rate beside busy clients.
-const START_RATE: u64 = 8 << 20;
+/// The rate after a surge of requests.
+const SURGE_RATE: u64 = 8 << 20;
 
 /// Transfers start without a limit if clients send at most this many requests per second.
 const LIGHT_LOAD: u64 = 100;
@@ -56,7 +56,8 @@ impl RateController {
     /// Creates a controller from the load before the transfers began.
     pub(super) fn new(load: ClientLoad) -> Self {
         let is_light = load.per_second <= LIGHT_LOAD && load.tail_us <= request_gap_us(load) / 4;
-        let rate = if is_light { UNLIMITED_RATE } else { START_RATE };
+        // When a node leaves, all others start their transfers at once.
+        let rate = if is_light { UNLIMITED_RATE } else { MIN_RATE };
         let mut controller = Self {
             rate,
             baselines: VecDeque::new(),
@@ -102,7 +103,7 @@ impl RateController {
     /// That keeps a few requests per second from slowing a transfer down.
     pub(super) fn on_transfers(&mut self, load: ClientLoad, achieved: u64) {
         if load.per_second > LIGHT_LOAD.max(self.per_second.saturating_mul(SURGE_FACTOR)) {
-            self.rate = self.rate.min(START_RATE);
+            self.rate = self.rate.min(SURGE_RATE);
             self.baselines.clear();
         }
         self.per_second = load.per_second;
@@ -112,7 +113,7 @@ impl RateController {
         self.slow_periods = if load.tail_us > target { self.slow_periods + 1 } else { 0 };
         // A limit far above the achieved rate has no effect, so both directions start from the latter.
         let rate = if let Some(percent) = DECREASE_PERCENT.iter().take(self.slow_periods).next_back() {
-            self.rate.min(achieved.max(START_RATE)) * percent / 100
+            self.rate.min(achieved.max(SURGE_RATE)) * percent / 100
         } else if load.tail_us <= gap / 2 {
             self.rate * 2
         } else {
