@@ -42,6 +42,8 @@ pub enum Part {
     Deaths,
     /// Static shards.
     ReplicaGroups,
+    /// Several zones, and local quorums.
+    Zones,
     /// Actor GC.
     ActorGc,
     /// Policy changes.
@@ -89,6 +91,7 @@ impl Part {
             Part::LayoutChanges,
             Part::Deaths,
             Part::ReplicaGroups,
+            Part::Zones,
             Part::ActorGc,
             Part::PolicyChanges,
             Part::Strong,
@@ -121,6 +124,7 @@ impl Part {
             }
             Part::Deaths => config.deaths = false,
             Part::ReplicaGroups => config.replica_groups = false,
+            Part::Zones => config.zones = 1,
             Part::ActorGc => (config.actor_gc_requests, config.actor_gc) = (None, ActorGcMode::Never),
             Part::PolicyChanges => config.policy_changes = None,
             Part::Strong => config.strong = None,

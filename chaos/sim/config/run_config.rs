@@ -209,6 +209,7 @@ impl RunConfig {
             replica_groups: false,
             racing: false,
             listings: 0.0,
+            zones: 1,
             watchers: 0,
             // Differs from `NONE`, so that the run does not count as fault-free and requests may fail.
             network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
@@ -235,6 +236,8 @@ impl RunConfig {
         let nodes = pick(random, &[1, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7, 9]);
         let replicas = pick(random, &[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5]).min(nodes);
         let faults = Self::draw_faults(random);
+        // A separate stream keeps the other parameters of a seed independent of these.
+        let mut sites = random.clone().fork();
         let mut config = Self {
             nodes,
             replicas,
@@ -254,8 +257,8 @@ impl RunConfig {
             listings: 0.0,
             watchers: 0,
             other_quorums: pick(random, &[0.0, 0.0, 0.2, 0.6]),
-            zones: pick(random, &[1, 2, 2, 3]),
-            local_quorums: pick(random, &[0.0, 0.0, 0.0, 0.9]),
+            zones: pick(&mut sites, &[1, 2, 2, 3]),
+            local_quorums: pick(&mut sites, &[0.0, 0.0, 0.0, 0.9]),
             padding: pick(random, &[0, 40, 40, 500, 9_000]),
             page_objects: pick(random, &[1, 2, 4, 256]),
             recent_dots: pick(random, &[2, 16, 128, 128]),

@@ -509,6 +509,7 @@ mod tests {
         let without = [
             Part::Listings,
             Part::Watchers,
+            Part::Zones,
             Part::LayoutChanges,
             Part::ActorGc,
             Part::Strong,

@@ -10,11 +10,12 @@ pub(super) fn draw_options(config: &RunConfig, replicas: usize, random: &mut Ran
     let sloppiness = if random.chance(config.strict) { Sloppiness::Strict } else { Sloppiness::Sloppy };
     let timeout_ms = [500, 2_000, 2_000, 5_000][random.below(4) as usize];
     let is_local = config.zones > 1 && random.chance(config.local_quorums);
-    let mut quorum = || match random.chance(config.other_quorums).then(|| random.below(4)) {
+    let kinds = if config.zones > 1 { 4 } else { 3 };
+    let mut quorum = || match random.chance(config.other_quorums).then(|| random.below(kinds)) {
         _ if is_local => Quorum::LocalMajority,
         None => Quorum::Majority,
         Some(0) => Quorum::All,
-        Some(1) if config.zones > 1 => Quorum::LocalMajority,
+        Some(3) => Quorum::LocalMajority,
         Some(_) => Quorum::Count(random.between(1, replicas as u64) as u8),
     };
     Options { r: quorum(), w: quorum(), sloppiness, timeout_ms, ..Options::default() }
