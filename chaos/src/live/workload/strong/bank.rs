@@ -165,7 +165,7 @@ impl<'a> Interactive<'a> {
         Ok(Interactive { session, group, id })
     }
 
-    /// Withdraws at the outer level, spoils both accounts in a nested transaction that is rolled back, and deposits in
+    /// Withdraws at the outer level, overwrites both accounts in a nested transaction that is rolled back, and deposits in
     /// another that stays open. Returns the values before and after.
     async fn transfer(&mut self, [from, to]: [usize; 2]) -> Result<([ValueId; 2], [u64; 2]), Failure> {
         let before = [self.get(from).await?, self.get(to).await?];
