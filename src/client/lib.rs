@@ -28,7 +28,7 @@ pub use connection::{
     Client, ClientError, FetchError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT,
     ResponseBody,
 };
-pub use dunlin_model::filter::Operator;
+pub use dunlin_model::filter::{JsonText, Operator};
 pub use hyper::header::HeaderName;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
 pub use large::{Download, DownloadPosition, Upload, UploadOptions};

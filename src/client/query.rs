@@ -5,10 +5,10 @@ use super::request_error::RequestError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dunlin_api::{self as api, Item, Page, QueryCondition};
-use dunlin_model::filter::{OperandError, Operator, Pointer, PointerError};
+use dunlin_api::{self as api, Item, Page};
+use dunlin_model::filter::{JsonText, OperandError, Operator, Pointer, PointerError};
 use hyper::Method;
-use serde_json::Value;
+use serde_json::json;
 use std::str::FromStr;
 
 /// The path of the route. A query is a read although its method is POST.
@@ -46,7 +46,10 @@ const SYMBOLS: [(&str, Operator); 10] = [
 /// # }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Query(api::Query);
+pub struct Query {
+    fields: api::Query,
+    conditions: Vec<Condition>,
+}
 
 /// A comparison of a value, or of one of its JSON fields. Values of different types never match.
 ///
@@ -58,7 +61,7 @@ pub struct Query(api::Query);
 pub struct Condition {
     field: Option<String>,
     operator: Operator,
-    operand: Value,
+    operand: JsonText,
 }
 
 /// The text is not a [`Condition`].
@@ -100,59 +103,48 @@ pub struct QueryPage {
 impl Query {
     /// Selects only keys with this prefix.
     pub fn prefix(self, prefix: &[u8]) -> Query {
-        Query(api::Query { prefix_b64: Some(STANDARD.encode(prefix)), ..self.0 })
+        Query { fields: api::Query { prefix_b64: Some(STANDARD.encode(prefix)), ..self.fields }, ..self }
     }
 
     /// Selects only this key and higher ones.
     pub fn start(self, key: &[u8]) -> Query {
-        Query(api::Query { start_b64: Some(STANDARD.encode(key)), ..self.0 })
+        Query { fields: api::Query { start_b64: Some(STANDARD.encode(key)), ..self.fields }, ..self }
     }
 
     /// Selects only keys with exactly this value.
     pub fn value(self, value: &[u8]) -> Query {
-        Query(api::Query { value_b64: Some(STANDARD.encode(value)), ..self.0 })
+        Query { fields: api::Query { value_b64: Some(STANDARD.encode(value)), ..self.fields }, ..self }
     }
 
     /// Adds a condition. All conditions must hold.
-    pub fn condition(mut self, Condition { field, operator, operand }: Condition) -> Query {
-        let mut condition = QueryCondition { field, ..QueryCondition::default() };
-        let slot = match operator {
-            Operator::Eq => &mut condition.eq,
-            Operator::Ne => &mut condition.ne,
-            Operator::Lt => &mut condition.lt,
-            Operator::Le => &mut condition.le,
-            Operator::Gt => &mut condition.gt,
-            Operator::Ge => &mut condition.ge,
-            Operator::StartsWith => &mut condition.starts_with,
-            Operator::Contains => &mut condition.contains,
-            Operator::Matches => &mut condition.matches,
-            Operator::Exists => &mut condition.exists,
-        };
-        *slot = Some(operand);
-        self.0.conditions.get_or_insert_default().push(condition);
+    pub fn condition(mut self, condition: Condition) -> Query {
+        self.conditions.push(condition);
         self
     }
 
     /// Returns values and context tokens with the keys.
     pub fn with_values(self) -> Query {
-        Query(api::Query { values: Some(true), ..self.0 })
+        Query { fields: api::Query { values: Some(true), ..self.fields }, ..self }
     }
 
     /// Sets the maximum number of keys per page, from 1 to 1,000. The default is 100.
     pub fn page_size(self, keys: usize) -> Query {
-        Query(api::Query { limit: Some(u32::try_from(keys).unwrap_or(u32::MAX)), ..self.0 })
+        Query { fields: api::Query { limit: Some(u32::try_from(keys).unwrap_or(u32::MAX)), ..self.fields }, ..self }
     }
 
     /// Continues at the `next` cursor of a page.
     pub fn resume(self, cursor: &str) -> Query {
-        Query(api::Query { start_b64: None, cursor: Some(cursor.into()), ..self.0 })
+        Query { fields: api::Query { start_b64: None, cursor: Some(cursor.into()), ..self.fields }, ..self }
     }
 
     /// Returns the request for the first page.
     pub fn request(&self) -> Request {
-        let mut body = self.0.clone();
-        body.conditions.get_or_insert_default();
-        Request::raw(Method::POST, QUERY_PATH).json(&body)
+        // The body is assembled as text, because `serde_json` would round large numbers in operands.
+        let conditions: Vec<String> = self.conditions.iter().map(Condition::to_json).collect();
+        let mut body = format!(r#"{{"where":[{}]"#, conditions.join(","));
+        let fields = json!(self.fields);
+        body.extend(fields.as_object().into_iter().flatten().map(|(name, value)| format!(r#","{name}":{value}"#)));
+        Request::raw(Method::POST, QUERY_PATH).body(body + "}")
     }
 
     /// Parses the response to [`Query::request`].
@@ -181,14 +173,19 @@ impl Query {
 }
 
 impl Condition {
-    /// Compares the field with this JSON Pointer, such as `/city`.
-    pub fn on_field(pointer: &str, operator: Operator, operand: impl Into<Value>) -> Condition {
+    /// Compares the field with this JSON Pointer, such as `/city`. For a number beyond 64 bits, parse a [`JsonText`].
+    pub fn on_field(pointer: &str, operator: Operator, operand: impl Into<JsonText>) -> Condition {
         Condition { field: Some(pointer.to_owned()), operator, operand: operand.into() }
     }
 
     /// Compares the whole value as a string.
     pub fn on_text(operator: Operator, operand: &str) -> Condition {
         Condition { field: None, operator, operand: operand.into() }
+    }
+
+    fn to_json(&self) -> String {
+        let field = self.field.as_ref().map(|field| format!(r#""field":{},"#, json!(field))).unwrap_or_default();
+        format!(r#"{{{field}"{}":{}}}"#, self.operator.name(), self.operand)
     }
 }
 
@@ -201,8 +198,8 @@ impl FromStr for Condition {
         let field = (!field.is_empty()).then(|| Pointer::try_from(field.to_owned())).transpose()?;
         let is_text = operator != Operator::Exists
             && (field.is_none() || matches!(operator, Operator::StartsWith | Operator::Matches));
-        let operand = match serde_json::from_str::<Value>(operand) {
-            Ok(json) if json.is_string() || !is_text => json,
+        let operand = match operand.parse::<JsonText>() {
+            Ok(json) if json.string().is_some() || !is_text => json,
             _ if operator == Operator::Exists && operand.is_empty() => true.into(),
             _ => operand.into(),
         };

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use dunlin_api::{self as api, Item, bytes_of};
 use dunlin_client::{Upload, UploadOptions};
+use dunlin_model::filter::without_byte_order_mark;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -84,7 +85,8 @@ struct EncodedPart {
 impl Line {
     /// Parses a line. The error describes what is wrong with it.
     pub(crate) fn parse(line: &[u8]) -> Result<Line> {
-        let mut line: Value = serde_json::from_slice(line).map_err(|error| anyhow!("invalid JSON: {error}"))?;
+        let mut line: Value =
+            serde_json::from_slice(without_byte_order_mark(line)).map_err(|error| anyhow!("invalid JSON: {error}"))?;
         let key = key_bytes(&line).context("missing or invalid key")?;
         if let Some(part) = line.get_mut("part").map(Value::take) {
             let EncodedPart { sibling, offset, bytes_b64, content_type, metadata } =

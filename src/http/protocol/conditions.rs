@@ -2,15 +2,11 @@
 
 use super::problem::Problem;
 use dunlin_api::Code;
-use dunlin_model::filter::{MAX_CONDITIONS, Operator, Pointer, ValueCondition};
+use dunlin_model::filter::{JsonText, MAX_CONDITIONS, MAX_OPERAND_DEPTH, Operator, Pointer, ValueCondition};
 use serde_json::Value;
 
 /// Maximum size of a regular expression, or of an array or object as an operand. Every replica parses them for each page.
 const MAX_STRUCTURED_OPERAND_BYTES: usize = 4096;
-
-/// Maximum nesting depth of an operand. It is sent to the replicas, and a node closes a peer connection after a message
-/// with more than 32 levels.
-const MAX_OPERAND_DEPTH: usize = 16;
 
 /// The conditions of a query.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -27,23 +23,19 @@ pub(crate) fn invalid_at(field_path: &str, reason: impl std::fmt::Display) -> Pr
         .with(|details| details.parameter = Some(field_path.into()))
 }
 
-/// The JSON parser limits the nesting depth, and therefore this recursion.
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
+/// Returns the size of an operand without optional whitespace and escapes, as far as `serde_json` can remove them.
+fn compact_size(operand: &JsonText) -> usize {
+    serde_json::from_str::<Value>(operand.as_str()).map_or(operand.as_str().len(), |value| value.to_string().len())
 }
 
 impl Conditions {
     /// Parses the value of `where`. Regular expressions are not compiled yet.
-    pub(crate) fn parse(list: Value) -> Result<Conditions, Problem> {
-        let Value::Array(list) = list else {
+    pub(crate) fn parse(list: &JsonText) -> Result<Conditions, Problem> {
+        let Some(list) = list.elements() else {
             return Err(invalid_at("where", r#"must be a list of conditions, such as [{"field": "/age", "ge": 18}]"#));
         };
         let mut conditions = Conditions::default();
-        for (index, condition) in list.into_iter().enumerate() {
+        for (index, condition) in list.iter().enumerate() {
             conditions.add(&format!("where[{index}]"), condition)?;
             if conditions.parsed.len() > MAX_CONDITIONS {
                 return Err(
@@ -54,17 +46,15 @@ impl Conditions {
         Ok(conditions)
     }
 
-    fn add(&mut self, field_path: &str, condition: Value) -> Result<(), Problem> {
-        let Value::Object(mut members) = condition else {
+    fn add(&mut self, field_path: &str, condition: &JsonText) -> Result<(), Problem> {
+        let Some(mut members) = condition.members() else {
             return Err(invalid_at(field_path, r#"must be an object, such as {"field": "/age", "ge": 18}"#));
         };
         let invalid_field = |reason: String| invalid_at(&format!("{field_path}.field"), reason);
-        let field = match members.remove("field") {
+        let field = match members.remove("field").map(|field| field.string()) {
             None => None,
-            Some(Value::String(text)) => {
-                Some(Pointer::try_from(text).map_err(|error| invalid_field(error.to_string()))?)
-            }
-            Some(_) => return Err(invalid_field("must be a JSON Pointer in a string, such as \"/city\"".into())),
+            Some(Some(text)) => Some(Pointer::try_from(text).map_err(|error| invalid_field(error.to_string()))?),
+            Some(None) => return Err(invalid_field("must be a JSON Pointer in a string, such as \"/city\"".into())),
         };
         let names = Operator::ALL.map(Operator::name);
         let needs_operator = |field_path: &str, reason: &str| {
@@ -79,12 +69,12 @@ impl Conditions {
             let operator = Operator::ALL.into_iter().find(|operator| operator.name() == name);
             let operator = operator.ok_or_else(|| needs_operator(&field_path, "unknown operator"))?;
             operator.check(&operand).map_err(|error| invalid_at(&field_path, error))?;
-            let is_structured = operator == Operator::Matches || operand.is_array() || operand.is_object();
-            if is_structured && operand.to_string().len() > MAX_STRUCTURED_OPERAND_BYTES {
+            let is_structured = operator == Operator::Matches || operand.depth() > 0;
+            if is_structured && compact_size(&operand) > MAX_STRUCTURED_OPERAND_BYTES {
                 let reason = format!("the operand exceeds {MAX_STRUCTURED_OPERAND_BYTES} bytes");
                 return Err(invalid_at(&field_path, reason).limit(MAX_STRUCTURED_OPERAND_BYTES));
             }
-            if depth(&operand) > MAX_OPERAND_DEPTH {
+            if operand.depth() > MAX_OPERAND_DEPTH {
                 let reason = format!("the operand has more than {MAX_OPERAND_DEPTH} levels of arrays and objects");
                 return Err(invalid_at(&field_path, reason).limit(MAX_OPERAND_DEPTH));
             }

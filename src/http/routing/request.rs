@@ -5,6 +5,7 @@ use crate::protocol::problem::Problem;
 use crate::state::HttpState;
 use axum::extract::FromRequestParts;
 use dunlin_api::Code;
+use dunlin_model::filter::without_byte_order_mark;
 use dunlin_runtime::auth::{Caller, LoginOrigin};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
@@ -42,9 +43,10 @@ impl ApiRequest {
         self.head.uri.path().get(self.prefix_len..).unwrap_or_default()
     }
 
-    /// Reads the whole JSON body, which must not exceed `max_bytes`.
+    /// Reads the whole JSON body, which must not exceed `max_bytes`. A byte-order mark is removed.
     pub async fn read_body(&self, max_bytes: usize) -> Result<Received, Problem> {
-        let body = self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await?;
+        let mut body = self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await?;
+        body.value = body.value.slice_ref(without_byte_order_mark(&body.value));
         if body.value.len() > MAX_JSON_ELEMENTS && count_elements(&body.value) > MAX_JSON_ELEMENTS {
             let detail = format!("a JSON body may have at most {MAX_JSON_ELEMENTS} elements");
             return Err(Problem::new(Code::RequestMalformed, detail).limit(MAX_JSON_ELEMENTS));

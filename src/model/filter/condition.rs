@@ -1,9 +1,9 @@
 //! Filters and their conditions.
 
-use super::Pointer;
+use super::json::Json;
+use super::{JsonText, Pointer};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// Maximum number of conditions in a filter. Each one parses the value again.
 pub const MAX_CONDITIONS: usize = 32;
@@ -25,13 +25,13 @@ pub struct ValueCondition {
     /// The comparison.
     pub operator: Operator,
     /// The right-hand side.
-    pub operand: Value,
+    pub operand: JsonText,
 }
 
 /// A comparison. Except for `Exists`, it is false if the field is missing or its type differs from the operand's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operator {
-    /// Equal. Numbers are compared by their value, also within arrays and objects.
+    /// Equal. Numbers are compared by their exact value, also within arrays and objects.
     Eq,
     /// Of the same type, and not equal.
     Ne,
@@ -91,14 +91,15 @@ impl Operator {
     }
 
     /// Checks the type of an operand.
-    pub fn check(self, operand: &Value) -> Result<(), OperandError> {
+    pub fn check(self, operand: &JsonText) -> Result<(), OperandError> {
+        let operand = Json::of_operand(operand);
         let (is_valid, expected) = match self {
             Operator::Eq | Operator::Ne | Operator::Contains => return Ok(()),
             Operator::Lt | Operator::Le | Operator::Gt | Operator::Ge => {
-                (operand.is_number() || operand.is_string(), "a number or a string")
+                (matches!(operand, Json::Number(_) | Json::String(_)), "a number or a string")
             }
-            Operator::StartsWith | Operator::Matches => (operand.is_string(), "a string"),
-            Operator::Exists => (operand.is_boolean(), "true or false"),
+            Operator::StartsWith | Operator::Matches => (matches!(operand, Json::String(_)), "a string"),
+            Operator::Exists => (matches!(operand, Json::Bool(_)), "true or false"),
         };
         if is_valid { Ok(()) } else { Err(OperandError { expected }) }
     }

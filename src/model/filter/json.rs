@@ -1,53 +1,105 @@
-//! Equality, order and hashing of JSON values. All three treat 1 and 1.0 as the same number.
+//! Equality, order and hashing of JSON values. Numbers are exact decimals, so 1 and 1.0 are the same number.
 
-use serde_json::{Number, Value};
+use super::json_text::{JsonText, Tokens, unescape};
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Floats of at least this magnitude differ from every 64-bit integer.
-const INTEGER_RANGE: f64 = 1e20;
+/// Maximum number of nested levels of arrays and objects in an operand.
+pub const MAX_OPERAND_DEPTH: usize = 16;
 
-/// Returns the number as an integer if it is one. Converting to a float instead would merge integers above 2^53.
-fn as_integer(number: &Number) -> Option<i128> {
-    let is_integer = |float: &f64| float.fract() == 0.0 && float.abs() < INTEGER_RANGE;
-    number.as_i128().or_else(|| number.as_f64().filter(is_integer).map(|float| float as i128))
+/// A JSON value in a canonical form. Strings and member names are WTF-8.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Json {
+    Null,
+    Bool(bool),
+    Number(Decimal),
+    String(Vec<u8>),
+    Array(Vec<Json>),
+    Object(BTreeMap<Vec<u8>, Json>),
+    /// A value that is nested too deeply to equal any part of an operand.
+    TooDeep,
 }
 
-pub(super) fn compare_numbers(left: &Number, right: &Number) -> Option<Ordering> {
-    match (as_integer(left), as_integer(right)) {
-        (Some(left), Some(right)) => Some(left.cmp(&right)),
-        _ => left.as_f64()?.partial_cmp(&right.as_f64()?),
+/// The number `sign * 0.digits * 10^exponent`. All fields of zero are zero or empty.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Decimal {
+    sign: i8,
+    /// Saturates at the limits of its type.
+    exponent: i64,
+    /// ASCII digits without leading and trailing zeros.
+    digits: Box<str>,
+}
+
+impl Json {
+    pub(super) fn of_operand(operand: &JsonText) -> Json {
+        Json::parse(&mut operand.tokens(), 0)
+    }
+
+    /// Consumes one value that is within `depth` arrays and objects of the field.
+    pub(super) fn parse(tokens: &mut Tokens<'_>, depth: usize) -> Json {
+        // `contains` compares the operand one level below the field.
+        if depth > MAX_OPERAND_DEPTH + 1 {
+            tokens.skip_value();
+            return Json::TooDeep;
+        }
+        match tokens.token() {
+            "null" => Json::Null,
+            "true" => Json::Bool(true),
+            "false" => Json::Bool(false),
+            "[" => {
+                Json::Array(std::iter::from_fn(|| tokens.has_item().then(|| Json::parse(tokens, depth + 1))).collect())
+            }
+            "{" => {
+                let mut members = BTreeMap::new();
+                while tokens.has_item() {
+                    members.insert(unescape(tokens.token()).into_owned(), Json::parse(tokens, depth + 1));
+                }
+                Json::Object(members)
+            }
+            string if string.starts_with('"') => Json::String(unescape(string).into_owned()),
+            number => Json::Number(Decimal::parse(number)),
+        }
+    }
+
+    /// Returns a hash that is the same for equal values. Index files store it, so a change needs a new `TERM_VERSION`.
+    pub(super) fn digest(&self) -> u64 {
+        match self {
+            Json::Null | Json::TooDeep => 0,
+            Json::Bool(flag) => 1 + u64::from(*flag),
+            Json::Number(Decimal { sign, exponent, digits }) => {
+                let seed = xxh3_64_with_seed(&exponent.to_le_bytes(), 3 + u64::from(*sign < 0));
+                xxh3_64_with_seed(digits.as_bytes(), seed)
+            }
+            Json::String(text) => xxh3_64_with_seed(text, 5),
+            Json::Array(items) => {
+                items.iter().fold(6, |seed, item| xxh3_64_with_seed(&item.digest().to_le_bytes(), seed))
+            }
+            Json::Object(members) => {
+                members.iter().map(|(name, value)| xxh3_64_with_seed(name, value.digest())).fold(7, u64::wrapping_add)
+            }
+        }
     }
 }
 
-pub(super) fn equal(left: &Value, right: &Value) -> bool {
-    match (left, right) {
-        (Value::Number(left), Value::Number(right)) => compare_numbers(left, right) == Some(Ordering::Equal),
-        (Value::Array(left), Value::Array(right)) => {
-            left.len() == right.len() && left.iter().zip(right).all(|(left, right)| equal(left, right))
+impl Decimal {
+    /// Parses a valid JSON number.
+    fn parse(text: &str) -> Decimal {
+        let (sign, text) = text.strip_prefix('-').map_or((1, text), |magnitude| (-1, magnitude));
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let digits = [integer, fraction].concat();
+        let digits = digits.trim_start_matches('0');
+        if digits.is_empty() {
+            return Decimal::default();
         }
-        (Value::Object(left), Value::Object(right)) => {
-            left.len() == right.len()
-                && left.iter().all(|(name, left)| right.get(name).is_some_and(|right| equal(left, right)))
-        }
-        _ => left == right,
+        let exponent = exponent.parse().unwrap_or(if exponent.starts_with('-') { i64::MIN } else { i64::MAX });
+        let exponent = exponent.saturating_add(digits.len() as i64 - fraction.len() as i64);
+        Decimal { sign, exponent, digits: digits.trim_end_matches('0').into() }
     }
-}
 
-/// Returns a hash that is the same for [`equal`] values. Index files store it, so it is part of their format.
-pub(super) fn hash(value: &Value) -> u64 {
-    match value {
-        Value::Null => 0,
-        Value::Bool(flag) => 1 + u64::from(*flag),
-        Value::Number(number) => match as_integer(number) {
-            Some(integer) => xxh3_64_with_seed(&integer.to_le_bytes(), 3),
-            None => xxh3_64_with_seed(&number.as_f64().unwrap_or_default().to_le_bytes(), 4),
-        },
-        Value::String(text) => xxh3_64_with_seed(text.as_bytes(), 5),
-        Value::Array(items) => items.iter().fold(6, |seed, item| xxh3_64_with_seed(&hash(item).to_le_bytes(), seed)),
-        Value::Object(fields) => fields
-            .iter()
-            .map(|(name, field)| xxh3_64_with_seed(name.as_bytes(), hash(field)))
-            .fold(7, u64::wrapping_add),
+    pub(super) fn compare(&self, other: &Decimal) -> Ordering {
+        let magnitude = (self.exponent, &self.digits).cmp(&(other.exponent, &other.digits));
+        self.sign.cmp(&other.sign).then(if self.sign < 0 { magnitude.reverse() } else { magnitude })
     }
 }

@@ -1,11 +1,11 @@
 //! Evaluates a filter.
 
-use super::json::{compare_numbers, equal};
+use super::json::Json;
+use super::json_text::replace_surrogates;
 use super::pattern::Pattern;
 use super::{Filter, Operator, ValueCondition};
 use regex_syntax::ast::Span;
 use regex_syntax::hir::{Hir, HirKind};
-use serde_json::Value;
 use std::cmp::Ordering;
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ const BYTES_PER_ELEMENT: usize = 4;
 #[derive(Debug)]
 pub struct Matcher {
     filter: Arc<Filter>,
-    /// One entry per condition.
-    patterns: Vec<Option<Pattern>>,
+    /// The parsed operand of each condition, and its regular expression.
+    operands: Vec<(Json, Option<Pattern>)>,
 }
 
 /// A regular expression is malformed or too large.
@@ -61,13 +61,13 @@ impl Matcher {
     /// Compiles the filter. This takes milliseconds for a large regular expression.
     pub fn new(filter: Arc<Filter>) -> Result<Matcher, PatternError> {
         let mut remaining = MAX_EXPANDED_LENGTH;
-        let pattern_of = |(position, condition): (usize, &ValueCondition)| {
-            let pattern = condition.operand.as_str().filter(|_| condition.operator == Operator::Matches);
-            let compiled = pattern.map(|pattern| compile(pattern, &mut remaining)).transpose();
-            compiled.map_err(|reason| PatternError { condition: position, reason })
+        let operand_of = |(position, ValueCondition { operator, operand, .. }): (usize, &ValueCondition)| {
+            let pattern = operand.string().filter(|_| *operator == Operator::Matches);
+            let compiled = pattern.map(|pattern| compile(&pattern, &mut remaining)).transpose();
+            Ok((Json::of_operand(operand), compiled.map_err(|reason| PatternError { condition: position, reason })?))
         };
-        let patterns = filter.conditions.iter().enumerate().map(pattern_of).collect::<Result<_, _>>()?;
-        Ok(Matcher { filter, patterns })
+        let operands = filter.conditions.iter().enumerate().map(operand_of).collect::<Result<_, PatternError>>()?;
+        Ok(Matcher { filter, operands })
     }
 
     /// Returns whether `value` satisfies all conditions. The time is linear in the size of the value, but can be seconds.
@@ -76,16 +76,17 @@ impl Matcher {
         if self.filter.value.as_ref().is_some_and(|expected| expected != value) {
             return Some(false);
         }
-        for (condition, pattern) in self.filter.conditions.iter().zip(&self.patterns) {
+        for (condition, (operand, pattern)) in self.filter.conditions.iter().zip(&self.operands) {
             if value.len() > MAX_UNCHECKED_BYTES && is_due() {
                 return None;
             }
             let is_true = match (pattern, condition.field.as_ref()) {
-                (None, _) => holds(condition, value),
+                (None, _) => holds(condition, operand, value),
                 (Some(pattern), None) => pattern.is_match(value, is_due)?,
-                (Some(pattern), Some(field)) => {
-                    matches!(field.select(value), Ok(Some(Value::String(text))) if pattern.is_match(text.as_bytes(), is_due)?)
-                }
+                (Some(pattern), Some(field)) => match field.select(value) {
+                    Ok(Some(Json::String(text))) => pattern.is_match(replace_surrogates(&text).as_bytes(), is_due)?,
+                    _ => false,
+                },
             };
             if !is_true {
                 return Some(false);
@@ -127,34 +128,28 @@ fn expanded_length(pattern: &Hir) -> usize {
     }
 }
 
-fn holds(condition: &ValueCondition, value: &[u8]) -> bool {
-    let ValueCondition { field, operator, operand } = condition;
-    let Some(field) = field else { return holds_for_text(condition, value) };
+fn holds(ValueCondition { field, operator, .. }: &ValueCondition, operand: &Json, value: &[u8]) -> bool {
+    let Some(field) = field else { return holds_for_text(*operator, operand, value) };
     let Ok(found) = field.select(value) else { return false };
-    match (found, operator) {
-        (found, Operator::Exists) => operand.as_bool() == Some(found.is_some()),
-        (None, _) => false,
-        (Some(Value::String(text)), _) => holds_for_text(condition, text.as_bytes()),
-        (Some(found), Operator::Eq) => equal(&found, operand),
-        (Some(found), Operator::Ne) => discriminant(&found) == discriminant(operand) && !equal(&found, operand),
-        (Some(Value::Array(items)), Operator::Contains) => items.iter().any(|item| equal(item, operand)),
-        (Some(Value::Number(number)), _) => {
-            let order = operand.as_number().and_then(|operand| compare_numbers(&number, operand));
-            order.is_some_and(|order| accepts(*operator, order))
+    match (found, *operator) {
+        (found, Operator::Exists) => *operand == Json::Bool(found.is_some()),
+        (Some(Json::String(text)), operator) => holds_for_text(operator, operand, &text),
+        (Some(found), Operator::Eq) => found == *operand,
+        (Some(found), Operator::Ne) => discriminant(&found) == discriminant(operand) && found != *operand,
+        (Some(Json::Array(items)), Operator::Contains) => items.contains(operand),
+        (Some(Json::Number(number)), operator) => {
+            matches!(operand, Json::Number(operand) if accepts(operator, number.compare(operand)))
         }
-        (Some(_), _) => false,
+        _ => false,
     }
 }
 
-fn holds_for_text(condition: &ValueCondition, text: &[u8]) -> bool {
-    match (condition.operator, &condition.operand) {
-        (Operator::Exists, operand) => operand.as_bool() == Some(true),
-        (Operator::StartsWith, Value::String(prefix)) => text.starts_with(prefix.as_bytes()),
-        // A match is valid UTF-8, so it lies within one valid part of the text.
-        (Operator::Contains, Value::String(part)) => {
-            part.is_empty() || text.utf8_chunks().any(|chunk| chunk.valid().contains(part.as_str()))
-        }
-        (operator, Value::String(operand)) => accepts(operator, text.cmp(operand.as_bytes())),
+fn holds_for_text(operator: Operator, operand: &Json, text: &[u8]) -> bool {
+    match (operator, operand) {
+        (Operator::Exists, operand) => *operand == Json::Bool(true),
+        (Operator::StartsWith, Json::String(prefix)) => text.starts_with(prefix),
+        (Operator::Contains, Json::String(part)) => memchr::memmem::find(text, part).is_some(),
+        (operator, Json::String(operand)) => accepts(operator, text.cmp(operand)),
         _ => false,
     }
 }

@@ -5,6 +5,7 @@
 
 mod condition;
 mod json;
+mod json_text;
 mod matcher;
 mod pattern;
 mod pointer;
@@ -13,6 +14,8 @@ mod term;
 mod tests;
 
 pub use condition::{Filter, MAX_CONDITIONS, OperandError, Operator, ValueCondition};
+pub use json::MAX_OPERAND_DEPTH;
+pub use json_text::{JsonText, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
 pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};
 pub use term::{IndexDefinition, TERM_BYTES, Term};

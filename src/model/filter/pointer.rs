@@ -1,14 +1,13 @@
 //! JSON Pointers (RFC 6901).
 
-use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
-use std::fmt;
+use super::json::Json;
+use super::json_text::{Tokens, unescape};
+use serde::{Deserialize, Serialize};
 
 /// Maximum length of a pointer in bytes.
 pub const MAX_POINTER_BYTES: usize = 512;
 
-/// Maximum number of steps in a pointer. The JSON parser follows at most 128 levels.
+/// Maximum number of steps in a pointer.
 pub const MAX_POINTER_DEPTH: usize = 32;
 
 /// The path of a field in a JSON document, such as `/address/city`. The empty pointer is the whole document.
@@ -44,13 +43,10 @@ impl Pointer {
         &self.text
     }
 
-    /// Returns the field, or `None` if the document lacks it. The rest of the document is only validated, which needs
-    /// no allocation. Of two members with the same name, the last one counts.
-    pub(super) fn select(&self, document: &[u8]) -> Result<Option<Value>, NotJson> {
-        let mut parser = serde_json::Deserializer::from_str(std::str::from_utf8(document).map_err(|_| NotJson)?);
-        let found = Select(&self.steps).deserialize(&mut parser).map_err(|_| NotJson)?;
-        parser.end().map_err(|_| NotJson)?;
-        Ok(found)
+    /// Returns the field, or `None` if the document lacks it. Of two members with the same name, the last one counts.
+    pub(super) fn select(&self, document: &[u8]) -> Result<Option<Json>, NotJson> {
+        let mut tokens = Tokens::of_document(document).ok_or(NotJson)?;
+        Ok(find(&mut tokens, &self.steps).map(|mut field| Json::parse(&mut field, 0)))
     }
 }
 
@@ -79,106 +75,29 @@ impl From<Pointer> for String {
     }
 }
 
-/// Follows these steps while a document is parsed.
-struct Select<'a>(&'a [String]);
-
-impl<'de> DeserializeSeed<'de> for Select<'_> {
-    type Value = Option<Value>;
-
-    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Option<Value>, D::Error> {
-        match self.0.split_first() {
-            None => Value::deserialize(parser).map(Some),
-            Some((step, rest)) => parser.deserialize_any(Step { step, rest }),
+/// Consumes one value, and returns the position of the field that `steps` lead to.
+fn find<'a>(tokens: &mut Tokens<'a>, steps: &[String]) -> Option<Tokens<'a>> {
+    let Some((step, rest)) = steps.split_first() else {
+        let start = tokens.clone();
+        tokens.skip_value();
+        return Some(start);
+    };
+    let is_object = match tokens.token() {
+        "{" => true,
+        "[" => false,
+        _ => return None,
+    };
+    // RFC 6901 allows neither a sign nor leading zeros.
+    let index = step.parse::<usize>().ok().filter(|_| step == "0" || !step.starts_with(['0', '+']));
+    let (mut found, mut position) = (None, 0);
+    while tokens.has_item() {
+        let is_step = if is_object { unescape(tokens.token()) == step.as_bytes() } else { index == Some(position) };
+        if is_step {
+            found = find(tokens, rest);
+        } else {
+            tokens.skip_value();
         }
+        position += 1;
     }
-}
-
-/// Enters one member of an object or one element of an array.
-struct Step<'a> {
-    step: &'a str,
-    rest: &'a [String],
-}
-
-impl<'de> Visitor<'de> for Step<'_> {
-    type Value = Option<Value>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Option<Value>, A::Error> {
-        let mut found = None;
-        while let Some(is_step) = members.next_key_seed(IsName(self.step))? {
-            if is_step {
-                found = members.next_value_seed(Select(self.rest))?;
-            } else {
-                members.next_value::<IgnoredAny>()?;
-            }
-        }
-        Ok(found)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Option<Value>, A::Error> {
-        // RFC 6901 allows neither a sign nor leading zeros.
-        let wanted = self.step.parse::<usize>().ok().filter(|position| position.to_string() == self.step);
-        let mut found = None;
-        for position in 0.. {
-            let element = if wanted == Some(position) {
-                elements.next_element_seed(Select(self.rest))?.map(|selected| found = selected)
-            } else {
-                elements.next_element::<IgnoredAny>()?.map(drop)
-            };
-            if element.is_none() {
-                break;
-            }
-        }
-        Ok(found)
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<Option<Value>, E> {
-        Ok(None)
-    }
-
-    fn visit_bool<E: Error>(self, _: bool) -> Result<Option<Value>, E> {
-        Ok(None)
-    }
-
-    fn visit_i64<E: Error>(self, _: i64) -> Result<Option<Value>, E> {
-        Ok(None)
-    }
-
-    fn visit_u64<E: Error>(self, _: u64) -> Result<Option<Value>, E> {
-        Ok(None)
-    }
-
-    fn visit_f64<E: Error>(self, _: f64) -> Result<Option<Value>, E> {
-        Ok(None)
-    }
-
-    fn visit_str<E: Error>(self, _: &str) -> Result<Option<Value>, E> {
-        Ok(None)
-    }
-}
-
-/// Compares the name of a member without copying it.
-struct IsName<'a>(&'a str);
-
-impl<'de> DeserializeSeed<'de> for IsName<'_> {
-    type Value = bool;
-
-    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<bool, D::Error> {
-        parser.deserialize_str(self)
-    }
-}
-
-impl Visitor<'_> for IsName<'_> {
-    type Value = bool;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a member name")
-    }
-
-    fn visit_str<E: Error>(self, name: &str) -> Result<bool, E> {
-        Ok(name == self.0)
-    }
+    found
 }

@@ -1,11 +1,15 @@
 //! Index definitions, and the terms that an index stores.
 
-use super::{Filter, Operator, Pointer, json};
+use super::json::Json;
+use super::{Filter, Operator, Pointer};
 use crate::base::KeyPrefix;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The size of a [`Term`].
 pub const TERM_BYTES: usize = 8;
+
+/// Identifies how terms are computed. It is part of an index's id, so files with other terms are rebuilt and never read.
+const TERM_VERSION: u64 = 1;
 
 /// The hash of an indexed value or field. Different values can have the same term, so a match must be verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,14 +47,15 @@ impl IndexDefinition {
 
     /// Returns a hash that identifies the definition.
     pub fn id(&self) -> u64 {
-        xxh3_64_with_seed(self.field.as_ref().map_or("", Pointer::as_str).as_bytes(), xxh3_64(self.prefix()))
+        let seed = xxh3_64_with_seed(self.prefix(), TERM_VERSION);
+        xxh3_64_with_seed(self.field.as_ref().map_or("", Pointer::as_str).as_bytes(), seed)
     }
 
     /// Returns the term of a value, or `None` if the value lacks the field.
     pub fn term_of(&self, value: &[u8]) -> Option<Term> {
         match &self.field {
             None => Some(Term::new(xxh3_64(value))),
-            Some(field) => field.select(value).ok()?.map(|found| Term::new(json::hash(&found))),
+            Some(field) => field.select(value).ok()?.map(|found| Term::new(found.digest())),
         }
     }
 
@@ -58,9 +63,10 @@ impl IndexDefinition {
     /// The first equality condition that has an index decides. Returns `None` if the listing needs a scan.
     pub fn choose<'a>(indexes: &'a [Self], prefix: &[u8], filter: &Filter) -> Option<(&'a Self, Term)> {
         let equalities = filter.conditions.iter().filter(|condition| condition.operator == Operator::Eq);
-        let terms = equalities.filter_map(|condition| match &condition.field {
-            None => Some((None, xxh3_64(condition.operand.as_str()?.as_bytes()))),
-            Some(field) => Some((Some(field), json::hash(&condition.operand))),
+        let terms = equalities.filter_map(|condition| match (&condition.field, Json::of_operand(&condition.operand)) {
+            (None, Json::String(text)) => Some((None, xxh3_64(&text))),
+            (None, _) => None,
+            (Some(field), operand) => Some((Some(field), operand.digest())),
         });
         filter.value.iter().map(|value| (None, xxh3_64(value))).chain(terms).find_map(|(field, hash)| {
             let applies = |index: &&Self| index.field.as_ref() == field && prefix.starts_with(index.prefix());

@@ -1,13 +1,14 @@
 use super::*;
 use crate::base::KeyPrefix;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::sync::Arc;
 
 fn pointer(text: &str) -> Pointer {
     Pointer::try_from(text.to_owned()).unwrap()
 }
 
-fn filter(field: Option<&str>, operator: &str, operand: Value) -> Filter {
+fn filter(field: Option<&str>, operator: &str, operand: impl Into<JsonText>) -> Filter {
+    let operand = operand.into();
     let operator = Operator::ALL.into_iter().find(|known| known.name() == operator).unwrap();
     Filter { value: None, conditions: vec![ValueCondition { field: field.map(pointer), operator, operand }] }
 }
@@ -96,4 +97,58 @@ fn equal_values_have_the_term_that_the_filter_looks_up() {
     }
     assert_eq!(IndexDefinition::choose(&indexes, b"p/", &filter(Some("/a"), "ge", json!(1))), None);
     assert_eq!(IndexDefinition::choose(&indexes, b"p/", &filter(Some(""), "eq", json!(1))), None);
+}
+
+/// Evaluates a condition, and checks that an index finds exactly the equal values.
+fn holds(document: &str, field: &str, operator: &str, operand: &str) -> bool {
+    let filter = filter(Some(field), operator, operand.parse::<JsonText>().unwrap());
+    let is_match = matches(filter.clone(), document.as_bytes());
+    let indexes = [IndexDefinition::new(KeyPrefix::default(), pointer(field))];
+    if let Some((index, term)) = IndexDefinition::choose(&indexes, b"", &filter) {
+        assert_eq!(index.term_of(document.as_bytes()) == Some(term), is_match, "{document} {operand}");
+    }
+    is_match
+}
+
+#[test]
+fn numbers_of_any_size_are_compared_exactly() {
+    let ascending = "-1e999 -89014103211118510738 -89014103211118510720 -10=-1E+1 -9 -1e-999 0=-0.0=0e999 1e-999 \
+        0.05=5e-2 0.1 0.10000000000000001 1=1.00=0.01e2 12 100=1e2 18446744073709551615 18446744073709551616 \
+        89014103211118510720=8.901410321111851072e19 89014103211118510720.5 89014103211118510738 1e40 \
+        10000000000000000000000000000000000000001 1e999=10e998 1e99999999999999999999";
+    let ranked = || ascending.split(' ').enumerate().flat_map(|(rank, equal)| equal.split('=').map(move |n| (rank, n)));
+    for ((a, left), (b, right)) in ranked().flat_map(|left| ranked().map(move |right| (left, right))) {
+        let document = format!(r#"{{"n":[{left}]}}"#);
+        let results = ["eq", "ne", "lt", "le", "gt", "ge"].map(|operator| holds(&document, "/n/0", operator, right));
+        assert_eq!(results, [a == b, a != b, a < b, a <= b, a > b, a >= b], "{left} {right}");
+        assert_eq!(holds(&document, "/n", "contains", right), a == b);
+        assert_eq!(holds(&document, "/n", "eq", &format!("[ {right} ]")), a == b);
+    }
+}
+
+#[test]
+fn unusual_part_of_a_document_does_not_hide_the_other_parts() {
+    let deep = "[".repeat(10_000) + &"]".repeat(10_000);
+    for part in [r#""\ud83d""#, r#""\udc00\ud83d\n""#, r#"{"\ud83d":0}"#, r#""]\"}\\""#, "1e999", &deep] {
+        for start in ["", "\u{feff}", "\u{feff}\r\n"] {
+            let document = format!(r#"{start}{{ "\ud83d" : {part} , "list" : [ {part} , 2 ] , "a" : 1 }} "#);
+            assert!(holds(&document, "/a", "eq", "1") && holds(&document, "/list", "contains", "2"));
+            assert!(holds(&document, "", "exists", "true") && holds(&document, "/list/0/x", "exists", "false"));
+        }
+    }
+}
+
+#[test]
+fn unpaired_surrogate_is_one_distinct_character() {
+    let holds = |operator, operand| holds(r#"["ab\ud83d"]"#, "/0", operator, operand);
+    assert!(holds("eq", r#""ab\uD83D""#) && !holds("eq", r#""ab\ud83e""#) && !holds("eq", r#""ab\ufffd""#));
+    assert!(holds("starts_with", r#""ab""#) && holds("contains", r#""b\ud83d""#) && holds("matches", r#""^ab.$""#));
+}
+
+#[test]
+fn deepest_operand_is_compared_completely() {
+    let nested = |depth, number| format!("{}{number}{}", "[".repeat(depth), "]".repeat(depth));
+    let contains =
+        |number| holds(&nested(MAX_OPERAND_DEPTH + 1, 1), "", "contains", &nested(MAX_OPERAND_DEPTH, number));
+    assert!(contains(1) && !contains(2));
 }

@@ -17,6 +17,7 @@ fn queries_follow_the_rules_of_reads_and_listings() {
         dev.env("DUNLIN_DEFAULTS_TIMEOUT", "60s");
     });
     check_errors(&cluster);
+    check_unusual_json(&cluster);
     check_siblings_and_expiry(&cluster);
     runtime().block_on(check_client(&cluster.urls[0]));
     check_access(&cluster);
@@ -46,6 +47,23 @@ fn check_errors(cluster: &Cluster) {
     for indexes in [json!(["", "city"]), json!(["/a", "/a"])] {
         let problem = cluster.send(set_namespace("x/", &json!({"indexes": indexes}))).json().unwrap();
         assert!(problem["status"] == 400 && problem["detail"].as_str().unwrap().contains("indexes[1]"), "{problem}");
+    }
+}
+
+fn check_unusual_json(cluster: &Cluster) {
+    cluster.put(b"u/a", "\u{feff}{\"n\": 89014103311118510730}".as_bytes());
+    cluster.put(b"u/b", br#"{"\ud83d": 1e999, "n": 89014103311118510738}"#);
+    for (indexes, plan) in [(json!([]), "scan"), (json!(["/n"]), "index")] {
+        ok(&cluster.send(set_namespace("u/", &json!({"indexes": indexes}))));
+        for (condition, key) in [("/n=89014103311118510730", "u/a"), ("/n=89014103311118510738", "u/b")] {
+            let request = Query::default().prefix(b"u/").condition(condition.parse().unwrap()).request();
+            assert_eq!(keys(&ok(&cluster.send(request.clone()))), [key]);
+            let number = condition.trim_start_matches("/n=");
+            let with_byte_order_mark =
+                format!(r#"{}{{"prefix": "u/", "where": [{{"field": "/n", "eq": {number}}}]}}"#, '\u{feff}');
+            let page = ok(&cluster.send(request.body(with_byte_order_mark)));
+            assert!(keys(&page) == [key] && page["plan"] == plan, "{page}");
+        }
     }
 }
 

@@ -39,7 +39,7 @@ fn check(bytes: &[u8]) {
 }
 
 fn filter(field: Option<&Pointer>, operator: Operator, operand: &Value) -> Filter {
-    let condition = ValueCondition { field: field.cloned(), operator, operand: operand.clone() };
+    let condition = ValueCondition { field: field.cloned(), operator, operand: operand.clone().into() };
     Filter { value: None, conditions: vec![condition] }
 }
 
@@ -53,7 +53,7 @@ fn check_operators(field: Option<&Pointer>, operand: &Value, document: &[u8]) {
     let [eq, ne, lt, le, gt, ge, starts_with, contains, ..] =
         Operator::ALL.map(|operator| matches(field, operator, operand, document));
     assert!(!(eq && ne));
-    if Operator::Lt.check(operand).is_ok() {
+    if Operator::Lt.check(&operand.clone().into()).is_ok() {
         assert!(!(lt && gt));
         assert_eq!([ne, le, ge], [lt || gt, lt || eq, gt || eq]);
     }
@@ -73,11 +73,15 @@ fn check_field(pointer: &Pointer, operand: &Value, document: &[u8]) {
     let found = parsed.pointer(pointer.as_str());
     assert!(holds(Operator::Exists, &found.is_some().into()) && !holds(Operator::Exists, &found.is_none().into()));
     let Some(found) = found else { return assert!(!holds(Operator::Eq, operand)) };
-    assert!(holds(Operator::Eq, found), "{found} differs from itself");
+    // `found` has rounded numbers, so it is compared with a document that has the same ones.
+    assert!(matches(Some(pointer), Operator::Eq, found, parsed.to_string().as_bytes()), "{found} differs from itself");
     if holds(Operator::Eq, operand) {
         let indexes = [IndexDefinition::new(KeyPrefix::default(), pointer.clone())];
-        let term = |value| IndexDefinition::choose(&indexes, b"", &filter(Some(pointer), Operator::Eq, value));
-        assert_eq!(term(operand), term(found), "an index would miss the value");
+        let chosen = IndexDefinition::choose(&indexes, b"", &filter(Some(pointer), Operator::Eq, operand));
+        assert!(
+            chosen.is_none_or(|(index, term)| index.term_of(document) == Some(term)),
+            "an index would miss the value"
+        );
     }
 }
 

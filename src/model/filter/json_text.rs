@@ -1,0 +1,173 @@
+//! JSON (RFC 8259) that is kept as text.
+//!
+//! `serde_json` validates the text, but its `Value` cannot hold all valid JSON: it rounds numbers to 64 bits, and rejects
+//! `1e999`, unpaired surrogates and deep nesting.
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use serde_json::Value;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+/// One valid JSON value, as it was written. Parse it from text to keep all digits of a number that exceeds 64 bits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JsonText(String);
+
+impl JsonText {
+    /// Returns the text, without surrounding whitespace.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the contents of a string, with U+FFFD for each unpaired surrogate, or `None` for another type.
+    pub fn string(&self) -> Option<String> {
+        self.0.starts_with('"').then(|| replace_surrogates(&unescape(&self.0)).into_owned())
+    }
+
+    /// Returns the elements of an array, or `None` for another type.
+    pub fn elements(&self) -> Option<Vec<JsonText>> {
+        let mut tokens = Tokens(self.0.strip_prefix('[')?);
+        Some(std::iter::from_fn(|| tokens.has_item().then(|| JsonText(tokens.value().into()))).collect())
+    }
+
+    /// Returns the members of an object, or `None` for another type. Of two with the same name, the last one counts.
+    pub fn members(&self) -> Option<BTreeMap<String, JsonText>> {
+        let (mut tokens, mut members) = (Tokens(self.0.strip_prefix('{')?), BTreeMap::new());
+        while tokens.has_item() {
+            members.insert(replace_surrogates(&unescape(tokens.token())).into_owned(), JsonText(tokens.value().into()));
+        }
+        Some(members)
+    }
+
+    /// Returns the number of nested levels of arrays and objects.
+    pub fn depth(&self) -> usize {
+        self.tokens().skip_value()
+    }
+
+    pub(super) fn tokens(&self) -> Tokens<'_> {
+        Tokens(&self.0)
+    }
+}
+
+impl FromStr for JsonText {
+    type Err = serde_json::Error;
+
+    fn from_str(text: &str) -> Result<JsonText, serde_json::Error> {
+        serde_json::from_str(text).map(|IgnoredAny| JsonText(text.trim_ascii().into()))
+    }
+}
+
+impl<T: Into<Value>> From<T> for JsonText {
+    fn from(value: T) -> JsonText {
+        JsonText(value.into().to_string())
+    }
+}
+
+impl fmt::Display for JsonText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Serialize for JsonText {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for JsonText {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<JsonText, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+/// Removes a leading UTF-8 byte-order mark, which RFC 8259, section 8.1, allows a parser to ignore.
+pub fn without_byte_order_mark(json: &[u8]) -> &[u8] {
+    json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)
+}
+
+/// The remainder of a valid JSON text, from a position between tokens. Commas and colons are not tokens.
+#[derive(Debug, Clone)]
+pub(super) struct Tokens<'a>(&'a str);
+
+impl<'a> Tokens<'a> {
+    /// Returns `None` if the document is not JSON.
+    pub(super) fn of_document(document: &'a [u8]) -> Option<Self> {
+        let text = std::str::from_utf8(without_byte_order_mark(document)).ok()?;
+        serde_json::from_str(text).ok().map(|IgnoredAny| Tokens(text.trim_ascii()))
+    }
+
+    /// Consumes a bracket, a string with its quotes, or another scalar. The result is empty at the end of the text.
+    pub(super) fn token(&mut self) -> &'a str {
+        self.skip_separators();
+        let mut bytes = self.0.bytes();
+        let length = match bytes.next() {
+            Some(b'[' | b']' | b'{' | b'}') => 1,
+            Some(b'"') => {
+                while bytes.find(|byte| matches!(byte, b'"' | b'\\')) == Some(b'\\') {
+                    bytes.next();
+                }
+                self.0.len() - bytes.len()
+            }
+            _ => 1 + bytes.take_while(|byte| !matches!(byte, b',' | b']' | b'}' | ..=b' ')).count(),
+        };
+        let (token, rest) = self.0.split_at_checked(length).unwrap_or_default();
+        self.0 = rest;
+        token
+    }
+
+    /// Returns whether the current array or object has another item. If not, consumes its closing bracket.
+    pub(super) fn has_item(&mut self) -> bool {
+        self.skip_separators();
+        let Some(rest) = self.0.strip_prefix([']', '}']) else { return !self.0.is_empty() };
+        self.0 = rest;
+        false
+    }
+
+    /// Consumes one value without recursion, and returns its depth.
+    pub(super) fn skip_value(&mut self) -> usize {
+        let (mut depth, mut max_depth) = (0_usize, 0);
+        loop {
+            match self.token() {
+                "[" | "{" => depth += 1,
+                "]" | "}" | "" => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            if depth == 0 {
+                return max_depth;
+            }
+            max_depth = max_depth.max(depth);
+        }
+    }
+
+    /// Consumes one value, and returns its text.
+    fn value(&mut self) -> &'a str {
+        self.skip_separators();
+        let start = self.0;
+        self.skip_value();
+        start.get(..start.len() - self.0.len()).unwrap_or_default()
+    }
+
+    fn skip_separators(&mut self) {
+        self.0 = self.0.trim_start_matches(|character| matches!(character, ',' | ':' | ..=' '));
+    }
+}
+
+/// Returns the contents of a string token in WTF-8, which extends UTF-8 to unpaired surrogates.
+pub(super) fn unescape(token: &str) -> Cow<'_, [u8]> {
+    if token.contains('\\') {
+        return serde_json::from_str::<ByteBuf>(token).unwrap_or_default().into_vec().into();
+    }
+    token.trim_matches('"').as_bytes().into()
+}
+
+/// Converts WTF-8 to UTF-8, with one U+FFFD for each unpaired surrogate.
+pub(super) fn replace_surrogates(text: &[u8]) -> Cow<'_, str> {
+    // A surrogate has three bytes, of which the first is 0xED.
+    let replacement = |invalid: &[u8]| if invalid.starts_with(&[0xed]) { "\u{fffd}" } else { "" };
+    let replaced = |_| text.utf8_chunks().flat_map(|chunk| [chunk.valid(), replacement(chunk.invalid())]).collect();
+    std::str::from_utf8(text).map_or_else(replaced, Cow::Borrowed)
+}
