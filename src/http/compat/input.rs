@@ -4,7 +4,7 @@ use crate::connections;
 use crate::limits::MAX_BATCH_BYTES;
 use crate::protocol::body::Received;
 use crate::protocol::endpoint::Endpoint;
-use crate::protocol::path::{parse_key, percent_decoded};
+use crate::protocol::path::parse_key;
 use crate::protocol::problem::Problem;
 use crate::routing::ApiRequest;
 use bytes::Bytes;
@@ -49,12 +49,10 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Parses the query as an HTML form, in which `+` is a space. URL libraries encode parameters that way.
+    /// Parses the query string.
     pub(super) fn from_query(request: &ApiRequest, endpoint: &Endpoint) -> Result<Self, Problem> {
         let (mut key, mut value) = (None, None);
-        endpoint.visit_query(request.head.uri.query(), |name, raw| {
-            let malformed = || Problem::invalid_parameter(name, "has a malformed escape", &["%XX for any byte"]);
-            let decoded = percent_decoded(&raw.replace('+', " ")).ok_or_else(malformed)?;
+        endpoint.visit_query(request.head.uri.query(), |name, decoded| {
             if name == "key" {
                 key = Some(decoded)
             } else {

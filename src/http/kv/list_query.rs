@@ -3,7 +3,6 @@
 use super::parameters::LIST;
 use super::query::{digits, invalid_value, set_option};
 use crate::protocol::conditions::{Conditions, invalid_at};
-use crate::protocol::path::percent_decoded;
 use crate::protocol::problem::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -11,9 +10,9 @@ use dunlin_api::Code;
 use dunlin_core::replication::MAX_PAGE_KEYS;
 use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_model::filter::Filter;
+use dunlin_model::filter::{Filter, JsonText};
 use dunlin_runtime::service::{ListDetail, ListRequest, RequestOptions, successor};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -49,21 +48,15 @@ impl ListQuery {
     /// Parses a query string. Unknown, repeated and malformed parameters are errors.
     pub(super) fn parse(query: Option<&str>) -> Result<ListQuery, Problem> {
         let (mut parsed, mut cursor) = (ListQuery::default(), Vec::new());
-        LIST.visit_query(query, |name, raw| {
-            let bytes = percent_decoded(raw).ok_or_else(|| {
-                Problem::invalid_parameter(name, "has a malformed percent escape", &["%XX for any byte"])
-            })?;
-            parsed.set(name, bytes, &mut cursor)
-        })?;
+        LIST.visit_query(query, |name, bytes| parsed.set(name, bytes, &mut cursor))?;
         parsed.resume(&cursor)
     }
 
     /// Parses the body of `POST /query`. Its fields override the `options` of the query string.
     pub(super) fn from_json(body: &[u8], options: RequestOptions) -> Result<ListQuery, Problem> {
-        let mut fields: Map<String, Value> = serde_json::from_slice(body).map_err(|error| {
-            Problem::new(Code::RequestMalformed, format!("invalid query: {error}")).allowed(JSON_FIELDS.as_slice())
-        })?;
-        fields.retain(|name, value| !value.is_null() || !JSON_FIELDS.contains(&name.as_str()));
+        let text: JsonText = std::str::from_utf8(body).map_err(malformed)?.parse().map_err(malformed)?;
+        let mut fields = text.members().ok_or_else(|| malformed("expected a JSON object"))?;
+        fields.retain(|name, value| value.as_str() != "null" || !JSON_FIELDS.contains(&name.as_str()));
         if let Some(name) =
             fields.keys().filter_map(|name| name.strip_suffix("_b64")).find(|name| fields.contains_key(*name))
         {
@@ -71,12 +64,13 @@ impl ListQuery {
         }
         let (mut parsed, mut cursor) = (ListQuery::default(), Vec::new());
         parsed.request.options = options;
-        let conditions = fields.remove("where").map(Conditions::parse).transpose()?.unwrap_or_default();
+        let conditions = fields.remove("where").as_ref().map(Conditions::parse).transpose()?.unwrap_or_default();
         if !conditions.parsed.is_empty() {
             parsed.request.filter = Some(Arc::new(Filter { value: None, conditions: conditions.parsed }));
             parsed.field_paths = conditions.field_paths;
         }
         for (name, value) in fields {
+            let value = serde_json::from_str(value.as_str()).map_err(|error| malformed(format!("{name}: {error}")))?;
             let bytes = parameter_bytes(&name, value)?;
             parsed.set(name.trim_end_matches("_b64"), bytes, &mut cursor)?;
         }
@@ -116,6 +110,10 @@ impl ListQuery {
         self.request.start = successor(&last);
         Ok(self)
     }
+}
+
+fn malformed(reason: impl std::fmt::Display) -> Problem {
+    Problem::new(Code::RequestMalformed, format!("invalid query: {reason}")).allowed(JSON_FIELDS.as_slice())
 }
 
 /// Checks the name and type of a field of a query, and returns the bytes that the query string would have for it.
@@ -177,8 +175,8 @@ mod tests {
     #[test]
     fn every_parameter_is_parsed() {
         let ListQuery { request, limit, .. } =
-            parse("prefix=a%2Fb%ff&start=+x&limit=1000&values=true&r=one&timeout=1s").unwrap();
-        assert_eq!((&request.prefix[..], &request.start[..]), (&b"a/b\xff"[..], &b"+x"[..]));
+            parse("prefix=a%2Fb%ff&start=+x%2B&limit=1000&values=true&r=one&timeout=1s").unwrap();
+        assert_eq!((&request.prefix[..], &request.start[..]), (&b"a/b\xff"[..], &b" x+"[..]));
         assert_eq!(
             (limit, request.detail, request.options.r),
             (Some(1000), ListDetail::Values, Some(Quorum::Count(1)))
@@ -189,7 +187,7 @@ mod tests {
     #[test]
     fn unknown_repeated_or_out_of_range_parameter_is_rejected() {
         let long = format!("prefix={}", "a".repeat(MAX_KEY_BYTES + 1));
-        let limits = ["limit=0", "limit=1001", "limit=+5", "limit=", "timeout=0", long.as_str()];
+        let limits = ["limit=0", "limit=1001", "limit=%2B5", "limit=", "timeout=0", long.as_str()];
         let cursors = ["start=a&cursor=b", "cursor=%ff", "cursor=AAAA"];
         for query in [&limits[..], &cursors, &["w=1", "values=yes", "prefix=%f", "prefix=a&prefix=a"]].concat() {
             assert!(parse(query).is_err(), "{query}");

@@ -1,7 +1,6 @@
 //! Parsing of the query parameters of key and batch requests.
 
 use crate::protocol::endpoint::Endpoint;
-use crate::protocol::path::percent_decoded;
 use crate::protocol::problem::Problem;
 use dunlin_api::Limit;
 use dunlin_core::replication::{Explain, Quorum, Sloppiness};
@@ -23,23 +22,22 @@ impl KeyQuery {
     /// Parses a query string. Unknown, repeated and malformed parameters are errors.
     pub(crate) fn parse(endpoint: &Endpoint, query: Option<&str>) -> Result<KeyQuery, Problem> {
         let mut parsed = KeyQuery::default();
-        endpoint.visit_query(query, |name, raw| parsed.set(name, raw))?;
+        endpoint.visit_query(query, |name, bytes| parsed.set(name, bytes))?;
         Ok(parsed)
     }
 
-    fn set(&mut self, name: &str, raw: &str) -> Result<(), Problem> {
-        let decoded = percent_decoded(raw).and_then(|bytes| String::from_utf8(bytes).ok());
-        let value = decoded.ok_or_else(|| {
-            Problem::invalid_parameter(name, "is not percent-encoded UTF-8", &["percent-encoded text"])
-        })?;
+    fn set(&mut self, name: &str, bytes: Vec<u8>) -> Result<(), Problem> {
+        let value = String::from_utf8(bytes)
+            .map_err(|_| Problem::invalid_parameter(name, "is not percent-encoded UTF-8", &["percent-encoded text"]))?;
         match name {
             "ttl" => self.ttl = Some(ttl(name, &value)?),
+            "ID" => {}
             "wait" => self.wait = Some(Duration::from_millis(duration_ms(name, &value, "s", MAX_WAIT_MS)?)),
             "sibling" | "resolve" if self.selection != Selection::All => {
                 let allowed = ["sibling", "resolve"];
                 return Err(Problem::invalid_parameter("resolve", "cannot be combined with sibling", &allowed));
             }
-            "sibling" => self.selection = Selection::Sibling(raw.to_owned()),
+            "sibling" => self.selection = Selection::Sibling(value),
             "resolve" if value == "newest" => self.selection = Selection::Newest,
             "resolve" => return Err(invalid_value(name, &["newest"])),
             _ => set_option(&mut self.options, name, &value)?,
@@ -148,7 +146,7 @@ mod tests {
             assert_eq!(parse(query, GET), Err(Code::ParameterInvalid), "{query}");
         }
         for timeout in
-            ["0", "60001", "1.5s", "s", "2sec", "1s1s", "+5", "99999999999999999999", "18446744073709551615d"]
+            ["0", "60001", "1.5s", "s", "2sec", "1s1s", "%2B5", "99999999999999999999", "18446744073709551615d"]
         {
             assert_eq!(parse(&format!("timeout={timeout}"), GET), Err(Code::ParameterInvalid), "{timeout}");
         }

@@ -1,5 +1,6 @@
 //! The properties of an endpoint that apply before its handler runs: required role, metrics label and accepted parameters.
 
+use super::path::percent_decoded;
 use super::problem::Problem;
 use dunlin_api::{Code, Role};
 
@@ -114,24 +115,26 @@ impl Endpoint {
         self.parameters.iter().filter(is_query).map(|parameter| parameter.name)
     }
 
-    /// Calls `visit` with the name and the still percent-encoded value of each query parameter. Fails on an unknown or
-    /// repeated name.
-    pub fn visit_query<'q>(
+    /// Calls `visit` with the name and the value of each query parameter, decoded as an HTML form (URL Standard, section
+    /// 5.1): `+` is a space, and `%XX` is any byte. Fails on an unknown or repeated name and on a malformed escape.
+    pub fn visit_query(
         &self,
-        query: Option<&'q str>,
-        mut visit: impl FnMut(&'q str, &'q str) -> Result<(), Problem>,
+        query: Option<&str>,
+        mut visit: impl FnMut(&'static str, Vec<u8>) -> Result<(), Problem>,
     ) -> Result<(), Problem> {
         let mut seen = Vec::new();
         for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if !self.query_names().any(|known| known == name) {
-                return Err(self.unknown_parameter(name));
-            }
+            let decoded = percent_decoded(name).unwrap_or_default();
+            let known = self.query_names().find(|known| known.as_bytes() == decoded);
+            let name = known.ok_or_else(|| self.unknown_parameter(name))?;
             if seen.contains(&name) {
                 return Err(Problem::invalid_parameter(name, "is repeated", &["once"]));
             }
             seen.push(name);
-            visit(name, value)?;
+            let malformed =
+                || Problem::invalid_parameter(name, "has a malformed percent escape", &["%XX for any byte"]);
+            visit(name, percent_decoded(&value.replace('+', " ")).ok_or_else(malformed)?)?;
         }
         Ok(())
     }

@@ -2,7 +2,6 @@
 
 use super::events::EventBody;
 use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
-use crate::protocol::path::percent_decoded;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::{ApiRequest, Route};
@@ -31,7 +30,7 @@ const CHANGES: Endpoint =
     Endpoint { operation: "changes", role: Role::Admin, scope: Scope::AllKeys, parameters: &[PREFIX, LAST_EVENT_ID] };
 
 const PREFIX: Parameter =
-    query("prefix", Kind::Text, "greet", "Watch only keys with this prefix: up to 1024 bytes, percent-encoded");
+    query("prefix", Kind::Text, "greet", "Watch only keys with this prefix: up to 1024 bytes, form-encoded");
 const VALUES: Parameter = query("values", Kind::Boolean, "true", "Include values and context tokens");
 const INITIAL: Parameter = query("initial", Kind::Boolean, "true", "Start with a `put` event for each existing key");
 const LAST_EVENT_ID: Parameter = Parameter {
@@ -59,7 +58,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// Watch keys
 ///
-/// An endless stream of Server-Sent Events. The data of `put` is a listing item, and the data of `delete` is the key.
+/// An endless stream of Server-Sent Events. The data of `put` is an `Item`, and that of `delete` is a `DeletedKey`.
 /// `synced` means that the client is up to date. After `reset` the client must clear its copy, and all existing keys
 /// follow. Rapid changes of a key may be merged, and events may repeat.
 #[utoipa::path(get, path = "/watch", tag = "kv", responses(
@@ -98,10 +97,8 @@ async fn list_changes(request: ApiRequest) -> Result<Response, Problem> {
 
 fn parse(endpoint: &Endpoint, head: &Parts) -> Result<StreamRequest, Problem> {
     let mut request = StreamRequest { prefix: Bytes::new(), detail: ListDetail::Summary, start: WatchStart::Changes };
-    endpoint.visit_query(head.uri.query(), |name, raw| {
+    endpoint.visit_query(head.uri.query(), |name, bytes| {
         let invalid = |reason, allowed: &[&str]| Problem::invalid_parameter(name, reason, allowed);
-        let bytes =
-            percent_decoded(raw).ok_or_else(|| invalid("has a malformed percent escape", &["%XX for any byte"]))?;
         match (name, bytes.as_slice()) {
             ("prefix", _) if bytes.len() > MAX_KEY_BYTES => {
                 return Err(invalid("exceeds the maximum key length", &["0..1024 bytes"]));

@@ -197,3 +197,17 @@ fn invalid_request_is_rejected_before_it_reaches_the_core() {
         },
     );
 }
+
+#[test]
+fn plus_is_a_space_in_a_query_but_not_in_a_path() {
+    with_api(async |api| {
+        api.put("/kv/my%20docs/1", "v").await;
+        api.put("/kv/my+docs/1", "v").await;
+        for (request, key) in [
+            (Request::raw(Method::GET, "/kv?prefix=my+docs%2F"), "my docs/1"),
+            (Request::raw(Method::GET, "/kv").query("prefix", "my+docs/"), "my+docs/1"),
+        ] {
+            assert_eq!(api.send(request).await.json().unwrap()["items"][0]["key"], key);
+        }
+    });
+}

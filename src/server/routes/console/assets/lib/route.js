@@ -5,7 +5,7 @@ import { Store } from './view.js';
 
 function parse() {
   const [page, query = ''] = location.hash.replace(/^#\/?/, '').split('?');
-  const pairs = query.split('&').map((pair) => pair.split('='));
+  const pairs = query.replaceAll('+', ' ').split('&').map((pair) => pair.split('='));
   return { page, parameters: Object.fromEntries(pairs.map(([name, value = '']) => [name, fromPercent(value)])) };
 }
 
