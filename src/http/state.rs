@@ -8,7 +8,7 @@ use super::protocol::body_budget::BodyBudget;
 use super::protocol::problem::Problem;
 use super::tls::HttpTls;
 use dunlin_api::Code;
-use dunlin_host::settings::{Durability, HostPattern};
+use dunlin_host::settings::{AllowedOrigin, Durability, HostPattern};
 use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::large::LargeValues;
 use dunlin_runtime::service::KeyValueService;
@@ -40,6 +40,8 @@ pub struct HttpState {
     /// The host names that are accepted without credentials, besides IP addresses and the names in the certificate.
     /// Initially `localhost` and the node's name.
     pub allowed_hosts: Vec<HostPattern>,
+    /// The origins whose web pages may use the API. Initially none.
+    pub allowed_origins: Vec<AllowedOrigin>,
     /// Bounds the memory for the values of the batches in progress. One permit is one byte.
     pub(super) batch_values: FairSemaphore,
     pub(super) audit: AuditLog,
@@ -55,6 +57,7 @@ impl HttpState {
         let body_bytes = limits.max_buffered_body_bytes.max(limits.max_inline_value_bytes()).max(MAX_BATCH_BYTES);
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
+            allowed_origins: Vec::new(),
             watches: NodeIo::new(service.core().clone()),
             large: LargeValues::new(&service),
             name,

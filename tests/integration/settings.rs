@@ -16,6 +16,7 @@ fn flag_of(spec: &SettingSpec, size: u64) -> String {
     let items = |item: fn(u64) -> String| (0..size).map(item).collect::<Vec<_>>().join(",");
     match spec.name().as_str() {
         "node.name" | "node.zone" => "x".repeat(size as usize),
+        "node.allowed_origins" => items(|number| format!("http://a{number}")),
         "node.seeds" => items(|number| format!("a:{}", number + 1)),
         "node.allowed_hosts" | "cluster.secret_file" | "storage.encryption_key_file" => {
             items(|number| number.to_string())

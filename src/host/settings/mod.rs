@@ -7,6 +7,7 @@
 //! Every setting is defined once, in `table.rs`. The typed [`Settings`], the command-line flags, `configs/node.toml`
 //! and docs/reference/configuration.md are generated from that table.
 
+mod allowed_origin;
 mod check;
 mod document;
 mod error;
@@ -20,6 +21,7 @@ mod types;
 mod units;
 mod value;
 
+pub use allowed_origin::AllowedOrigin;
 pub use check::{NAME_RULE, is_name};
 pub use document::{example_file, file_with, reference_page};
 pub use dunlin_core::store::Durability;

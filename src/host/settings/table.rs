@@ -2,7 +2,7 @@
 
 use super::spec::{Bounds, SettingSpec, settings};
 use super::value::{Setting, Values};
-use super::{HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
+use super::{AllowedOrigin, HostPattern, HostPort, LogFormat, LogLevel, ShardCount, Size};
 use dunlin_api::Consistency;
 use dunlin_core::membership::{DetectorConfig, MAX_NAME_BYTES, MAX_ZONE_BYTES};
 use dunlin_core::node::NodeConfig;
@@ -45,6 +45,10 @@ settings! {
         /// are always accepted. Other names are refused (403) to prevent DNS rebinding.
         allowed_hosts: Vec<HostPattern> = "", Bounds::between(0, 64);
         "Set it if clients without credentials use a proxy, a load balancer or a DNS alias."
+        /// The origins of the web pages that may use the API from a browser (CORS). While the cluster has no users or
+        /// tokens, these pages have full access, and * gives it to every website.
+        allowed_origins: Vec<AllowedOrigin> = "", Bounds::between(0, 64);
+        "Set it if a web application calls the node directly."
         /// The node's failure domain, such as a rack or region. Nodes with the same value are in the same zone.
         zone: String = "", Bounds::between(0, MAX_ZONE_BYTES as u64);
         "Set it if the cluster spans several failure domains. Replicas are spread across zones first."

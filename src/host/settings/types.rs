@@ -1,5 +1,6 @@
 //! Parsing of the Dunlin-specific setting types.
 
+use super::allowed_origin::AllowedOrigin;
 use super::host_pattern::HostPattern;
 use super::host_port::HostPort;
 use super::spec::list_items;
@@ -213,6 +214,18 @@ impl Setting for HostPort {
 
     fn allowed(_: Bounds) -> String {
         "a host and a port (db1.example.org:7400, 10.0.0.1:7400, [::1]:7400)".into()
+    }
+}
+
+impl Setting for AllowedOrigin {
+    const SHAPE: Shape = Shape::Quoted;
+
+    fn read(input: &Input) -> Option<Self> {
+        AllowedOrigin::parse(input.text()?)
+    }
+
+    fn allowed(_: Bounds) -> String {
+        "an origin without a path (https://app.example.org, http://localhost:5173) or *".into()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The checks that run before a handler: cross-site protection, shutdown, authentication and authorization.
 
+use super::cors;
 use super::host::check_host;
 use crate::connections;
 use crate::peer::Peer;
@@ -61,10 +62,13 @@ pub(crate) fn check_site(state: &HttpState, head: &Parts) -> Result<(), Problem>
 fn check_origin(head: &Parts) -> Result<(), Problem> {
     let Some(origin) = head.headers.get(ORIGIN) else { return Ok(()) };
     let site = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, site)| site.as_bytes());
-    if head.method.is_safe() || site == head.headers.get(HOST).map(HeaderValue::as_bytes) {
+    let is_allowed = head.extensions.get::<cors::Allowed>().is_some();
+    if is_allowed || head.method.is_safe() || site == head.headers.get(HOST).map(HeaderValue::as_bytes) {
         return Ok(());
     }
-    Err(Problem::new(Code::Forbidden, "cross-site writes are not allowed: the Origin header does not match Host"))
+    let detail = "cross-site writes are not allowed: the Origin header does not match Host, and is not named in the \
+                  node.allowed_origins setting";
+    Err(Problem::new(Code::Forbidden, detail))
 }
 
 async fn authenticate(state: &HttpState, headers: &HeaderMap, peer: &Peer) -> Result<Caller, Problem> {

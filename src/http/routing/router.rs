@@ -3,7 +3,7 @@
 use super::request::{ApiRequest, SharedBody};
 use super::route::Route;
 use crate::connections;
-use crate::middleware::admission;
+use crate::middleware::{admission, cors};
 use crate::peer::Peer;
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
@@ -86,21 +86,36 @@ impl Api {
         }
     }
 
-    /// Returns 405 if the path has routes for other methods, and 404 otherwise.
+    /// Answers a CORS preflight request. Otherwise returns 405 if the path has routes for other methods, or else 404.
     pub(crate) fn no_route(&self, state: &HttpState, head: &Parts) -> Response {
         connections::set_caller(&Caller::Unauthenticated);
         if let Err(problem) = admission::check_site(state, head) {
             return problem.into_response();
         }
+        if let Some(response) = cors::preflight(head) {
+            return response;
+        }
         let methods = self.allowed_methods(head.uri.path());
+        let hint = self.compat_hint(head.uri.path());
         if methods.is_empty() {
-            return Problem::new(Code::NotFound, "no such endpoint; keys are under /kv/").into_response();
+            return Problem::new(Code::NotFound, format!("no such endpoint; keys are under /kv/{hint}"))
+                .into_response();
         }
         let allow = methods.join(", ");
-        let problem = Problem::new(Code::MethodNotAllowed, format!("this endpoint supports only {allow}"));
+        let problem = Problem::new(Code::MethodNotAllowed, format!("this endpoint supports only {allow}{hint}"));
         let mut response = problem.allowed(methods).into_response();
         response::set(&mut response, ALLOW, allow);
         response
+    }
+
+    /// Returns the end of an error message that names the compatibility route which `path` resembles, if there is one.
+    fn compat_hint(&self, path: &str) -> String {
+        let route = format!("/compat/{}", path.split('/').nth(1).unwrap_or_default());
+        let methods = self.allowed_methods(&route).join(", ");
+        if methods.is_empty() || path.starts_with("/kv/") {
+            return String::new();
+        }
+        format!(". For the compatibility route {methods} {route}, add /compat to the base URL")
     }
 
     fn allowed_methods(&self, path: &str) -> Vec<&'static str> {

@@ -1,9 +1,9 @@
 //! Takes one request to its handler, and does the work that follows every response.
 
 use crate::audit::{AuditEntry, Change};
-use crate::middleware::admission;
 #[cfg(feature = "otlp")]
 use crate::middleware::traces;
+use crate::middleware::{admission, cors};
 use crate::peer::Peer;
 use crate::protocol::body;
 use crate::protocol::endpoint::Endpoint;
@@ -37,7 +37,8 @@ pub(super) async fn handle(api: &Api, state: &Arc<HttpState>, request: Request<I
 
 async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
     let started = Instant::now();
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
+    cors::mark_request(&state.allowed_origins, &mut head, peer);
     // Nearly all requests are for one key. They bypass the router, which costs several allocations per request. The router's
     // future is boxed so that it does not enlarge theirs.
     let (mut response, endpoint) = match head.uri.path().strip_prefix("/kv/") {
@@ -54,6 +55,7 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     if response.status() == StatusCode::UNAUTHORIZED && head.headers.contains_key("x-requested-with") {
         response::set(&mut response, WWW_AUTHENTICATE, "Bearer realm=\"dunlin\"");
     }
+    cors::set_headers(&state.allowed_origins, &head, &mut response);
     audit(state, peer, &head, endpoint, &response);
     let operation = endpoint.map_or("other", |endpoint| endpoint.operation);
     #[cfg(feature = "otlp")]

@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod client_certificates;
+mod cross_origin;
 mod hanging_clients;
 mod host_names;
 mod isolation;
