@@ -57,7 +57,7 @@ pub struct Namespaces {
 }
 
 /// A user without the password.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct UserInfo {
     /// The user name.
     pub name: String,
@@ -68,7 +68,7 @@ pub struct UserInfo {
 }
 
 /// All users.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Users {
     /// The users, sorted by name.
     pub users: Vec<UserInfo>,
@@ -343,7 +343,7 @@ fn namespace_schema() -> ObjectBuilder {
         )
 }
 
-pub(super) fn field(kind: Type, description: &str) -> ObjectBuilder {
+fn field(kind: Type, description: &str) -> ObjectBuilder {
     ObjectBuilder::new().schema_type(kind).description(Some(description))
 }
 

@@ -1,11 +1,8 @@
 //! Requests and responses of `/admin/layout`.
 
-use super::admin::field;
-use dunlin_model::ring::{ChangePlan, Layout, StagedChanges, TransferMode};
+use dunlin_model::ring::{Layout, LayoutRecord, StagedChanges, TransferMode};
 use serde::{Deserialize, Serialize};
-use utoipa::openapi::schema::SchemaType;
-use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};
-use utoipa::{PartialSchema, ToSchema};
+use utoipa::ToSchema;
 
 /// A layout change requested by an operator. Nodes are given by name or id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -83,7 +80,7 @@ pub struct ShardRequest {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct LayoutReport {
     /// The newest layout.
-    #[schema(value_type = Object)]
+    #[schema(value_type = LayoutRecord)]
     pub layout: Layout,
     /// The layout versions that receive writes.
     pub live: Vec<u64>,
@@ -92,7 +89,6 @@ pub struct LayoutReport {
     /// The newest version that every node has acknowledged.
     pub settled: u64,
     /// Whether data transfers are running or paused.
-    #[schema(schema_with = transfer_mode_schema)]
     pub transfers: TransferMode,
     /// The progress of each node that is not declared dead.
     pub nodes: Vec<NodeProgress>,
@@ -100,7 +96,7 @@ pub struct LayoutReport {
     /// Empty in a cluster with static shards.
     pub waiting: Vec<String>,
     /// The changes staged at this node.
-    #[schema(required, value_type = Option<Object>)]
+    #[schema(required)]
     pub staged: Option<StagedChanges>,
 }
 
@@ -123,7 +119,7 @@ pub struct NodeProgress {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Staged {
     /// The changes that are staged on this node.
-    #[schema(required, value_type = Option<Object>)]
+    #[schema(required)]
     pub staged: Option<StagedChanges>,
 }
 
@@ -138,52 +134,5 @@ pub struct Applied {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Transfers {
     /// Whether data transfers are running or paused.
-    #[schema(schema_with = transfer_mode_schema)]
     pub transfers: TransferMode,
-}
-
-/// A [`ChangePlan`] with an OpenAPI schema. Both have the same JSON form.
-#[derive(Debug, Serialize)]
-pub struct Plan(pub ChangePlan);
-
-impl ToSchema for Plan {}
-
-impl PartialSchema for Plan {
-    fn schema() -> RefOr<Schema> {
-        let count = || ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0));
-        let change = |text| {
-            ["before", "after"]
-                .into_iter()
-                .fold(field(Type::Object, text), |pair, name| pair.property(name, count()).required(name))
-        };
-        let estimate =
-            |text| count().schema_type(SchemaType::from_iter([Type::Integer, Type::Null])).description(Some(text));
-        let list = |kind, text| ArrayBuilder::new().items(field(kind, text));
-        let fields: [(&str, RefOr<Schema>); 14] = [
-            ("version", change("The layout version").into()),
-            ("partitions", count().into()),
-            ("replicas", change("The configured replication factor").into()),
-            ("copies", change("The actual number of copies, which is at most the number of nodes").into()),
-            ("spread", change("The minimum number of zones that the copies of a partition span").into()),
-            ("moves", count().description(Some("The number of partition copies to transfer")).into()),
-            ("bytes", estimate("Estimated transfer size").into()),
-            ("seconds", estimate("Estimated transfer time").into()),
-            ("nodes", list(Type::Object, "The effect on one node").into()),
-            ("zones", list(Type::Object, "The effect on one zone").into()),
-            ("links", list(Type::Object, "The transfers between a pair of nodes").into()),
-            ("risk", field(Type::Object, "The partitions that may lose data with the nodes declared dead").into()),
-            ("blocked_by", list(Type::String, "An unreachable node that must return or be declared dead").into()),
-            (
-                "unavailable",
-                field(Type::Object, "The partitions that are unavailable without a further failure").into(),
-            ),
-        ];
-        let plan = field(Type::Object, "The effect of applying the staged layout changes.");
-        fields.into_iter().fold(plan, |plan, (name, schema)| plan.property(name, schema).required(name)).into()
-    }
-}
-
-/// Returns the OpenAPI schema of [`TransferMode`], which is defined in the core crate.
-fn transfer_mode_schema() -> ObjectBuilder {
-    ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["running", "paused"]))
 }

@@ -4,7 +4,6 @@ use super::timestamp::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -116,7 +115,7 @@ pub struct Item {
 }
 
 /// The data of a `delete` event of a watch. A `put` event has an [`Item`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct DeletedKey {
     /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,16 +136,40 @@ pub struct CompatResponse {
     pub key_b64: Option<String>,
     /// A string, or for `get_value` an array of strings whose concatenation is the value.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<Value>,
+    pub value: Option<CompatValue>,
     /// Replaces `value` if the bytes are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub value_b64: Option<Value>,
+    pub value_b64: Option<CompatValue>,
     /// The size in bytes of a value that is omitted because it is above 1 MiB and not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,
     /// True if the value is omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub truncated: Option<bool>,
+}
+
+/// A value in a compatibility response.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum CompatValue {
+    /// The whole value.
+    Whole(String),
+    /// Strings whose concatenation is the value.
+    Parts(Vec<String>),
+}
+
+/// The schema of a member of the response to `GET /compat/kv`.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum CompatMember {
+    /// A key or a value.
+    Text(String),
+    /// Without the `key` parameter: a value that is not text, or is omitted.
+    Other(CompatResponse),
+    /// With the `key` parameter: the member `size`.
+    Size(u64),
+    /// With the `key` parameter: the member `truncated`.
+    Truncated(bool),
 }
 
 /// Returns the contents of a pair of fields `x` and `x_b64`. Exactly one of them is set.

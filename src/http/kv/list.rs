@@ -30,12 +30,16 @@ const MAX_QUERY_BYTES: usize = 2 << 20;
 /// Items per chunk of a stream.
 const CHUNK_ITEMS: usize = 256;
 
+/// NDJSON is not declared as a second content type. Client generators would then combine both types into one without
+/// `items`, or would name NDJSON in `Accept` and fail to parse it.
+const PAGE_DESCRIPTION: &str = "One page. With `Accept: application/x-ndjson`, the body instead has one `Item` per line, \
+                                and streams all items unless `limit` is set.";
+
 /// List keys in byte order
 ///
 /// A page can be shorter than `limit`, or empty, without being the last: continue until `next` is absent.
 #[utoipa::path(get, path = "/kv", tag = "kv", responses(
-    (status = 200, description = "One page as JSON, or one item per line as NDJSON. Without `limit`, NDJSON streams all keys.",
-        content((Page = "application/json"), ("application/x-ndjson"))),
+    (status = 200, description = PAGE_DESCRIPTION, body = Page),
 ))]
 pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> {
     let query = ListQuery::parse(request.head.uri.query())?;
@@ -51,8 +55,7 @@ pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> 
     request_body(content = Query, example = json!({
         "prefix": "user/", "where": [{"field": "/city", "eq": "Oslo"}, {"field": "/age", "ge": 18}], "values": true
     })),
-    responses((status = 200, description = "One page as JSON, or one item per line as NDJSON. Without `limit`, NDJSON streams all matches.",
-        content((Page = "application/json"), ("application/x-ndjson")))),
+    responses((status = 200, description = PAGE_DESCRIPTION, body = Page)),
 )]
 pub(super) async fn query_keys(request: ApiRequest) -> Result<Response, Problem> {
     let options = KeyQuery::parse(&QUERY, request.head.uri.query())?.options;

@@ -114,7 +114,7 @@ async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>)
 /// the current values. A body above 1 MiB is streamed, and needs a majority of the key's primaries.
 #[utoipa::path(
     put, path = "/kv/{key}", impl_for = PutValue,
-    request_body(content = String, content_type = "*/*", example = "hello"),
+    request_body(content = Value, content_type = "*/*", example = "hello"),
     responses(
         (status = 201, description = "The value was stored, and the key had no value before"),
         (status = 204, description = "The value was stored, and the key had a value before"),
@@ -157,7 +157,7 @@ async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key
 /// Write a value under a new random key
 #[utoipa::path(
     post, path = "/kv", tag = "kv",
-    request_body(content = String, content_type = "*/*", example = "hello"),
+    request_body(content = Value, content_type = "*/*", example = "hello"),
     responses((status = 201, description = "The value was stored under the key in `Location`")),
 )]
 pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem> {

@@ -54,7 +54,7 @@ pub(super) async fn begin_upload(request: ApiRequest) -> Result<Response, Proble
         ("id" = String, Path, description = "The id of the upload"),
         ("number" = u16, Path, description = "The position of the part", minimum = 1, maximum = 10000),
     ),
-    request_body(content = String, content_type = "*/*", example = "hello"),
+    request_body(content = Value, content_type = "*/*", example = "hello"),
     responses((status = 204, description = "The part is stored")),
 )]
 pub(super) async fn put_part(request: ApiRequest) -> Result<Response, Problem> {

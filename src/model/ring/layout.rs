@@ -8,6 +8,7 @@ use crate::base::limits::{MAX_EPOCH, MAX_STRONG_PREFIXES};
 use crate::base::{ClusterId, KeyPrefix, NodeId, Nodes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Maximum number of nodes in a layout. Planning and peer connections both grow quadratically with it.
@@ -52,7 +53,7 @@ pub struct Layout {
 }
 
 /// A node's entry in a layout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LayoutNode {
     /// The node's id.
     pub id: NodeId,

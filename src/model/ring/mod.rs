@@ -32,4 +32,5 @@ pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};
 pub use preference::{Candidate, Role, preference};
+pub use record::LayoutRecord;
 pub use strong::StrongKeys;

@@ -3,9 +3,10 @@
 use crate::base::Key;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use utoipa::ToSchema;
 
 /// A partition number in `0..count`. All keys of a partition have the same replicas.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 pub struct PartitionId(pub u32);
 
 /// The number of partitions: a power of two that is fixed when the cluster is created.

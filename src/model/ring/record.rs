@@ -4,12 +4,15 @@ use super::layout::{Layout, LayoutError, LayoutNode};
 use super::{Partitioning, Placement, ReplicaGroup, StrongKeys};
 use crate::base::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// A layout whose rows are stored as compact indices into `nodes`. Converting it back validates it.
-#[derive(Serialize, Deserialize)]
-pub(super) struct LayoutRecord {
+#[derive(Serialize, Deserialize, ToSchema)]
+#[schema(as = Layout)]
+pub struct LayoutRecord {
     version: u64,
     cluster: ClusterId,
+    #[schema(value_type = u32)]
     partitions: Partitioning,
     replicas: usize,
     nodes: Vec<LayoutNode>,

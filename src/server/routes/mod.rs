@@ -27,7 +27,7 @@ fn all_routes() -> Vec<Route> {
 
 /// Get this OpenAPI document
 #[utoipa::path(get, path = "/openapi.json", tag = "docs", responses(
-    (status = 200, description = "An OpenAPI 3.1 document", content_type = "application/json"),
+    (status = 200, description = "An OpenAPI 3.1 document", body = std::collections::BTreeMap<String, Value>),
 ))]
 async fn get_openapi() -> Result<Response, Problem> {
     static DOCUMENT: LazyLock<String> = LazyLock::new(|| openapi::document(&all_routes()).to_string());

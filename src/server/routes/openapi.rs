@@ -3,7 +3,7 @@
 //! utoipa derives the operations and schemas. This module adds the parts that routes share: parameters, error responses,
 //! response headers, links and the HEAD variant of each GET.
 
-use dunlin_api::{Code, ProblemDetails, Siblings};
+use dunlin_api::{Code, DeletedKey, ProblemDetails, Siblings};
 use dunlin_http::protocol::endpoint::{Example, Kind, Location, Parameter};
 use dunlin_http::routing::{ResponseHeader, Route};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
@@ -36,7 +36,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
                        Authentication is required once the cluster has a user or token."
     ),
     servers((url = "/")),
-    components(schemas(ProblemDetails, Siblings)),
+    components(schemas(DeletedKey, ProblemDetails, Siblings)),
     tags(
         (name = "kv", description = "Read, write and list keys"),
         (name = "uploads", description = "Send a value in parts"),
@@ -73,6 +73,10 @@ pub(super) fn document(routes: &[Route]) -> Value {
             "certificate": {"type": "mutualTLS", "description": "A client certificate signed by `tls.http_client_ca`"},
         });
         set(components, "securitySchemes", schemes);
+    }
+    // This is the only body in which the client may add fields of its own.
+    if let Some(holder) = document.pointer_mut("/components/schemas/LockHolder") {
+        set(holder, "additionalProperties", json!(true));
     }
     let batch_operations =
         document.pointer_mut("/components/schemas/BatchOperation/oneOf").and_then(Value::as_array_mut);
@@ -149,6 +153,12 @@ fn responses(route: &Route, method: &str, routes: &[Route]) -> Map<String, Value
     }
     for (status, response) in &mut responses {
         let status = status.parse().unwrap_or_default();
+        for (media_type, content) in response.get_mut("content").and_then(Value::as_object_mut).into_iter().flatten() {
+            // Only a stored value can have any type.
+            if content.get("schema").is_none() && media_type != "*/*" {
+                set(content, "schema", json!({"type": "string"}));
+            }
+        }
         set(response, "headers", headers(route, status).into());
         if method == "HEAD" {
             set(response, "content", json!({}));
@@ -195,6 +205,14 @@ fn links(source: &Route, status: u16, routes: &[Route]) -> Map<String, Value> {
 /// Applies the API's JSON conventions to every object schema under `value`: there are no undeclared fields, an optional field
 /// is omitted rather than `null`, and a `_b64` field is base64.
 fn tighten(value: &mut Value) {
+    // utoipa adds the description of an inlined schema as a second, empty object.
+    if let Some([inlined, note]) = value.get_mut("allOf").and_then(Value::as_array_mut).map(Vec::as_mut_slice)
+        && note.get("properties").is_none()
+        && let Some(description) = note.get("description")
+    {
+        set(inlined, "description", description.clone());
+        *value = inlined.take();
+    }
     let required = value.get("required").and_then(Value::as_array).cloned().unwrap_or_default();
     if let Some(properties) = value.get_mut("properties").and_then(Value::as_object_mut) {
         for (name, property) in properties {
@@ -206,6 +224,9 @@ fn tighten(value: &mut Value) {
             }
         }
         set(value, "additionalProperties", json!(false));
+    } else if value.get("type").is_some_and(|kind| kind == "object") && value.get("additionalProperties").is_none() {
+        // This is the default, but openapi-typescript would allow no members.
+        set(value, "additionalProperties", json!(true));
     }
     match value {
         Value::Array(items) => items.iter_mut().for_each(tighten),

@@ -4,6 +4,7 @@ use crate::base::NodeId;
 use crate::ring::{Layout, LayoutNode, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 
 /// A value for R or W that means all copies, for any N.
 pub const ALL_COPIES: usize = usize::MAX;
@@ -32,7 +33,7 @@ pub(super) struct Transition<'a> {
 }
 
 /// The partitions affected by a failure in one phase of a change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Impact {
     /// The number of partitions that lose their read quorum.
     pub reads: usize,
@@ -42,11 +43,12 @@ pub struct Impact {
     pub copies: usize,
     /// The partitions that lose all complete copies.
     #[serde(default)]
+    #[schema(required)]
     pub lost: Vec<PartitionId>,
 }
 
 /// The impact of a failure in each phase of a change. Partitions that are already affected are not counted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailureImpact {
     /// The impact now, including any earlier change that is still in progress.
     pub before: Impact,

@@ -3,6 +3,7 @@
 use crate::base::NodeId;
 use crate::ring::{Layout, PartitionId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// One copy that a node must receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +24,7 @@ pub fn moves(from: &Layout, to: &Layout) -> Vec<Move> {
 }
 
 /// Whether the data transfers of layout changes may run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum TransferMode {
     /// Transfers run.

@@ -7,6 +7,7 @@ use crate::ring::spread::Spread;
 use crate::ring::{FailureImpact, Layout, LayoutNode, PartitionId, moves};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
 
 /// Optional information about the cluster that refines a [`ChangePlan`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub struct Estimates<'a> {
 }
 
 /// A value in the current and in the planned layout.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BeforeAfter<T> {
     /// The value in the current layout.
     pub before: T,
@@ -37,23 +38,30 @@ pub struct BeforeAfter<T> {
 }
 
 /// The preview of a layout change.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Plan)]
 pub struct ChangePlan {
     /// The layout version.
+    #[schema(inline)]
     pub version: BeforeAfter<u64>,
     /// The number of partitions.
     pub partitions: u32,
     /// The replication factor.
+    #[schema(inline)]
     pub replicas: BeforeAfter<usize>,
     /// The number of copies per partition: the replication factor, capped at the number of nodes.
+    #[schema(inline)]
     pub copies: BeforeAfter<usize>,
     /// The minimum number of zones that the copies of a partition span.
+    #[schema(inline)]
     pub spread: BeforeAfter<usize>,
     /// The number of partition copies to transfer.
     pub moves: usize,
     /// The bytes to transfer, if sizes are known. Excludes writes during the change.
+    #[schema(required)]
     pub bytes: Option<u64>,
     /// The estimated duration for the busiest node in seconds, if sizes and rate are known.
+    #[schema(required)]
     pub seconds: Option<u64>,
     /// The nodes of both layouts, sorted by name.
     pub nodes: Vec<NodePlan>,
@@ -65,17 +73,20 @@ pub struct ChangePlan {
     pub risk: DataAtRisk,
     /// The names of unreachable nodes that are not declared dead. No data moves until they return.
     #[serde(default)]
+    #[schema(required)]
     pub blocked_by: Vec<String>,
     /// The partitions that are unavailable even without a further failure.
     #[serde(default)]
+    #[schema(required)]
     pub unavailable: FailureImpact,
 }
 
 /// The effect of a change on one node.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodePlan {
     /// The node's id.
     #[serde(with = "as_text")]
+    #[schema(value_type = String)]
     pub id: NodeId,
     /// The node's name.
     pub name: String,
@@ -86,6 +97,7 @@ pub struct NodePlan {
     /// Whether the change declares the node dead.
     pub dead: bool,
     /// The node's partitions, or `None` for a layout that does not contain it.
+    #[schema(inline)]
     pub ownership: BeforeAfter<Option<Ownership>>,
     /// The number of copies that it receives.
     pub receives: usize,
@@ -94,15 +106,18 @@ pub struct NodePlan {
     /// The number of copies that it sends.
     pub sends: usize,
     /// The bytes that it receives, if sizes are known.
+    #[schema(required)]
     pub bytes_in: Option<u64>,
     /// The bytes that it sends, if sizes are known.
+    #[schema(required)]
     pub bytes_out: Option<u64>,
     /// The impact of its failure, or `None` if it is declared dead.
+    #[schema(required)]
     pub loss: Option<FailureImpact>,
 }
 
 /// A node's actual and ideal number of partitions.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Ownership {
     /// The number of partitions of which the node is a primary.
     pub partitions: usize,
@@ -111,15 +126,18 @@ pub struct Ownership {
 }
 
 /// The effect of a change on one zone.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ZonePlan {
     /// The zone's name.
     pub name: String,
     /// The number of nodes in the zone.
+    #[schema(inline)]
     pub nodes: BeforeAfter<usize>,
     /// The number of partition copies in the zone.
+    #[schema(inline)]
     pub copies: BeforeAfter<usize>,
     /// The maximum number of copies of one partition in the zone.
+    #[schema(inline)]
     pub max_copies_per_partition: BeforeAfter<usize>,
     /// The impact of the zone's failure.
     pub loss: FailureImpact,
@@ -127,22 +145,25 @@ pub struct ZonePlan {
 
 /// The estimated transfers from one node to another. The estimate assigns each copy to the surviving old primary with
 /// the least to send so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TransferLink {
     /// The sending node.
     #[serde(with = "as_text")]
+    #[schema(value_type = String)]
     pub from: NodeId,
     /// The receiving node.
     #[serde(with = "as_text")]
+    #[schema(value_type = String)]
     pub to: NodeId,
     /// The number of partitions that `from` sends to `to`.
     pub partitions: usize,
     /// Their size in bytes, if known.
+    #[schema(required)]
     pub bytes: Option<u64>,
 }
 
 /// The partitions that may lose data because nodes are declared dead. Only complete copies are considered.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DataAtRisk {
     /// Partitions with so few reachable copies that recent writes may be on none of them.
     pub below_quorum: Vec<PartitionId>,

@@ -4,12 +4,13 @@ use crate::base::NodeId;
 use crate::ring::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS, ReplicaGroup, group};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use utoipa::ToSchema;
 
 /// Maximum number of staged changes. Enough to replace every node of the largest layout.
 pub const MAX_STAGED: usize = 2 * MAX_NODES;
 
 /// One change to the layout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
     /// Adds a node.
@@ -60,7 +61,7 @@ pub enum Change {
 }
 
 /// How a node leaves. Only an operator can decide that a node has failed permanently.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Departure {
     /// The node is up or will return. The change waits until its data has been copied.
@@ -70,7 +71,7 @@ pub enum Departure {
 }
 
 /// A list of staged changes and the layout version that they apply to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StagedChanges {
     /// The base version. The changes become invalid once another version is current.
     pub base: u64,

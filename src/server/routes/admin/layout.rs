@@ -3,7 +3,7 @@
 use crate::join::{InviteError, JoinServer};
 use crate::layouts::checks::{Force, Obstacle};
 use crate::layouts::service::{LayoutService, LayoutServiceError};
-use dunlin_api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Plan, Role, Staged, TicketRequest, Transfers};
+use dunlin_api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Role, Staged, TicketRequest, Transfers};
 use dunlin_core::control::{ApplyError, TransferMode};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
@@ -11,7 +11,7 @@ use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_model::policy::AfterRemoval;
-use dunlin_model::ring::ChangeError;
+use dunlin_model::ring::{ChangeError, ChangePlan};
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::json;
@@ -95,12 +95,12 @@ pub(super) async fn discard_changes(request: ApiRequest) -> Result<Response, Pro
 
 /// Preview the staged changes
 #[utoipa::path(get, path = "/admin/layout/plan", tag = "layout", responses(
-    (status = 200, description = "The data that each node would send and receive", body = Plan),
+    (status = 200, description = "The data that each node would send and receive", body = ChangePlan),
 ))]
 pub(super) async fn get_plan(request: ApiRequest) -> Result<Response, Problem> {
     Ok(response::json(
         StatusCode::OK,
-        &Plan(layouts(&request)?.plan(force(&request)?).await.inspect_err(|error| reclaim_if_needed(&request, error))?),
+        &layouts(&request)?.plan(force(&request)?).await.inspect_err(|error| reclaim_if_needed(&request, error))?,
     ))
 }
 
@@ -149,10 +149,10 @@ fn force(request: &ApiRequest) -> Result<Force, Problem> {
 fn options(request: &ApiRequest, endpoint: &Endpoint) -> Result<(Force, AfterRemoval), Problem> {
     let (mut force, mut after) = (Force::No, AfterRemoval::Revoke);
     endpoint.visit_query(request.head.uri.query(), |name, value| {
-        match value {
-            "true" if name == KEEP.name => after = AfterRemoval::Keep,
-            "true" => force = Force::Yes,
-            "false" => {}
+        match value.as_slice() {
+            b"true" if name == KEEP.name => after = AfterRemoval::Keep,
+            b"true" => force = Force::Yes,
+            b"false" => {}
             _ => return Err(Problem::invalid_parameter(name, "is not a boolean", &["true", "false"])),
         }
         Ok(())

@@ -1,0 +1,37 @@
+// Compiles only if a client can use the body, result and error of every operation without a cast.
+
+import type { FetchResponse, RequestBodyOption } from "openapi-fetch";
+import type { operations } from "./dunlin.js";
+
+/** The paths of the parts of `T` that are `unknown`, or are objects without declared members. */
+type Untyped<T, Path extends string> = unknown extends T
+  ? Path
+  : T extends (infer Element)[]
+    ? Untyped<Element, Path>
+    : T extends Record<string, never>
+      ? Path
+      : T extends object
+        ? { [Name in keyof T & string]: Untyped<T[Name], `${Path}.${Name}`> }[keyof T & string]
+        : never;
+
+type Result<Id extends keyof operations> = FetchResponse<operations[Id], {}, `${string}/${string}`>;
+
+type AllUntyped = {
+  [Id in keyof operations]:
+    | Untyped<RequestBodyOption<operations[Id]>["body"], `${Id}.body`>
+    | Untyped<Result<Id>["data"], `${Id}.data`>
+    | Untyped<Result<Id>["error"], `${Id}.error`>;
+}[keyof operations];
+
+/** The parts that can be any JSON or any bytes. */
+type FreeForm =
+  | `${"put_value" | "post_value" | "put_part"}.body`
+  | "get_value.data"
+  | `${"export_credentials.data" | "complete_restore.body"}.${string}.${string}`
+  | `compat_${"lock" | "unlock"}.${"body" | "error"}.${string}`
+  | `query_keys.body.where.${"eq" | "ne" | "contains"}`
+  | `get_openapi.data.${string}`
+  | `${string}.${"error" | "problem"}.allowed`;
+
+type Empty<T extends never> = T;
+export type Check = Empty<Exclude<AllUntyped, FreeForm>>;
