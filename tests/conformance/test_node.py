@@ -20,6 +20,8 @@ ENDPOINTS = {
     "/": {"GET", "HEAD"},
     "/ui/": {"GET", "HEAD"},
     "/cluster/nodes": {"GET", "HEAD"},
+    "/cluster/history": {"GET", "HEAD"},
+    "/cluster/events": {"GET", "HEAD"},
     "/whoami": {"GET", "HEAD"},
     "/openapi.json": {"GET", "HEAD"},
     "/docs": {"GET", "HEAD"},
@@ -51,8 +53,34 @@ def test_livez_and_readyz_report_health(node: Node) -> None:
     assert bool(fields["reasons"]) != fields["ready"]
 
 
-def test_metrics_are_openmetrics(node: Node) -> None:
-    response = node.request("GET", "/metrics")
+def test_no_other_origin_is_allowed_by_default(node: Node) -> None:
+    origin = {"Origin": "https://app.example"}
+    assert node.request("GET", "/kv", origin)["access-control-allow-origin"] is None
+    preflight = node.request("OPTIONS", "/kv/k", {**origin, "Access-Control-Request-Method": "PUT"})
+    assert preflight.status == 403 and b"node.allowed_origins" in preflight.body
+
+
+def test_compatibility_route_without_its_prefix_names_the_route(node: Node) -> None:
+    for method, path, status in [("GET", "/set", 404), ("POST", "/add_value", 404), ("DELETE", "/kv", 405)]:
+        response = node.request(method, f"{path}?key=a")
+        assert response.status == status and f"/compat{path}" in response.json()["detail"]
+    assert b"/compat" not in node.request("GET", "/unknown").body
+
+
+def test_metrics_are_prometheus_text_by_default(node: Node) -> None:
+    for accept in ["*/*", "application/openmetrics-text;q=0.5,text/plain"]:
+        response = node.request("GET", "/metrics", {"Accept": accept})
+        assert (response["content-type"] or "").startswith("text/plain; version=0.0.4")
+        lines = [line.split() for line in response.body.decode().splitlines()]
+        types = {line[2]: line[3] for line in lines if line[1] == "TYPE"}
+        assert set(types.values()) == {"counter", "gauge", "histogram"}
+        for name in {line[0].split("{")[0] for line in lines} - {"#"}:
+            assert name in types or types[name.rpartition("_")[0]] == "histogram"
+
+
+def test_metrics_are_openmetrics_on_request(node: Node) -> None:
+    accept = "application/openmetrics-text;version=1.0.0;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1"
+    response = node.request("GET", "/metrics", {"Accept": accept})
     assert (response["content-type"] or "").startswith("application/openmetrics-text")
     assert response.body.endswith(b"# EOF\n")
     assert b"\ndunlin_http_requests_total{" in response.body

@@ -60,15 +60,22 @@ impl Accept {
         self.ranges.iter().any(|(range, weight)| range == media_type && *weight > 0)
     }
 
-    /// Returns whether `content_type` is acceptable. The most specific matching range decides.
+    /// Returns whether `content_type` is listed explicitly, and `default` has no higher quality.
+    pub fn prefers(&self, content_type: &str, default: &str) -> bool {
+        self.names(&essence(content_type)) && self.quality(content_type) >= self.quality(default)
+    }
+
+    /// Returns whether `content_type` is acceptable.
     pub(crate) fn allows(&self, content_type: &str) -> bool {
-        if self.ranges.is_empty() {
-            return true;
-        }
+        self.ranges.is_empty() || self.quality(content_type) > 0
+    }
+
+    /// Returns the quality of the most specific range that matches `content_type`.
+    fn quality(&self, content_type: &str) -> u32 {
         let essence = essence(content_type);
         let kind = format!("{}/*", essence.split('/').next().unwrap_or_default());
         let weight_of = |name: &str| self.ranges.iter().find(|(range, _)| range == name).map(|(_, weight)| *weight);
-        weight_of(&essence).or_else(|| weight_of(&kind)).or_else(|| weight_of("*/*")).unwrap_or(0) > 0
+        weight_of(&essence).or_else(|| weight_of(&kind)).or_else(|| weight_of("*/*")).unwrap_or(0)
     }
 }
 

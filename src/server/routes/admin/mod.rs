@@ -4,6 +4,7 @@ mod access;
 mod admission;
 mod backup;
 mod layout;
+mod metrics;
 mod routes;
 mod status;
 mod strong;
