@@ -33,6 +33,12 @@ const OVERLOADED_RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent
     {\"type\":\"urn:dunlin:problem:overloaded\",\"title\":\"Node is overloaded\",\"status\":503,\
     \"detail\":\"too many connections\",\"code\":\"overloaded\",\"in_doubt\":false,\"retryable\":true}";
 
+/// The last bytes on an idle connection of a node that stops. The client may be sending a request at that moment.
+const STOPPING_RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\n\
+retry-after: 1\r\nconnection: close\r\ncontent-length: 170\r\n\r\n\
+{\"type\":\"urn:dunlin:problem:not_ready\",\"title\":\"Node is not ready\",\"status\":503,\
+\"detail\":\"the node is shutting down\",\"code\":\"not_ready\",\"in_doubt\":false,\"retryable\":true}";
+
 /// The time that a request gets to finish after its caller has lost a permission. It may be the request that did that.
 const REVOKED_GRACE: Duration = Duration::from_secs(1);
 
@@ -159,8 +165,13 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
                 // A request that has just arrived is served before the connection is shed.
                 biased;
                 // On an error, hyper has already sent an error response where that was possible.
-                result = &mut served => return (result.is_ok(), false),
-                _ = stopped.wait_for(|stopped| *stopped), if !is_stopping => is_stopping = true,
+                result = &mut served => return (result.is_ok(), None),
+                _ = stopped.wait_for(|stopped| *stopped), if !is_stopping => {
+                    if connection.stage() == Stage::AwaitingRequest && connection.can_refuse() {
+                        return (false, Some(STOPPING_RESPONSE));
+                    }
+                    is_stopping = true;
+                }
                 () = connection.shed() => {
                     if connection.eviction() == Some(Eviction::Revoked) {
                         break REVOKED_GRACE;
@@ -169,7 +180,7 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
                         state.service.metrics().connection_shed();
                     }
                     if connection.is_waiting_for_client() {
-                        return (false, connection.can_refuse());
+                        return (false, connection.can_refuse().then_some(OVERLOADED_RESPONSE));
                     }
                     if connection.eviction().is_some() {
                         break OVER_SHARE_GRACE;
@@ -179,12 +190,12 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
             served.as_mut().graceful_shutdown();
         };
         served.as_mut().graceful_shutdown();
-        (matches!(tokio::time::timeout(grace, served).await, Ok(Ok(()))), false)
+        (matches!(tokio::time::timeout(grace, served).await, Ok(Ok(()))), None)
     };
-    let (is_complete, is_refused) = on_connection(connection, until_closed).await;
-    if is_refused {
+    let (is_complete, refusal) = on_connection(connection, until_closed).await;
+    if let Some(response) = refusal {
         // A request that is on its way then gets a definite 503 instead of an unknown outcome. Best effort.
-        let _ = stream.write_all(OVERLOADED_RESPONSE).now_or_never();
+        let _ = stream.write_all(response).now_or_never();
     }
     if !is_complete && connection.stage() == Stage::Flushing {
         Ending::WithinResponse
@@ -198,10 +209,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn overloaded_response_has_the_correct_content_length() {
-        let text = std::str::from_utf8(OVERLOADED_RESPONSE).unwrap();
-        let (head, body) = text.split_once("\r\n\r\n").unwrap();
-        assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
-        assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["code"], "overloaded");
+    fn fixed_responses_have_the_correct_content_length() {
+        for (response, code) in [(OVERLOADED_RESPONSE, "overloaded"), (STOPPING_RESPONSE, "not_ready")] {
+            let text = std::str::from_utf8(response).unwrap();
+            let (head, body) = text.split_once("\r\n\r\n").unwrap();
+            assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
+            assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["code"], code);
+        }
     }
 }

@@ -5,7 +5,7 @@
 //! 1. `/readyz` returns 503. Each existing connection gets one more response, with `Connection: close`. Requests on new
 //!    connections get a 503.
 //! 2. The socket closes once clients have stopped connecting.
-//! 3. Requests in progress are given time to finish.
+//! 3. Requests in progress are given time to finish. Idle connections get a 503, in case a request is on its way.
 
 use super::connection::{refuse, serve_socket};
 use super::wake_queue::WakeQueue;

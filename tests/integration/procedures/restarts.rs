@@ -6,6 +6,8 @@ use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 fn three_nodes() -> Cluster {
     Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())))
@@ -119,4 +121,16 @@ fn scrub_continues_where_it_was_before_a_restart() {
     let _node = cluster.serve("a", &[&flags[..], &["--storage-scrub", "512KiB"]].concat());
     let saved = || fs::read_to_string(&file).ok()?.parse::<u32>().ok();
     assert!(wait_for("the scrub to advance", || saved().filter(|position| *position != 2)) > 2);
+}
+
+#[test]
+fn stopping_node_refuses_the_next_request_of_an_idle_connection() {
+    let (_cluster, node) = single_node(&[]);
+    let mut stream = TcpStream::connect(node.url().trim_start_matches("http://")).unwrap();
+    stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    stream.peek(&mut [0]).unwrap();
+    node.stop();
+    let mut received = String::new();
+    stream.read_to_string(&mut received).unwrap();
+    assert!(received.starts_with("HTTP/1.1 200") && received.contains("HTTP/1.1 503"), "{received}");
 }
