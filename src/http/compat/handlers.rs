@@ -1,12 +1,13 @@
 //! The compatibility routes and their handlers.
 
 use super::input::{CompatRequest, Input};
+use super::lock;
 use super::output::{Shape, all_pairs, key_body, large_value, respond, value_body};
 use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::Response;
 use crate::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
-use dunlin_api::{Code, CompatResponse, Role};
+use dunlin_api::{Code, CompatMember, CompatResponse, Role};
 use dunlin_model::base::Key;
 use dunlin_runtime::service::{
     EntityTags, GetRequest, ListDetail, ListRequest, Preconditions, RequestOptions, Selection, ServiceError,
@@ -33,6 +34,8 @@ const VALUE: Parameter = Parameter {
 const SET: Endpoint = endpoint("compat_put", Role::Write, Scope::PerKey, &[KEY, VALUE]);
 const GET: Endpoint = endpoint("compat_get", Role::Read, Scope::PerKey, &[KEY]);
 const DELETE: Endpoint = endpoint("compat_delete", Role::Write, Scope::PerKey, &[KEY]);
+pub(super) const LOCK: Endpoint =
+    Endpoint { parameters: &[Parameter { example: Example::Value("strong/lock"), ..KEY }], ..SET };
 const GET_PAIRS: Endpoint = Endpoint { parameters: &[Parameter { location: Location::Query, ..KEY }], ..GET };
 
 const fn endpoint(operation: &'static str, role: Role, scope: Scope, parameters: &'static [Parameter]) -> Endpoint {
@@ -50,6 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Code::Siblings,
         Code::ValueTooLarge,
     ];
+    let locking = &[Code::NotStrong, Code::DiskFull, Code::QuotaExceeded, Code::Locked];
     let with_body = |endpoint: Endpoint| Endpoint { parameters: &[], ..endpoint };
     let with_user = |endpoint: Endpoint| Endpoint { scope: Scope::CredentialsInBody, ..with_body(endpoint) };
     let routes = [
@@ -63,6 +67,9 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(with_user(SET), routes!(compat_add_value)).errors(&[BODY_ERRORS, write, &[Code::NotFound]]),
         Route::new(with_user(GET), routes!(compat_get_value)).errors(&[BODY_ERRORS, read]),
         Route::new(with_user(DELETE), routes!(compat_clear_key)).errors(&[BODY_ERRORS, write]),
+        Route::new(LOCK, routes!(lock::compat_lock)).errors(&[BODY_ERRORS, locking]),
+        Route::new(Endpoint { operation: DELETE.operation, ..LOCK }, routes!(lock::compat_unlock))
+            .errors(&[BODY_ERRORS, locking]),
     ];
     routes.map(|route| route.errors(&[&common])).into()
 }
@@ -101,7 +108,8 @@ async fn compat_delete(request: ApiRequest) -> Result<Response, Problem> {
 
 /// Read one key, or all keys
 #[utoipa::path(get, path = "/compat/kv", tag = "compat", responses(
-    (status = 200, description = "`key` and `value`. Without the `key` parameter, one member per key.", body = Object),
+    (status = 200, description = "`key` and `value`. Without the `key` parameter, one member per key.",
+        body = BTreeMap<String, CompatMember>),
 ))]
 async fn compat_get_pairs(request: ApiRequest) -> Result<Response, Problem> {
     let input = Input::from_query(&request, &GET_PAIRS)?;
@@ -213,7 +221,7 @@ fn write_request(key: &Key, if_match: Option<EntityTags>) -> WriteRequest {
     WriteRequest { key: key.clone(), options: RequestOptions::default(), preconditions }
 }
 
-fn attributes(value: &[u8]) -> Result<ValueAttributes, Problem> {
+pub(super) fn attributes(value: &[u8]) -> Result<ValueAttributes, Problem> {
     let content_type = std::str::from_utf8(value).is_ok().then_some("text/plain; charset=utf-8");
     let attributes = ValueAttributes::new(content_type, BTreeMap::new(), None);
     attributes.map_err(|error| Problem::new(Code::ParameterInvalid, format!("the content type {error}")))

@@ -3,6 +3,7 @@
 
 mod handlers;
 mod input;
+mod lock;
 mod output;
 
 pub(super) use handlers::routes;

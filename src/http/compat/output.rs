@@ -4,7 +4,7 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response, to_json};
 use axum::body::Body;
 use bytes::Bytes;
-use dunlin_api::{CompatResponse, text_or_base64};
+use dunlin_api::{CompatResponse, CompatValue, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_model::causal::Content;
 use dunlin_runtime::large::ValueReader;
@@ -31,7 +31,8 @@ pub(super) fn key_body(key: &Key) -> CompatResponse {
 }
 
 pub(super) fn value_body(key: &Key, content: &Content, shape: Shape) -> CompatResponse {
-    let shaped = |text: String| if shape == Shape::Array { json!([text]) } else { json!(text) };
+    let shaped =
+        |text: String| if shape == Shape::Array { CompatValue::Parts(vec![text]) } else { CompatValue::Whole(text) };
     let (value, value_b64) = text_or_base64(&content.value);
     CompatResponse { value: value.map(shaped), value_b64: value_b64.map(shaped), ..key_body(key) }
 }
@@ -40,7 +41,7 @@ pub(super) fn respond(body: &CompatResponse) -> Response {
     json_response(to_json(body))
 }
 
-fn json_response(body: impl Into<Body>) -> Response {
+pub(super) fn json_response(body: impl Into<Body>) -> Response {
     let mut response = response::with_body(StatusCode::OK, "application/json", body);
     response::set_untrusted(&mut response);
     response::set_revalidate(&mut response);

@@ -111,3 +111,26 @@ fn check_users(cluster: &Cluster) {
         assert_eq!(status("n1", ann("secret-hash")), 200, "{route}");
     }
 }
+
+#[test]
+fn lock_has_one_holder_until_that_holder_releases_it() {
+    let cluster = Cluster::start_with_strong_namespace(1, |dev| _ = dev.env("DUNLIN_DEFAULTS_TIMEOUT", "60s"));
+    let send = |method, key, id: usize| {
+        cluster.send(Request::raw(method, "/compat/lock").query("key", key).json(&json!({"ID": id.to_string()})))
+    };
+    let statuses = std::thread::scope(|scope| {
+        [0, 1, 2, 3]
+            .map(|id| scope.spawn(move || send(Method::PUT, "strong/l", id).status))
+            .map(|one| one.join().unwrap())
+    });
+    assert_eq!(statuses.iter().filter(|status| **status == 409).count(), 3);
+    let holder = statuses.iter().position(|status| *status == 200).unwrap();
+    let refused = send(Method::DELETE, "strong/l", 9);
+    assert_eq!((refused.status.as_u16(), refused.json().unwrap()), (409, json!({"ID": holder.to_string()})));
+    for (method, id) in [(Method::PUT, holder), (Method::DELETE, holder), (Method::DELETE, holder), (Method::PUT, 9)] {
+        assert_eq!(send(method, "strong/l", id).status, 200);
+    }
+    assert_eq!(cluster.send(Request::put(b"strong/state", "{}").query("ID", "9")).status, 201);
+    assert_eq!(send(Method::DELETE, "strong/state", 9).code().unwrap(), "parameter_invalid");
+    assert_eq!(send(Method::PUT, "eventual", 9).code().unwrap(), "not_strong");
+}

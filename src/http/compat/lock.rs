@@ -1,0 +1,118 @@
+//! `/compat/lock`: a lock that is a strong key, whose value describes the holder.
+//!
+//! The statuses and bodies are those of the `http` backend of OpenTofu and Terraform:
+//! <https://opentofu.org/docs/language/settings/backends/http/>.
+
+use super::handlers::{LOCK, attributes};
+use super::input::Input;
+use super::output::{json_response, key_body, respond};
+use crate::protocol::problem::Problem;
+use crate::protocol::response::Response;
+use crate::routing::ApiRequest;
+use dunlin_api::{Code, CompatResponse, Consistency};
+use dunlin_model::base::Key;
+use dunlin_runtime::service::{GetRequest, Preconditions, RequestOptions, Selection, ServiceError, WriteRequest};
+use hyper::StatusCode;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+/// Maximum size of the description of a holder in bytes.
+const MAX_HOLDER_BYTES: usize = 16 << 10;
+
+/// Maximum number of attempts of one request. Another is needed if the key changes between the read and the write.
+const MAX_ATTEMPTS: usize = 4;
+
+/// The holder of a lock. Further fields are stored and returned with it.
+#[derive(Deserialize, ToSchema)]
+struct LockHolder {
+    /// A unique text that the holder chooses.
+    #[serde(rename = "ID")]
+    id: String,
+}
+
+#[derive(Clone, Copy)]
+enum Action {
+    Acquire,
+    Release,
+}
+
+/// Acquire a lock
+///
+/// The key must be strong. The holder can safely repeat the request.
+#[utoipa::path(
+    put, path = "/compat/lock", tag = "compat",
+    request_body(content = LockHolder, example = json!({"ID": "4f1c"})),
+    responses(
+        (status = 200, description = "The lock is held with this ID", body = CompatResponse),
+        (status = 409, description = "The lock has another holder", body = LockHolder),
+    ),
+)]
+pub(super) async fn compat_lock(request: ApiRequest) -> Result<Response, Problem> {
+    change(&request, Action::Acquire).await
+}
+
+/// Release a lock
+#[utoipa::path(
+    delete, path = "/compat/lock", tag = "compat",
+    request_body(content = LockHolder, example = json!({"ID": "4f1c"})),
+    responses(
+        (status = 200, description = "The lock is free", body = CompatResponse),
+        (status = 409, description = "The lock has another holder", body = LockHolder),
+    ),
+)]
+pub(super) async fn compat_unlock(request: ApiRequest) -> Result<Response, Problem> {
+    change(&request, Action::Release).await
+}
+
+async fn change(request: &ApiRequest, action: Action) -> Result<Response, Problem> {
+    let (service, caller, options) = (&request.state.service, &request.caller, RequestOptions::default());
+    let (key, body) = (strong_key(request)?, request.read_body(MAX_HOLDER_BYTES).await?);
+    let LockHolder { id } = serde_json::from_slice(&body.value)
+        .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
+    for _ in 0..MAX_ATTEMPTS {
+        let get = GetRequest {
+            key: key.clone(),
+            options,
+            preconditions: Preconditions::default(),
+            selection: Selection::All,
+        };
+        let read = service.get(caller, get).await.result?;
+        let holder = read.selected().first().map(|holder| &holder.content.value);
+        if let Some(holder) = holder
+            && stored_id(holder)? != id
+        {
+            let mut response = json_response(holder.clone());
+            *response.status_mut() = StatusCode::CONFLICT;
+            return Ok(response);
+        }
+        // The context of a strong key is a condition.
+        let preconditions = Preconditions { context: Some(read.context(read.selected())), ..Preconditions::default() };
+        let write = WriteRequest { key: key.clone(), options, preconditions };
+        let reply = match action {
+            Action::Acquire => {
+                service.prepare_put(caller, write)?.execute(attributes(&body.value)?, body.value.clone()).await
+            }
+            Action::Release => service.delete(caller, write).await,
+        };
+        match reply.result {
+            Ok(_) => return Ok(respond(&key_body(&key))),
+            Err(ServiceError::PreconditionFailed { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(Problem::transient(Code::Overloaded, "other clients keep changing the lock"))
+}
+
+fn strong_key(request: &ApiRequest) -> Result<Key, Problem> {
+    let key = Input::from_query(request, &LOCK)?.key()?;
+    request.caller.authorize(LOCK.role, key.as_bytes())?;
+    if request.state.service.core().consistency().of(key.as_bytes()) != Consistency::Strong {
+        return Err(Problem::new(Code::NotStrong, "a lock needs a key in a strong namespace"));
+    }
+    Ok(key)
+}
+
+fn stored_id(value: &[u8]) -> Result<String, Problem> {
+    let invalid = |_| Problem::invalid_parameter("key", "has a value that is not a lock", &["an unused key"]);
+    serde_json::from_slice(value).map(|LockHolder { id }| id).map_err(invalid)
+}
