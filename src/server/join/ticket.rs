@@ -208,6 +208,19 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn encoding_and_hash_are_stable() {
+        let text = "AZWWAcQQAAAAAAAAAAAAAAAAAAAAwQehZKRlYXN0zQPo3AAgAgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAg\
+                    LcACADAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDA6hkYjE6NzQwMJGoZGIxOjc0MDErD5MR";
+        let invitation = Invitation { expires: 1000, ..invitation(1) };
+        let hash = invitation.hash(&blake3::derive_key(SECRET_CONTEXT, b"key"));
+        assert_eq!(hash.to_string(), "0828065c38b099db91524ed91adef4843edb9c7c19a96abe0b65c629242c7756");
+        let (issuer_address, seeds) = ("db1:7400".into(), vec!["db1:7401".into()]);
+        let ticket = Ticket { invitation, secret: [2; 32], authority: [3; 32], issuer_address, seeds };
+        assert_eq!(ticket.to_string(), text);
+        assert_eq!(Ticket::parse(text), Ok(ticket));
+    }
+
+    #[test]
     fn invalid_tickets_give_specific_errors() {
         let ticket = ticket();
         let line = ticket.to_string();

@@ -157,6 +157,19 @@ mod tests {
     }
 
     #[test]
+    fn file_format_is_stable() {
+        let text = concat!(
+            r#"[{"invitation":1,"admitted_at":900,"node":9,"name":"d","#,
+            r#""key_hash":[2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2],"expires":1000}]"#
+        );
+        let directory = tempfile::tempdir().unwrap();
+        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        tickets.redeem(&Invitation { expires: 1000, ..invitation(1) }, NodeId(9), "d", [2; 32], 900).unwrap();
+        assert_eq!(fs::read_to_string(directory.path().join("invitations")).unwrap(), text);
+        assert_eq!(UsedTickets::open(directory.path()).unwrap().entries, tickets.entries);
+    }
+
+    #[test]
     fn list_is_bounded_and_drops_long_expired_entries() {
         let directory = tempfile::tempdir().unwrap();
         let now = unix_seconds();

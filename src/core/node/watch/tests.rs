@@ -5,8 +5,8 @@ use super::{ChangeLog, Follower, FollowerContext, WatchCursor};
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
 use crate::replication::{
-    Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, Outcome, Positions, Wait, WatchMessage,
-    WatchedKeys,
+    Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, NodePosition, Outcome, Positions, Wait,
+    WatchMessage, WatchedKeys,
 };
 use dunlin_model::base::{ClusterId, Key, NodeId, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
@@ -208,4 +208,13 @@ fn barrier_waits_for_one_replica_of_a_majority_write() {
     assert_eq!(harness.responses, []);
     harness.run(|follower, cx| follower.on_message(cx, NodeId(2), delayed));
     assert_eq!(harness.response().keys, [key("a1")]);
+}
+
+#[test]
+fn cursor_encoding_is_stable() {
+    let text = "xMxDLZKSA5GSkgfNASzDxANwL2s";
+    let nodes = vec![NodePosition { next: LogPosition { log: 7, offset: 300 }, has_gap: true }];
+    let cursor = WatchCursor { positions: Positions { layout: 3, nodes }, listing: Some("p/k".into()) };
+    assert_eq!(cursor.encode(b"p/"), text);
+    assert_eq!(WatchCursor::decode(text.as_bytes(), b"p/"), Some(cursor));
 }
