@@ -13,18 +13,18 @@ pub struct ExplainHeader {
     pub replicas: Vec<Call>,
 }
 
-/// One call from the coordinator to a replica.
+/// One call to a replica.
 #[derive(Serialize)]
 pub struct Call {
     /// Name of the called node.
     pub node: String,
-    /// `state`, `copy` or `hint`.
+    /// `state`, `copy`, `hint`, `propose`, `prepare`, `accept` or `forward`.
     pub kind: &'static str,
     /// Microseconds from the start of the request to the call.
     pub sent_us: u64,
     /// Microseconds from the start of the request to the response, if there was one.
     pub responded_us: Option<u64>,
-    /// `versions`, `same`, `stored` or `refused`, if there was a response.
+    /// `versions`, `same`, `stored`, `refused`, `promised`, `preempted`, `locked` or `done`, if there was a response.
     pub result: Option<&'static str>,
     /// Names of the nodes that a hint is for.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,4 +32,13 @@ pub struct Call {
     /// Some of the replica's live dots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<Vec<String>>,
+    /// For strong keys: the number of the round, from 1. The calls of one round were sent together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub round: Option<u16>,
+    /// For strong keys: the name of the calling node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The proposed step, such as `write`, `lock` or `commit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<String>,
 }

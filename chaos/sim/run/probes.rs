@@ -69,7 +69,7 @@ fn round(prefix: &str) -> Vec<ClientRequest> {
     if prefix.starts_with(STRONG_PREFIX) {
         let then = keys.map(|key| (key, KeyOperation::Put(content.clone()))).collect();
         let operation = StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() });
-        probes.push(ClientRequest::Strong(StrongCommand { operation, timeout_ms: Options::default().timeout_ms }));
+        probes.push(ClientRequest::Strong(StrongCommand::new(operation, Options::default().timeout_ms)));
     }
     probes
 }

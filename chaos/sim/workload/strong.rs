@@ -5,8 +5,8 @@ use super::strong_keys::{STRONG_PREFIX, StrongKeys, hash_of};
 use crate::checkers::{ObservedTransaction, ValueId, Violation};
 use crate::config::{RunConfig, StrongWorkload};
 use dunlin_core::replication::{
-    Command, Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, ListCommand,
-    Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction,
+    Command, Comparison, Condition, Explain, Failure, InteractiveOperation, InteractiveRequest, KeyOperation,
+    ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction,
     TransactionError, TransactionId,
 };
 use dunlin_core::store::{KeyQuery, PageEnd};
@@ -78,8 +78,13 @@ enum Sent {
     Commit,
 }
 
+/// Traces some requests, which must not change their outcomes.
+fn explain(request: u64) -> Explain {
+    if request.is_multiple_of(4) { Explain::Yes } else { Explain::No }
+}
+
 fn strong(operation: StrongOperation) -> ClientRequest {
-    ClientRequest::Strong(StrongCommand { operation, timeout_ms: Options::default().timeout_ms })
+    ClientRequest::Strong(StrongCommand::new(operation, Options::default().timeout_ms))
 }
 
 fn command(key: usize, operation: Operation) -> ClientRequest {
@@ -114,7 +119,7 @@ impl StrongClients {
     /// Returns the next request of `client`.
     pub(super) fn next(&mut self, client: usize, request: u64, now: Time) -> ClientRequest {
         self.remaining = self.remaining.saturating_sub(1);
-        let (job, next) = match self.continuing.remove(&client) {
+        let (job, mut next) = match self.continuing.remove(&client) {
             Some(Job::Interactive(mut transaction)) => {
                 let next = self.continue_interactive(&mut transaction, now);
                 (Job::Interactive(transaction), next)
@@ -131,6 +136,11 @@ impl StrongClients {
             }
             None => self.start_job(),
         };
+        match &mut next {
+            ClientRequest::Command(command) => command.options.explain = explain(request),
+            ClientRequest::Strong(command) => command.explain = explain(request),
+            _ => {}
+        }
         self.in_flight.insert(request, (client, job, now));
         next
     }

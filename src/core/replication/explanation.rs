@@ -1,6 +1,6 @@
 //! Per-request traces of replica calls, returned for `?explain`.
 
-use super::{ReadReply, StoreReply};
+use super::{Outcome, ReadReply, RecordStep, Step, StepResult, StoreReply, StrongResponse};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Dot;
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,11 @@ pub struct Explanation {
     pub calls: Vec<ReplicaCall>,
 }
 
+impl Explanation {
+    /// Maximum number of calls to peers. The explanation is returned in an HTTP header, which must stay short.
+    pub(crate) const MAX_CALLS: usize = 24;
+}
+
 /// One request to one replica, and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaCall {
@@ -49,6 +54,18 @@ pub struct ReplicaCall {
     pub responded_us: Option<u64>,
     /// The response.
     pub result: CallResult,
+    /// The round of the call, if it concerns strong keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round: Option<CallRound>,
+}
+
+/// Identifies the calls with which one node sent the same request to several nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallRound {
+    /// The position among the rounds of the explanation, from 1.
+    pub number: u16,
+    /// The coordinator, or a node that works on its behalf.
+    pub sender: NodeId,
 }
 
 /// The kind of request sent to a replica.
@@ -60,6 +77,30 @@ pub enum CallKind {
     Copy,
     /// Store a hint for these nodes.
     Hint(Vec<NodeId>),
+    /// Have a step chosen. Contains the name of the step, such as `write` or `lock`.
+    Propose(String),
+    /// Paxos phase 1.
+    Prepare,
+    /// Paxos phase 2.
+    Accept,
+    /// Coordinate a transaction, or one of its operations.
+    Forward,
+}
+
+impl From<&Step> for CallKind {
+    fn from(step: &Step) -> CallKind {
+        let name = match step {
+            Step::Get(_) => "read",
+            Step::Write { .. } => "write",
+            Step::Execute(_) | Step::Record(_, RecordStep::Decide(_)) => "commit",
+            Step::Lock { .. } | Step::LockPrefix(..) => "lock",
+            Step::Release(..) | Step::ReleasePrefixes(_) => "release",
+            Step::Record(_, RecordStep::Abort) => "abort",
+            Step::Record(..) => "record",
+            Step::Flush | Step::Enroll => "flush",
+        };
+        CallKind::Propose(name.to_owned())
+    }
 }
 
 /// A summary of a replica's response.
@@ -75,6 +116,14 @@ pub enum CallResult {
     Stored,
     /// The replica rejected the request or failed.
     Refused,
+    /// The acceptor's promise is durable.
+    Promised,
+    /// The acceptor has promised a higher ballot to another proposer.
+    Preempted,
+    /// The lock of a transaction has blocked the step.
+    Locked,
+    /// The node has executed the step or the forwarded request.
+    Done,
 }
 
 impl CallResult {
@@ -100,6 +149,28 @@ impl From<&StoreReply> for CallResult {
         match reply {
             StoreReply::Durable { .. } => CallResult::Stored,
             StoreReply::Refused(_) => CallResult::Refused,
+        }
+    }
+}
+
+impl From<&StrongResponse> for CallResult {
+    fn from(response: &StrongResponse) -> CallResult {
+        match response {
+            StrongResponse::Promised { .. } => CallResult::Promised,
+            StrongResponse::Accepted(_) => CallResult::Stored,
+            StrongResponse::Rejected(_) => CallResult::Preempted,
+            StrongResponse::Read(report) => match (&report.detail.change, &report.detail.stored) {
+                (Some(change), _) => CallResult::versions(change.version().iter().map(|version| version.dot)),
+                (None, Some(stored)) => CallResult::versions(stored.versions.iter().map(|version| version.dot)),
+                (None, None) => CallResult::Refused,
+            },
+            StrongResponse::Proposed(Ok(StepResult::KeyLocked(_) | StepResult::PrefixLocked(..))) => CallResult::Locked,
+            StrongResponse::Unavailable
+            | StrongResponse::Proposed(Err(_))
+            | StrongResponse::Outcome(Outcome::Failed(_)) => CallResult::Refused,
+            StrongResponse::Proposed(_) | StrongResponse::Outcome(_) | StrongResponse::Unstored(_) => CallResult::Done,
+            StrongResponse::Stored(reply) => reply.into(),
+            StrongResponse::Explained(response, _) => response.as_ref().into(),
         }
     }
 }

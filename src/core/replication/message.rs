@@ -140,6 +140,11 @@ pub enum ReportMessage {
         /// The uncompressed bytes in each partition that has any.
         bytes: BTreeMap<PartitionId, u64>,
     },
+    /// Samples and events for the receiver's history of the cluster.
+    History {
+        /// JSON, so that a receiver can ignore the parts that a later version adds.
+        json: String,
+    },
 }
 
 /// A summary of the client reads and writes that a node finished within some period.

@@ -28,7 +28,7 @@ pub use command::{
     Sloppiness, WriteResult,
 };
 pub use dunlin_model::policy::Quorum;
-pub use explanation::{CallKind, CallResult, Explain, Explanation, ReplicaCall};
+pub use explanation::{CallKind, CallResult, CallRound, Explain, Explanation, ReplicaCall};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{

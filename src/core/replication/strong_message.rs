@@ -1,7 +1,7 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
 use super::transaction::Transaction;
-use super::{Condition, Failure, InteractiveRequest, NewContent, Outcome, StoreReply};
+use super::{Condition, Explain, Explanation, Failure, InteractiveRequest, NewContent, Outcome, StoreReply};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::{DotSet, Filled, Version};
@@ -43,6 +43,9 @@ pub enum StrongRequest {
         step: Step,
         /// The time in milliseconds for which the sender waits.
         timeout_ms: u64,
+        /// Whether the response should be [`StrongResponse::Explained`].
+        #[serde(default, skip_serializing_if = "Explain::is_no")]
+        explain: Explain,
     },
     /// Continues an interactive transaction. Transports must deliver it at most once.
     Continue {
@@ -50,6 +53,9 @@ pub enum StrongRequest {
         request: Box<InteractiveRequest>,
         /// The time in milliseconds for which the sender waits.
         timeout_ms: u64,
+        /// Whether the response should be [`StrongResponse::Explained`].
+        #[serde(default, skip_serializing_if = "Explain::is_no")]
+        explain: Explain,
     },
     /// Queues a contended transaction at the receiver. Transports must deliver it at most once.
     Execute {
@@ -57,6 +63,9 @@ pub enum StrongRequest {
         transaction: Transaction,
         /// The time in milliseconds for which the sender waits.
         timeout_ms: u64,
+        /// Whether the response should be [`StrongResponse::Explained`].
+        #[serde(default, skip_serializing_if = "Explain::is_no")]
+        explain: Explain,
     },
     /// Requests the receiver's open interactive transactions.
     ListOpen,
@@ -88,6 +97,8 @@ pub enum StrongResponse {
     Outcome(Outcome),
     /// The response to a [`super::Message::Replicate`] of a pending write.
     Stored(StoreReply),
+    /// Another response, with the calls that the receiver of the request made for it.
+    Explained(Box<StrongResponse>, Explanation),
 }
 
 /// An acceptor's durable vote, with only the details of the register that a reader needs.

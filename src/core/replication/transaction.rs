@@ -1,7 +1,7 @@
 //! Client requests for transactions on strong keys, and their outcomes.
 
 use super::command::Condition;
-use super::{NewContent, Operation, Outcome};
+use super::{Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
@@ -23,6 +23,15 @@ pub struct StrongCommand {
     pub operation: StrongOperation,
     /// The request timeout in milliseconds.
     pub timeout_ms: u64,
+    /// Whether the outcome should be [`Outcome::Explained`].
+    pub explain: Explain,
+}
+
+impl StrongCommand {
+    /// Returns a command that is not traced.
+    pub fn new(operation: StrongOperation, timeout_ms: u64) -> StrongCommand {
+        StrongCommand { operation, timeout_ms, explain: Explain::No }
+    }
 }
 
 /// The operation of a [`StrongCommand`].

@@ -19,6 +19,10 @@ fn describe(call: &ReplicaCall, status: &ClusterStatus) -> Call {
     let (kind, hint_for) = match &call.kind {
         CallKind::State => ("state", None),
         CallKind::Copy => ("copy", None),
+        CallKind::Propose(_) => ("propose", None),
+        CallKind::Prepare => ("prepare", None),
+        CallKind::Accept => ("accept", None),
+        CallKind::Forward => ("forward", None),
         CallKind::Hint(targets) => ("hint", Some(targets.iter().map(|target| status.name_of(*target)).collect())),
     };
     let (result, versions) = match &call.result {
@@ -27,7 +31,13 @@ fn describe(call: &ReplicaCall, status: &ClusterStatus) -> Call {
         CallResult::Same => (Some("same"), None),
         CallResult::Stored => (Some("stored"), None),
         CallResult::Refused => (Some("refused"), None),
+        CallResult::Promised => (Some("promised"), None),
+        CallResult::Preempted => (Some("preempted"), None),
+        CallResult::Locked => (Some("locked"), None),
+        CallResult::Done => (Some("done"), None),
     };
+    let step = if let CallKind::Propose(step) = &call.kind { Some(step.clone()) } else { None };
+    let (round, from) = call.round.map(|round| (round.number, status.name_of(round.sender))).unzip();
     let ReplicaCall { node, sent_us, responded_us, .. } = *call;
-    Call { node: status.name_of(node), kind, sent_us, responded_us, result, hint_for, versions }
+    Call { node: status.name_of(node), kind, sent_us, responded_us, result, hint_for, versions, round, from, step }
 }

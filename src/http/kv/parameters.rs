@@ -31,7 +31,22 @@ pub(super) const LONG_POLL: Endpoint = Endpoint { operation: "watch", ..GET };
 pub(super) const PUT: Endpoint = per_key(
     "put",
     Role::Write,
-    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, CONTEXT, IF_MATCH, IF_NONE_MATCH, TTL_HEADER, METADATA, TRANSACTION],
+    &[
+        KEY,
+        R,
+        W,
+        SLOPPY,
+        TIMEOUT,
+        EXPLAIN,
+        TTL,
+        LOCK_ID,
+        CONTEXT,
+        IF_MATCH,
+        IF_NONE_MATCH,
+        TTL_HEADER,
+        METADATA,
+        TRANSACTION,
+    ],
 );
 pub(super) const DELETE: Endpoint = per_key(
     "delete",
@@ -47,7 +62,8 @@ pub(super) const LIST: Endpoint =
     per_key("list", Role::Read, &[PREFIX, START, LIMIT, CURSOR, VALUES, VALUE, R, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const QUERY: Endpoint = per_key("query", Role::Read, &[R, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION]);
-pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[TIMEOUT]);
+pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[TIMEOUT, EXPLAIN]);
+pub(super) const TRANSACTION_STEP: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
 pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
 pub(crate) const COMPLETE_UPLOAD: Endpoint =
@@ -81,6 +97,8 @@ const TTL: Parameter = query(
     Value("10m"),
     "Time to live from 1ms to 100 years. A bare number is in seconds. `none` overrides the default of the namespace.",
 );
+const LOCK_ID: Parameter =
+    query("ID", Kind::Text, Value("4f1c"), "Ignored. OpenTofu and Terraform add it while they hold a lock.");
 const SIBLING: Parameter = query(
     "sibling",
     Kind::Text,
@@ -96,7 +114,7 @@ const WAIT: Parameter = query(
     "With `If-None-Match`: respond as soon as the key differs, or with 304 after this time. From 1ms to 10m. A bare number is in seconds.",
 );
 const PREFIX: Parameter =
-    query("prefix", Kind::Text, Value("greet"), "List only keys with this prefix: up to 1024 bytes, percent-encoded");
+    query("prefix", Kind::Text, Value("greet"), "List only keys with this prefix: up to 1024 bytes, form-encoded");
 const START: Parameter = query(
     "start",
     Kind::Text,
@@ -111,7 +129,7 @@ const CURSOR: Parameter = query(
 );
 const LIMIT: Parameter = query("limit", Kind::Integer(1, MAX_PAGE_KEYS), Value("10"), "Maximum number of items.");
 const VALUE: Parameter =
-    query("value", Kind::Text, Value("hello"), "List only keys with exactly this value, percent-encoded");
+    query("value", Kind::Text, Value("hello"), "List only keys with exactly this value, form-encoded");
 const VALUES: Parameter = query("values", Kind::Boolean, Value("true"), "Include values and context tokens");
 
 const CONTEXT: Parameter = header(

@@ -1,6 +1,6 @@
 //! The key-value routes, with their error codes and response headers.
 
-use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, QUERY, TRANSACTIONS, TXN};
+use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN};
 use super::{batch, list, transactions, txn, value};
 use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use dunlin_api::Code;
@@ -93,13 +93,15 @@ pub(crate) fn routes() -> Vec<Route> {
 pub(crate) fn transaction_routes() -> Vec<Route> {
     let refusals = &[Code::ParameterInvalid, Code::NotStrong, Code::Locked, Code::DiskFull, Code::QuotaExceeded];
     vec![
-        Route::new(TXN, routes!(txn::run_txn)).errors(&[
-            KEY_ERRORS,
-            BODY_ERRORS,
-            QUORUM_ERRORS,
-            refusals,
-            &[Code::TransactionTooLarge, Code::NotIncrementable],
-        ]),
+        Route::new(TXN, routes!(txn::run_txn))
+            .errors(&[
+                KEY_ERRORS,
+                BODY_ERRORS,
+                QUORUM_ERRORS,
+                refusals,
+                &[Code::TransactionTooLarge, Code::NotIncrementable],
+            ])
+            .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))
             .errors(&[
                 KEY_ERRORS,
@@ -114,11 +116,16 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
             Code::ParameterInvalid,
             Code::OutcomeUnknown,
         ]]),
-        Route::new(TRANSACTIONS, routes!(transactions::begin_nested))
-            .errors(&[STEP_ERRORS, &[Code::TransactionTooLarge]]),
-        Route::new(TRANSACTIONS, routes!(transactions::roll_back)).errors(&[STEP_ERRORS]),
-        Route::new(TRANSACTIONS, routes!(transactions::validate)).errors(&[STEP_ERRORS, QUORUM_ERRORS]),
-        Route::new(TRANSACTIONS, routes!(transactions::commit)).errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals]),
+        Route::new(TRANSACTION_STEP, routes!(transactions::begin_nested))
+            .errors(&[STEP_ERRORS, &[Code::TransactionTooLarge]])
+            .headers(&[EXPLAIN]),
+        Route::new(TRANSACTION_STEP, routes!(transactions::roll_back)).errors(&[STEP_ERRORS]).headers(&[EXPLAIN]),
+        Route::new(TRANSACTION_STEP, routes!(transactions::validate))
+            .errors(&[STEP_ERRORS, QUORUM_ERRORS])
+            .headers(&[EXPLAIN]),
+        Route::new(TRANSACTION_STEP, routes!(transactions::commit))
+            .errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals])
+            .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::abort_transaction)).errors(&[STEP_ERRORS]),
     ]
 }

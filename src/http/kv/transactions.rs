@@ -1,12 +1,14 @@
 //! `/transactions`: interactive, nested transactions.
 
 use super::batch::decode;
-use super::parameters::TRANSACTIONS;
+use super::explain;
+use super::parameters::{TRANSACTION_STEP, TRANSACTIONS};
 use super::query::{KeyQuery, duration_ms};
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
+use axum::response::IntoResponse;
 use dunlin_api::{
     BeginRequest, Begun, Code, Depth, OpenTransactions, PrefetchKey, TimeToLive, Timestamp, TransactionInfo,
     text_or_base64,
@@ -147,13 +149,23 @@ pub(super) async fn abort_transaction(request: ApiRequest) -> Result<Response, P
 }
 
 async fn step(request: &ApiRequest, step: TransactionStep) -> Result<Response, Problem> {
-    let depth = transactions(request)?.step(id(request)?, step).await?;
-    Ok(response::json(StatusCode::OK, &Depth { depth }))
+    let service = &request.state.service;
+    let transactions = Transactions::new(
+        service,
+        &request.caller,
+        &KeyQuery::parse(&TRANSACTION_STEP, request.head.uri.query())?.options,
+    );
+    let mut response = match transactions.step(id(request)?, step).await {
+        Ok(depth) => response::json(StatusCode::OK, &Depth { depth }),
+        Err(error) => Problem::from(error).into_response(),
+    };
+    explain::set(&mut response, transactions.into_explanation(), service);
+    Ok(response)
 }
 
 fn transactions(request: &ApiRequest) -> Result<Transactions<'_>, Problem> {
-    let timeout_ms = KeyQuery::parse(&TRANSACTIONS, request.head.uri.query())?.options.timeout_ms;
-    Ok(Transactions::new(&request.state.service, &request.caller, timeout_ms))
+    let options = KeyQuery::parse(&TRANSACTIONS, request.head.uri.query())?.options;
+    Ok(Transactions::new(&request.state.service, &request.caller, &options))
 }
 
 fn id(request: &ApiRequest) -> Result<TransactionId, Problem> {

@@ -1,6 +1,7 @@
 //! `POST /txn`: a one-shot transaction.
 
 use super::batch::{self, KeyFields, decode};
+use super::explain;
 use super::key_response::KeyResponse;
 use super::parameters::TXN;
 use super::query::KeyQuery;
@@ -11,12 +12,13 @@ use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
+use axum::response::IntoResponse;
 use dunlin_api::header::TRANSACTION;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
 use dunlin_runtime::service::{
-    Operation, OperationReply, RequestOptions, TransactionRequest, TransactionResponse, Transactions,
+    KeyValueService, Operation, OperationReply, RequestOptions, TransactionRequest, TransactionResponse, Transactions,
 };
 use hyper::StatusCode;
 use serde_json::json;
@@ -36,7 +38,7 @@ use serde_json::json;
 )]
 pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
-    let timeout_ms = KeyQuery::parse(&TXN, request.head.uri.query())?.options.timeout_ms;
+    let options = KeyQuery::parse(&TXN, request.head.uri.query())?.options;
     if request.head.headers.contains_key(TRANSACTION) {
         let reason = "cannot be used here, because a one-shot transaction commits at once";
         return Err(Problem::invalid_parameter("Dunlin-Transaction", reason, &["/kv/<key>", "/kv", "/batch"]));
@@ -50,10 +52,17 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     }
     let comparisons = txn.comparisons.into_iter().enumerate().map(comparison).collect::<Result<_, _>>()?;
     let ((then_keys, then), (else_keys, otherwise)) = (branch("then", txn.then)?, branch("else", txn.otherwise)?);
-    let transactions = Transactions::new(service, &request.caller, timeout_ms);
-    let TransactionResponse { succeeded, replies } =
-        transactions.execute(TransactionRequest { comparisons, then, otherwise }).await?;
-    let keys = if succeeded { then_keys } else { else_keys };
+    let transactions = Transactions::new(service, &request.caller, &options);
+    let mut response = match transactions.execute(TransactionRequest { comparisons, then, otherwise }).await {
+        Ok(executed) => render(if executed.succeeded { then_keys } else { else_keys }, executed, service),
+        Err(error) => Problem::from(error).into_response(),
+    };
+    explain::set(&mut response, transactions.into_explanation(), service);
+    Ok(response)
+}
+
+fn render(keys: Vec<KeyFields>, executed: TransactionResponse<'_>, service: &KeyValueService) -> Response {
+    let TransactionResponse { succeeded, replies } = executed;
     let results = keys.into_iter().zip(replies).map(|((key, key_b64), reply)| {
         let response = match reply {
             OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
@@ -65,7 +74,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     });
     let mut response = response::json(StatusCode::OK, &TxnResults { succeeded, results: results.collect() });
     response::set_untrusted(&mut response);
-    Ok(response)
+    response
 }
 
 fn malformed(reason: &str) -> Problem {

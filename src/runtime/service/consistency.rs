@@ -125,8 +125,12 @@ impl Session {
     }
 
     pub(super) async fn run(&self, core: &CoreHandle, operation: InteractiveOperation, timeout_ms: u64) -> Outcome {
-        let request = InteractiveRequest { id: self.id, user: Some(self.user.clone()), operation };
-        core.execute_strong(StrongCommand { operation: StrongOperation::Continue(request), timeout_ms }).await
+        core.execute_strong(StrongCommand::new(self.operation(operation), timeout_ms)).await
+    }
+
+    /// Addresses an operation to this transaction.
+    pub(super) fn operation(&self, operation: InteractiveOperation) -> StrongOperation {
+        StrongOperation::Continue(InteractiveRequest { id: self.id, user: Some(self.user.clone()), operation })
     }
 }
 
@@ -173,7 +177,9 @@ impl Mode {
             Err(failure) => return Outcome::Failed(failure),
         };
         let Mode::Transaction(session) = self else { return core.execute(command).await };
-        session.run(core, InteractiveOperation::Key(command.key, command.operation), command.options.timeout_ms).await
+        let Command { key, operation, options } = command;
+        let operation = session.operation(InteractiveOperation::Key(key, operation));
+        core.execute_strong(StrongCommand { operation, timeout_ms: options.timeout_ms, explain: options.explain }).await
     }
 }
 

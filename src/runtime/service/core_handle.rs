@@ -147,7 +147,7 @@ impl CoreHandle {
     pub(super) async fn unstored_keys(&self, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
         let read = async {
             let operation = StrongOperation::ListUnstored { prefix: prefix.clone() };
-            match self.execute_strong(StrongCommand { operation, timeout_ms }).await {
+            match self.execute_strong(StrongCommand::new(operation, timeout_ms)).await {
                 Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
                 other => Err(other),
             }

@@ -9,6 +9,7 @@ use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+use super::spans::CallSpans;
 use super::token_secrets::TokenSecrets;
 use super::transactions::Transactions;
 use crate::auth::{Authenticator, Caller};
@@ -300,7 +301,7 @@ impl KeyValueService {
                 Operation::Put(request, attributes, value) => {
                     OperationReply::Write(self.put(caller, request, attributes, value).await)
                 }
-                Operation::Update(key, options, update) => Transactions::new(self, caller, options.timeout_ms)
+                Operation::Update(key, options, update) => Transactions::new(self, caller, &options)
                     .update(key, options, update)
                     .await
                     .unwrap_or_else(|error| OperationReply::Write(error.into())),
@@ -397,15 +398,14 @@ impl KeyValueService {
         operation: replication::Operation,
         options: Options,
     ) -> (Outcome, Option<Explanation>) {
-        let command = Command { key: key.clone(), operation, options };
-        if *mode != Mode::Eventual {
+        let mut command = Command { key: key.clone(), operation, options };
+        let spans = CallSpans::start(&mut command.options.explain);
+        let outcome = match mode {
+            Mode::Eventual => self.core().execute(command).await,
             // Boxed so that it does not enlarge the future of an eventual request.
-            return (Box::pin(mode.execute(self.core(), command)).await, None);
-        }
-        #[cfg(feature = "otlp")]
-        return super::spans::execute_traced(self.core(), command).await;
-        #[cfg(not(feature = "otlp"))]
-        self.core().execute(command).await.split_explanation()
+            _ => Box::pin(mode.execute(self.core(), command)).await,
+        };
+        spans.finish(outcome, self.core())
     }
 }
 

@@ -21,7 +21,6 @@ mod listing;
 mod preconditions;
 mod request;
 mod response;
-#[cfg(feature = "otlp")]
 mod spans;
 mod token_secrets;
 mod transactions;

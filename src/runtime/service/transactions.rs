@@ -8,17 +8,19 @@ use super::key_view::KeyView;
 use super::preconditions::Preconditions;
 use super::request::{Operation, RequestOptions, Selection, Update};
 use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+use super::spans::CallSpans;
 use crate::auth::{ACCESS_CHECK_INTERVAL, Caller};
 use crate::usage::Charge;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    Comparison, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters,
-    Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
+    Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction,
+    OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
 };
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, KeyPrefix};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// The minimum default timeout for beginning an exclusive transaction, which locks its prefix in every partition.
@@ -33,6 +35,8 @@ pub struct Transactions<'a> {
     service: &'a KeyValueService,
     caller: &'a Caller,
     timeout_ms: Option<u64>,
+    explain: Explain,
+    explanation: OnceLock<Explanation>,
 }
 
 /// Comparisons, and the operations to execute atomically with them. The operations must have no preconditions.
@@ -69,9 +73,15 @@ pub enum TransactionStep {
 }
 
 impl<'a> Transactions<'a> {
-    /// Creates the service for `caller`. Without `timeout_ms`, the node's default timeout applies.
-    pub fn new(service: &'a KeyValueService, caller: &'a Caller, timeout_ms: Option<u64>) -> Self {
-        Transactions { service, caller, timeout_ms }
+    /// Creates the API for one request of `caller`. Only the options `timeout_ms` and `explain` apply.
+    pub fn new(service: &'a KeyValueService, caller: &'a Caller, options: &RequestOptions) -> Self {
+        let (timeout_ms, explain) = (options.timeout_ms, options.explain.unwrap_or_default());
+        Transactions { service, caller, timeout_ms, explain, explanation: OnceLock::new() }
+    }
+
+    /// Returns the calls that the request has made, even if it has failed. Requires the option `explain`.
+    pub fn into_explanation(self) -> Option<Explanation> {
+        self.explanation.into_inner()
     }
 
     /// Executes a one-shot transaction. Requires the `read` or `write` role for each key of both branches.
@@ -116,7 +126,7 @@ impl<'a> Transactions<'a> {
                 .ok_or(ServiceError::UnexpectedOutcome { in_doubt: true });
         };
         let apply = InteractiveOperation::Apply(key.clone(), self.authorize(operation)?.1);
-        match session.run(core, apply, self.timeout_ms()).await {
+        match self.run(session.operation(apply), self.timeout_ms()).await {
             Outcome::Failed(failure) => Err(failed(failure, core, None)),
             outcome => Ok(self.reply(key, outcome)),
         }
@@ -158,7 +168,7 @@ impl<'a> Transactions<'a> {
                 InteractiveOperation::Commit { writable: grants.map(|grant| grant.prefix).collect() }
             }
         };
-        let outcome = Session::new(id, self.caller).run(self.service.core(), operation, self.timeout_ms()).await;
+        let outcome = self.run(Session::new(id, self.caller).operation(operation), self.timeout_ms()).await;
         if step == TransactionStep::Commit {
             self.service.metrics().count_quorum("transaction", &outcome);
         }
@@ -215,7 +225,13 @@ impl<'a> Transactions<'a> {
     }
 
     async fn run(&self, operation: StrongOperation, timeout_ms: u64) -> Outcome {
-        self.service.core().execute_strong(StrongCommand { operation, timeout_ms }).await
+        let (core, mut command) = (self.service.core(), StrongCommand { operation, timeout_ms, explain: self.explain });
+        let spans = CallSpans::start(&mut command.explain);
+        let (outcome, explanation) = spans.finish(core.execute_strong(command).await, core);
+        if let Some(explanation) = explanation {
+            self.explanation.get_or_init(|| explanation);
+        }
+        outcome
     }
 
     fn depth(&self, outcome: Outcome) -> Result<usize, ServiceError> {
@@ -293,9 +309,8 @@ fn stored_bytes((key, operation): &(Key, KeyOperation)) -> Option<(&Key, usize)>
 /// Aborts this node's transactions whose credentials have ended, or no longer allow writes to their exclusive prefix. They
 /// would otherwise keep memory and locks for up to their `ttl`. Never returns.
 pub async fn abort_revoked_transactions(service: &KeyValueService) {
-    let run = |operation| {
-        service.core().execute_strong(StrongCommand { operation, timeout_ms: service.config().defaults.timeout_ms })
-    };
+    let run =
+        |operation| service.core().execute_strong(StrongCommand::new(operation, service.config().defaults.timeout_ms));
     let is_revoked = |open: &OpenTransaction| {
         let caller = service.authenticator().resolve(&open.credential, service.now());
         !caller.has_role(Role::Read)

@@ -193,9 +193,7 @@ async fn await_completion(
         if core.consistency().is_usable(prefix.as_bytes()) && is_done() {
             // This request reads the register of every partition from a quorum.
             let operation = StrongOperation::ListUnstored { prefix: Bytes::copy_from_slice(prefix.as_bytes()) };
-            if let Outcome::Strong(_) =
-                core.execute_strong(StrongCommand { operation, timeout_ms: STEP_TIMEOUT_MS }).await
-            {
+            if let Outcome::Strong(_) = core.execute_strong(StrongCommand::new(operation, STEP_TIMEOUT_MS)).await {
                 return Ok(());
             }
         }

@@ -53,7 +53,7 @@ fn contains(batch: &[u8], what: &[u8]) -> bool {
 #[test]
 fn request_and_replica_spans_join_the_client_trace() {
     let (url, batches) = collector();
-    let cluster = Cluster::start(3, |dev| {
+    let cluster = Cluster::start_with_strong_namespace(3, |dev| {
         dev.env("OTEL_EXPORTER_OTLP_ENDPOINT", url).env("OTEL_BSP_SCHEDULE_DELAY", "50");
     });
     let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
@@ -66,4 +66,10 @@ fn request_and_replica_spans_join_the_client_trace() {
     for name in ["put", "replica write", "node1", "http.response.status_code"] {
         assert!(contains(&batch, name.as_bytes()), "{name}");
     }
+    let response = cluster.send(Request::put(b"strong/k", "v").header("traceparent".parse().unwrap(), parent));
+    assert!(response.status.is_success() && response.header("dunlin-explain").is_none(), "{response:?}");
+    let mut later = std::iter::from_fn(|| batches.recv_timeout(TIMEOUT).ok());
+    assert!(
+        later.any(|batch| [&trace[..], b"replica accept", b"dunlin.round"].iter().all(|part| contains(&batch, part)))
+    );
 }

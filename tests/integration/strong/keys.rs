@@ -14,6 +14,34 @@ fn strong_namespace_is_created_and_served_through_every_node() {
     check_namespace_rules(&nodes[0]);
     check_conditions(&nodes);
     check_batch_listing_and_expiry(&nodes);
+    check_traces(&nodes);
+}
+
+fn check_traces(nodes: &[Node; 3]) {
+    let check = |node: &Node, request: Request, (kind, result): (&str, &str), at_least: usize| {
+        let response = node.send(request.query("explain", "1"));
+        let trace: serde_json::Value = serde_json::from_str(response.header("dunlin-explain").unwrap()).unwrap();
+        let calls = trace["replicas"].as_array().unwrap();
+        assert!(calls.iter().all(|call| call["round"].is_u64() && NAMES.iter().any(|name| call["from"] == *name)));
+        assert!(
+            calls.iter().filter(|call| call["kind"] == kind && call["result"] == result).count() >= at_least,
+            "{trace}"
+        );
+    };
+    let (accepted, read) = (("accept", "stored"), ("state", "versions"));
+    for node in nodes {
+        check(node, put("s/traced", "x"), accepted, 2);
+        check(node, get("s/traced"), read, 2);
+        check(node, post("/txn", &json!({"then": [{"op": "delete", "key": "s/traced"}]})), accepted, 2);
+    }
+    let begun = expect(201, nodes[0].send(post("/transactions", &json!({"ttl": "10m"})))).json().unwrap();
+    let id = begun["id"].as_str().unwrap();
+    let inside = |request| with_header(request, "dunlin-transaction", id);
+    check(&nodes[1], inside(get("s/traced")), read, 2);
+    check(&nodes[1], inside(put("s/traced", "y")), ("forward", "done"), 1);
+    check(&nodes[2], post(&format!("/transactions/{id}/commit"), &json!(null)), accepted, 2);
+    check(&nodes[2], post(&format!("/transactions/{id}/validate"), &json!(null)), ("forward", "refused"), 1);
+    assert_eq!(expect(200, nodes[0].send(get("s/traced"))).header("dunlin-explain"), None);
 }
 
 fn create_namespace([a, b, c]: &[Node; 3]) {

@@ -23,7 +23,7 @@ pub(crate) struct PullId(pub(crate) u64);
 pub(crate) struct PageId(pub(crate) u64);
 
 /// The sender of a command, which receives its outcome.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
     Client {
         request: u64,

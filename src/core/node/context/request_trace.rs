@@ -1,4 +1,4 @@
-//! Traces of the commands that a client sent with `?explain`.
+//! Traces of the commands for eventual keys that a client sent with `?explain`.
 //!
 //! A trace is built by observing the messages that enter and leave the shard, so the coordinator needs almost no code
 //! for it.
@@ -12,9 +12,6 @@ use crate::replication::{
 use dunlin_model::base::{NodeId, Time};
 use dunlin_model::causal::Filled;
 use std::collections::BTreeMap;
-
-/// Maximum number of calls to peers in a trace. The trace is returned in an HTTP header, which must stay short.
-const MAX_CALLS: usize = 24;
 
 /// The open traces, by the id of their read or write. Usually empty.
 #[derive(Debug, Default)]
@@ -113,13 +110,14 @@ impl RequestTraces {
     fn add_calls(&mut self, request: RequestId, nodes: &[NodeId], kind: &CallKind, now: Time) {
         let Some(trace) = self.0.get_mut(&request.number()) else { return };
         let sent_us = trace.elapsed_us(now);
-        let remaining = MAX_CALLS.saturating_sub(trace.explanation.calls.len());
+        let remaining = Explanation::MAX_CALLS.saturating_sub(trace.explanation.calls.len());
         let call = |node: &NodeId| ReplicaCall {
             node: *node,
             kind: kind.clone(),
             sent_us,
             responded_us: None,
             result: CallResult::Nothing,
+            round: None,
         };
         trace.explanation.calls.extend(nodes.iter().take(remaining).map(call));
     }
@@ -145,6 +143,6 @@ impl RequestTrace {
 
     fn add_local_call(&mut self, kind: CallKind, result: CallResult, now: Time) {
         let (node, responded_us) = (self.explanation.coordinator, Some(self.elapsed_us(now)));
-        self.explanation.calls.push(ReplicaCall { node, kind, sent_us: 0, responded_us, result });
+        self.explanation.calls.push(ReplicaCall { node, kind, sent_us: 0, responded_us, result, round: None });
     }
 }

@@ -19,8 +19,8 @@ use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
 use crate::node::local::{LocalStore, StrongCaller};
 use crate::replication::{
-    Command, Failure, Outcome, Step, StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest,
-    StrongResponse,
+    Command, Explain, Failure, Outcome, Step, StrongCommand, StrongMessage, StrongOperation, StrongOutcome,
+    StrongRequest, StrongResponse,
 };
 use consensus::executor::Executor;
 use consensus::proposer::{Proposal, ProposerHandle};
@@ -63,7 +63,7 @@ impl Strong {
     pub(crate) fn start_command(&mut self, cx: &mut Context, origin: Origin, command: Command) {
         let Command { key, operation, options } = command;
         let coordinator = self.transactions.coordinator.clone();
-        self.start(cx, origin, options.timeout_ms, |request| async move {
+        self.start(cx, origin, options.timeout_ms, options.explain, |request| async move {
             coordinator.execute_key(&request, key, operation).await
         });
     }
@@ -71,7 +71,7 @@ impl Strong {
     /// Starts a client's request that involves several keys.
     pub(crate) fn start_strong_command(&mut self, cx: &mut Context, origin: Origin, command: StrongCommand) {
         let transactions = self.transactions.clone();
-        self.start(cx, origin, command.timeout_ms, |request| async move {
+        self.start(cx, origin, command.timeout_ms, command.explain, |request| async move {
             match command.operation {
                 StrongOperation::Execute(transaction) => {
                     transactions.coordinator.execute(&request, transaction).await.map(Outcome::Strong)
@@ -103,8 +103,14 @@ impl Strong {
         });
     }
 
-    fn start<F>(&mut self, cx: &mut Context, origin: Origin, timeout_ms: u64, run: impl FnOnce(Request) -> F)
-    where
+    fn start<F>(
+        &mut self,
+        cx: &mut Context,
+        origin: Origin,
+        timeout_ms: u64,
+        explain: Explain,
+        run: impl FnOnce(Request) -> F,
+    ) where
         F: Future<Output = Result<Outcome, Failure>> + Send + 'static,
     {
         if self.executor.tasks() >= MAX_OPEN_COMMANDS + self.proposers.len() {
@@ -116,6 +122,7 @@ impl Strong {
             return cx.fail(origin, Failure::NotReady);
         }
         self.executor.enter(cx, |io| {
+            let io = &io.for_request(origin, explain);
             let (responder, outcome) = (io.clone(), run(Request::new(io, Duration::from_millis(timeout_ms))));
             io.spawn(async move { responder.respond(origin, outcome.await.unwrap_or_else(Outcome::Failed)) });
         });
@@ -152,7 +159,7 @@ impl Strong {
             StrongRequest::Accept(partition, register) => acceptor::accept(cx, store, caller, partition, register),
             StrongRequest::Read(key) => acceptor::read(cx, store, caller, &key),
             StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
-            StrongRequest::Propose { partition, step, timeout_ms } => {
+            StrongRequest::Propose { partition, step, timeout_ms, explain } => {
                 if let Err(failure) = proposer::admit(cx, store, partition, &step) {
                     return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure)));
                 }
@@ -162,13 +169,17 @@ impl Strong {
                 self.executor.enter(cx, |io| {
                     let spawn = || proposer::spawn(io, partition, config);
                     let proposer = self.proposers.entry(partition).or_insert_with(spawn);
+                    // The proposer finds the trace by its caller.
+                    io.for_request(caller.into(), explain);
                     proposer.submit(proposal, promised);
                 });
             }
-            StrongRequest::Continue { request, timeout_ms } => self.executor.enter(cx, |io| {
+            StrongRequest::Continue { request, timeout_ms, explain } => self.executor.enter(cx, |io| {
+                let io = &io.for_request(caller.into(), explain);
                 self.transactions.table.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, *request);
             }),
-            StrongRequest::Execute { transaction, timeout_ms } => self.executor.enter(cx, |io| {
+            StrongRequest::Execute { transaction, timeout_ms, explain } => self.executor.enter(cx, |io| {
+                let io = &io.for_request(caller.into(), explain);
                 let (request, coordinator) =
                     (Request::new(io, Duration::from_millis(timeout_ms)), self.transactions.coordinator.clone());
                 io.spawn(async move {

@@ -2,7 +2,7 @@
 
 use super::scene::{PARTITION, Packet, Scene, get, put, values};
 use crate::control::LiveLayouts;
-use crate::replication::{Message, Step, StrongMessage, StrongRequest};
+use crate::replication::{Explain, Message, Step, StrongMessage, StrongRequest};
 use dunlin_model::base::{KeyPrefix, NodeId};
 use dunlin_model::register::RegisterBallot;
 use dunlin_model::ring::Layout;
@@ -16,7 +16,11 @@ pub(super) fn start_generation(scene: &mut Scene, node: NodeId, before: &Arc<Lay
 }
 
 pub(super) fn propose(scene: &mut Scene, node: NodeId, step: Step) {
-    request(scene, node, StrongRequest::Propose { partition: PARTITION, step, timeout_ms: 1_000 });
+    request(
+        scene,
+        node,
+        StrongRequest::Propose { partition: PARTITION, step, timeout_ms: 1_000, explain: Explain::No },
+    );
 }
 
 /// Delivers a request that `node` has sent to itself.

@@ -543,9 +543,13 @@ impl Scene {
 
     /// Starts a transaction request on `at` and returns its request id.
     pub(super) fn strong_command(&mut self, at: NodeId, operation: StrongOperation) -> u64 {
+        self.start_strong(at, StrongCommand::new(operation, 2_000))
+    }
+
+    pub(super) fn start_strong(&mut self, at: NodeId, command: StrongCommand) -> u64 {
         self.next_request += 1;
-        let (request, command) = (self.next_request, StrongCommand { operation, timeout_ms: 2_000 }.into());
-        self.feed(at, Input::Strong { request, command });
+        let request = self.next_request;
+        self.feed(at, Input::Strong { request, command: command.into() });
         request
     }
 

@@ -1,12 +1,13 @@
 //! Contended, abandoned and exclusive transactions.
 
 use super::forced_recovery::{finish_generation, propose, start_generation};
-use super::scene::{Packet, Scene, get, put, values};
+use super::scene::{CommandExt, Packet, Scene, get, put, values};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::replication::{
-    Command, Condition, InteractiveOperation, InteractiveRequest, KeyOperation, Message, NewContent, Operation,
-    OtherWriters, Outcome, RecordStep, Step, StrongOperation, StrongOutcome, Transaction, TransactionError,
+    CallKind, CallResult, Command, Condition, Explain, Explanation, InteractiveOperation, InteractiveRequest,
+    KeyOperation, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep, Step, StrongCommand,
+    StrongOperation, StrongOutcome, Transaction, TransactionError,
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange};
@@ -215,4 +216,68 @@ fn large_value_is_stored_from_the_chosen_register_only() {
         scene.flush(c);
         assert_eq!([b, c].map(|node| scene.status(node).keys), keys);
     }
+}
+
+fn start_traced(scene: &mut Scene, at: NodeId, operation: StrongOperation) -> u64 {
+    scene.start_strong(at, StrongCommand { operation, timeout_ms: 2_000, explain: Explain::Yes })
+}
+
+fn trace_of(scene: &mut Scene, request: u64) -> Explanation {
+    scene.settle();
+    let (outcome, trace) = scene.outcome(request).unwrap().split_explanation();
+    assert!(!matches!(outcome, Outcome::Failed(_)), "{outcome:?}");
+    trace.unwrap()
+}
+
+fn count(trace: &Explanation, kind: &CallKind) -> usize {
+    trace.calls.iter().filter(|call| call.kind == *kind).count()
+}
+
+#[test]
+fn trace_of_a_strong_write_includes_the_rounds_of_its_proposer() {
+    let (mut scene, [a, b, c]) = strong_scene(1);
+    scene.down(c, a);
+    let request = scene.command(c, put("s/k", "v").with(|options| options.explain = Explain::Yes));
+    let trace = trace_of(&mut scene, request);
+    let rounds: Vec<_> = (trace.calls.chunk_by(|a, b| a.round == b.round))
+        .map(|calls| (calls[0].round.unwrap().sender, calls[0].kind.clone(), calls.len()))
+        .collect();
+    let write = CallKind::Propose("write".into());
+    assert_eq!(rounds, [(c, write, 1), (b, CallKind::Prepare, 3), (b, CallKind::State, 1), (b, CallKind::Accept, 3)]);
+    assert!(trace.calls.iter().filter(|call| call.result == CallResult::Stored).count() >= 2);
+}
+
+#[test]
+fn trace_omits_the_other_keys_of_a_batch() {
+    let (mut scene, [a, ..]) = strong_scene(1);
+    let writes = ["s/a", "s/b", "s/c"].map(|key| scene.command(a, put(key, "v").with(|o| o.explain = Explain::Yes)));
+    for request in writes {
+        let trace = trace_of(&mut scene, request);
+        assert_eq!([CallKind::State, CallKind::Accept].map(|kind| count(&trace, &kind)), [1, 3]);
+    }
+    // The last two reads wait for the first, and then form a batch, which reads each key twice.
+    scene.strong_command(a, on_four_keys(&KeyOperation::Get));
+    let reads = ["s/a", "s/b"].map(|key| {
+        let then = vec![(Key::new(key).unwrap(), KeyOperation::Get)];
+        start_traced(
+            &mut scene,
+            a,
+            StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() }),
+        )
+    });
+    assert_eq!(reads.map(|request| count(&trace_of(&mut scene, request), &CallKind::State)), [6, 6]);
+}
+
+#[test]
+fn trace_of_a_large_transaction_is_bounded_and_keeps_its_steps() {
+    let (mut scene, [_, b, _]) = strong_scene(4);
+    let then = (0..10).map(|number| (Key::new(format!("s/{number}")).unwrap(), KeyOperation::Delete)).collect();
+    let request = start_traced(
+        &mut scene,
+        b,
+        StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() }),
+    );
+    let trace = trace_of(&mut scene, request);
+    assert_eq!(["lock", "commit"].map(|step| count(&trace, &CallKind::Propose(step.into()))), [10, 1]);
+    assert!(trace.calls.len() <= Explanation::MAX_CALLS && count(&trace, &CallKind::Accept) > 0);
 }

@@ -247,8 +247,7 @@ async fn request_changes(io: &impl WatchIo, command: ChangesCommand) -> Result<C
 }
 
 async fn unstored_keys(io: &impl WatchIo, prefix: Bytes) -> Result<Vec<Key>, Failure> {
-    let command =
-        StrongCommand { operation: StrongOperation::ListUnstored { prefix }, timeout_ms: options().timeout_ms };
+    let command = StrongCommand::new(StrongOperation::ListUnstored { prefix }, options().timeout_ms);
     match io.execute(WatchRequest::Strong(command)).await {
         Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
         other => Err(failure_of(other)),

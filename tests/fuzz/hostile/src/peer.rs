@@ -123,7 +123,7 @@ impl TestNode {
 
     fn strong(&mut self, operation: StrongOperation) {
         self.requests += 1;
-        let command = StrongCommand { operation, timeout_ms: Options::default().timeout_ms }.into();
+        let command = StrongCommand::new(operation, Options::default().timeout_ms).into();
         self.handle(Input::Strong { request: self.requests, command });
     }
 

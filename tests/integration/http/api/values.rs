@@ -264,8 +264,14 @@ fn valid_options_reach_the_core_and_invalid_ones_are_rejected() {
 #[test]
 fn explain_header_is_sent_only_on_request() {
     with_api(async |api| {
-        let part =
-            |node, kind, result| ReplicaCall { node: NodeId(node), kind, sent_us: 5, responded_us: Some(90), result };
+        let part = |node, kind, result| ReplicaCall {
+            node: NodeId(node),
+            kind,
+            sent_us: 5,
+            responded_us: Some(90),
+            result,
+            round: None,
+        };
         let hint = ReplicaCall { responded_us: None, ..part(4, CallKind::Hint(vec![NodeId(3)]), CallResult::Nothing) };
         let seen = CallResult::Versions(vec![Dot { actor: Actor(1), counter: 2 }]);
         let parts = vec![part(1, CallKind::State, seen), part(2, CallKind::Copy, CallResult::Stored), hint];

@@ -5,11 +5,12 @@
 //! driver. The mutexes are never contended; they only make the shard `Send`.
 
 use super::losses::{Loss, Losses};
+use super::trace::{TraceScope, Traces};
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin, Timer};
 use crate::node::local::StrongCaller;
-use crate::replication::{Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
-use dunlin_model::base::{NodeId, NodeMap, Nodes, Now, Random, Time};
+use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
+use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt;
@@ -42,7 +43,11 @@ struct TaskWaker {
 
 /// A task's access to its environment: time, the cluster view, randomness and messages. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Io(Arc<Mutex<Environment>>);
+pub(crate) struct Io {
+    environment: Arc<Mutex<Environment>>,
+    /// The traces that record the calls made through this value.
+    scopes: Option<Arc<[TraceScope]>>,
+}
 
 struct Environment {
     now: Now,
@@ -56,6 +61,7 @@ struct Environment {
     /// For each peer, the time of the first request since its last response.
     waiting_since: BTreeMap<NodeId, Time>,
     losses: Losses,
+    traces: Traces,
     outputs: Vec<Output>,
     spawned: Vec<Task>,
 }
@@ -64,6 +70,7 @@ struct OpenCall {
     waiting: NodeMap<()>,
     deadline: Time,
     responses: UnboundedSender<(NodeId, StrongResponse)>,
+    traces: Vec<Origin>,
 }
 
 enum Output {
@@ -104,10 +111,12 @@ impl Executor {
             deadlines: BTreeSet::new(),
             waiting_since: BTreeMap::new(),
             losses: Losses::default(),
+            traces: Traces::default(),
             outputs: Vec::new(),
             spawned: Vec::new(),
         };
-        Self { io: Io(Arc::new(Mutex::new(environment))), tasks: BTreeMap::new(), woken: Arc::default(), last_task: 0 }
+        let io = Io { environment: Arc::new(Mutex::new(environment)), scopes: None };
+        Self { io, tasks: BTreeMap::new(), woken: Arc::default(), last_task: 0 }
     }
 
     pub(crate) fn io(&self) -> &Io {
@@ -161,7 +170,40 @@ impl Executor {
 
 impl Io {
     fn lock(&self) -> MutexGuard<'_, Environment> {
-        lock(&self.0)
+        lock(&self.environment)
+    }
+
+    /// Returns the access for the request of `origin`. If `explain` is set, the response includes the request's calls.
+    pub(crate) fn for_request(&self, origin: Origin, explain: Explain) -> Io {
+        if explain == Explain::No {
+            return self.clone();
+        }
+        let now = self.now().time;
+        self.lock().traces.start(origin, now);
+        Io { scopes: Some([TraceScope { origin, keys: None }].into()), ..self.clone() }
+    }
+
+    /// Returns the access for work that `requests` share. Each has its origin and a function that returns its keys.
+    pub(crate) fn for_batch<'a, K: IntoIterator<Item = &'a Key>>(
+        &self,
+        requests: impl Iterator<Item = (Origin, impl FnOnce() -> K)>,
+    ) -> Io {
+        let environment = self.lock();
+        let scopes: Vec<_> = requests
+            .filter(|(origin, _)| environment.traces.contains(*origin))
+            .map(|(origin, keys)| TraceScope { origin, keys: Some(keys().into_iter().cloned().collect()) })
+            .collect();
+        Io { environment: Arc::clone(&self.environment), scopes: (!scopes.is_empty()).then(|| scopes.into()) }
+    }
+
+    /// Returns the origins of the traced requests that this access is for.
+    pub(crate) fn traced(&self) -> impl Iterator<Item = Origin> {
+        self.scopes.as_deref().unwrap_or_default().iter().map(|scope| scope.origin)
+    }
+
+    /// Returns whether a called node should report its own calls.
+    pub(crate) fn explain(&self) -> Explain {
+        if self.traced().any(|origin| self.lock().traces.contains(origin)) { Explain::Yes } else { Explain::No }
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -201,22 +243,40 @@ impl Io {
     }
 
     /// Sends the outcome of a client's request.
-    pub(crate) fn respond(&self, origin: Origin, outcome: Outcome) {
-        self.lock().outputs.push(Output::Respond(origin, outcome));
+    pub(crate) fn respond(&self, origin: Origin, mut outcome: Outcome) {
+        let environment = &mut *self.lock();
+        if let Some(explanation) = environment.traces.finish(origin, environment.view.me, environment.now.time) {
+            outcome = Outcome::Explained(outcome.into(), explanation);
+        }
+        environment.outputs.push(Output::Respond(origin, outcome));
     }
 
     /// Sends the response to another task's call.
-    pub(crate) fn reply(&self, caller: StrongCaller, response: StrongResponse) {
+    pub(crate) fn reply(&self, caller: StrongCaller, mut response: StrongResponse) {
+        let environment = &mut *self.lock();
+        if let Some(explanation) = environment.traces.finish(caller.into(), environment.view.me, environment.now.time) {
+            response = StrongResponse::Explained(response.into(), explanation);
+        }
         let message = Message::Strong(StrongMessage::Response(caller.id, response));
-        self.lock().outputs.push(Output::Send(Nodes::from_slice(&[caller.node]), message));
+        environment.outputs.push(Output::Send(Nodes::from_slice(&[caller.node]), message));
     }
 
     /// Sends a request to those of `nodes` that are up, which may include this node.
     pub(crate) fn call(&self, nodes: &[NodeId], request: StrongRequest, deadline: Time) -> Call {
-        self.call_with(nodes, |id| Message::Strong(StrongMessage::Request(id, request)), deadline)
+        let traced = self.scopes.as_ref().and_then(|scopes| Traces::select(scopes, &request));
+        let call = self.call_with(nodes, |id| Message::Strong(StrongMessage::Request(id, request)), deadline);
+        if let Some((kind, origins)) = traced {
+            let Environment { calls, traces, now, .. } = &mut *self.lock();
+            if let Some(open) = calls.get_mut(&call.id) {
+                let nodes: Nodes = open.waiting.iter().map(|(node, ())| *node).collect();
+                origins.iter().for_each(|origin| traces.on_call(*origin, call.id, &nodes, &kind, now.time));
+                open.traces = origins;
+            }
+        }
+        call
     }
 
-    /// Like [`Self::call`], for any message that `message` builds from the call's id.
+    /// Like [`Self::call`], for any message that `message` builds from the call's id. It is not traced.
     pub(crate) fn call_with(&self, nodes: &[NodeId], message: impl FnOnce(u64) -> Message, deadline: Time) -> Call {
         let view = self.view();
         let to: Nodes = nodes.iter().copied().filter(|node| view.is_up(*node)).collect();
@@ -242,7 +302,7 @@ impl Io {
         let mut environment = self.lock();
         environment.last_call += environment.shards;
         let (id, waiting) = (environment.last_call, nodes.iter().map(|node| (*node, ())).collect());
-        environment.calls.insert(id, OpenCall { waiting, deadline, responses: sender });
+        environment.calls.insert(id, OpenCall { waiting, deadline, responses: sender, traces: Vec::new() });
         environment.deadlines.insert((deadline, id));
         Call { io: self.clone(), id, responses }
     }
@@ -266,9 +326,13 @@ impl Io {
 
     /// Passes a response to its call. Duplicates and responses to closed calls are ignored.
     pub(crate) fn deliver(&self, from: NodeId, id: u64, response: StrongResponse) {
-        let mut environment = self.lock();
+        let environment = &mut *self.lock();
         environment.waiting_since.remove(&from);
         let Some(call) = environment.calls.get_mut(&id).filter(|call| call.waiting.contains_key(&from)) else { return };
+        for origin in &call.traces {
+            environment.traces.on_response(*origin, id, from, &response, environment.now.time);
+        }
+        let response = if let StrongResponse::Explained(plain, _) = response { *plain } else { response };
         // Each shard of a peer sends its own list of keys.
         if !matches!(response, StrongResponse::Unstored(_)) {
             call.waiting.remove(&from);

@@ -9,6 +9,7 @@
 //! | `read` | Reads registers from a quorum |
 //! | `request` | Sends the steps of a client request |
 //! | `losses` | Remembers the partitions that need a forced recovery |
+//! | `trace` | Records the calls of the requests that have `?explain` |
 
 pub(super) mod acceptor;
 mod edit;
@@ -19,4 +20,5 @@ pub(super) mod proposer;
 pub(super) mod read;
 mod replicate;
 pub(super) mod request;
+mod trace;
 mod voters;

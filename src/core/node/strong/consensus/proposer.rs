@@ -202,6 +202,8 @@ impl Proposer {
                 self.receive(input);
             }
             self.drop_overdue();
+            let waiting = self.queue.iter().chain(self.in_doubt.iter().map(|(_, proposal, _)| proposal));
+            self.io = self.io.for_batch(waiting.map(|each| (each.caller.into(), || each.step.keys_to_load())));
             let began = self.io.now().time;
             if self.open_without_round().await {
                 continue;

@@ -56,6 +56,10 @@ impl Request {
         Request { started, ..self.clone() }
     }
 
+    pub(crate) fn with_io(self, io: Io) -> Request {
+        Request { io, ..self }
+    }
+
     /// Returns a request that serves both: it has the later deadline and the higher priority.
     pub(crate) fn merged_with(self, other: Request) -> Request {
         let (started, waits_until) = (self.started.min(other.started), self.waits_until.min(other.waits_until));
@@ -139,8 +143,8 @@ impl Request {
                 continue;
             }
             let timeout = if step.is_repeatable() { self.half_the_time() } else { self.remaining() };
-            let request =
-                StrongRequest::Propose { partition, step: step.clone(), timeout_ms: timeout.as_millis() as u64 };
+            let (timeout_ms, explain) = (timeout.as_millis() as u64, self.io.explain());
+            let request = StrongRequest::Propose { partition, step: step.clone(), timeout_ms, explain };
             let response = self.io.call(&[owner], request, self.io.after(timeout)).next().await;
             failure = match response {
                 Some((_, StrongResponse::Proposed(Ok(result)))) => return Ok(result),

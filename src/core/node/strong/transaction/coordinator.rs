@@ -184,7 +184,11 @@ impl Coordinator {
         if let Some(node) = first.filter(|_| fits_in_message(transaction)) {
             // The receiver gets less time, so that its failure arrives before the timeout.
             let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
-            let message = StrongRequest::Execute { transaction: Transaction::clone(transaction), timeout_ms };
+            let message = StrongRequest::Execute {
+                transaction: Transaction::clone(transaction),
+                timeout_ms,
+                explain: io.explain(),
+            };
             match io.call(&[node], message, request.deadline()).next().await.map(|(_, response)| response) {
                 Some(StrongResponse::Outcome(Outcome::Strong(outcome))) => return Ok(outcome),
                 // This node may reach more replicas.

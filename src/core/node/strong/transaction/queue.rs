@@ -127,6 +127,11 @@ impl Queue {
         let Some(request) = members.iter().map(|member| member.request.clone()).reduce(Request::merged_with) else {
             return;
         };
+        let traced = members
+            .iter()
+            .filter_map(|member| Some((member.request.io().traced().next()?, || member.transaction.keys())));
+        let io = request.io().for_batch(traced);
+        let request = request.with_io(io);
         state.busy.extend(keys.iter().cloned());
         let queue = self.clone();
         request.io().clone().spawn(async move {

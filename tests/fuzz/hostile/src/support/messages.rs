@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::{
-    AntiEntropyMessage, Ballot, CallKind, CallResult, ClientLoad, ClockEntry, ClockNeed, ClockReport, Command,
-    Comparison, Condition, Explanation, Failure, Forwarding, InteractiveOperation, InteractiveRequest, KeyOperation,
-    KeyReport, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message,
-    NewContent, NodePosition, Operation, Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse,
-    PulledObject, ReadId, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest,
-    ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome,
-    StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId, VoteReport, VoterCoverage, Wait, Want,
-    WatchMessage, WriteId, WriteResult,
+    AntiEntropyMessage, Ballot, CallKind, CallResult, CallRound, ClientLoad, ClockEntry, ClockNeed, ClockReport,
+    Command, Comparison, Condition, Explain, Explanation, Failure, Forwarding, InteractiveOperation,
+    InteractiveRequest, KeyOperation, KeyReport, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
+    ListMessage, LogPosition, Message, NewContent, NodePosition, Operation, Options, Outcome, PolicyMessage, Positions,
+    PullRequest, PullResponse, PulledObject, ReadId, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal,
+    ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply,
+    StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId, VoteReport,
+    VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 use dunlin_model::base::{ClusterId, HybridTime, Key, KeyPrefix, NodeId, WallTime};
@@ -147,7 +147,20 @@ pub fn messages() -> Vec<Message> {
         .extend([ReportMessage::UsageRequest { request: 1, prefix: KeyPrefix::new("k") }, usage].map(Message::Report));
     messages.extend(strong_requests().into_iter().map(|request| Message::Strong(StrongMessage::Request(1, request))));
     messages.extend(strong_responses().into_iter().map(|reply| Message::Strong(StrongMessage::Response(0, reply))));
+    messages.extend(traced_step().map(Message::Strong));
+    messages.push(Message::Report(ReportMessage::History { json: "{}".into() }));
     messages
+}
+
+fn traced_step() -> [StrongMessage; 2] {
+    let request =
+        StrongRequest::Propose { partition: strong_key().1, step: Step::Flush, timeout_ms: 500, explain: Explain::Yes };
+    let (node, kind) = (NodeId(2), CallKind::from(&Step::Flush));
+    let round = Some(CallRound { number: 1, sender: node });
+    let call = ReplicaCall { node, kind, sent_us: 1, responded_us: Some(2), result: CallResult::Done, round };
+    let explanation = Explanation { coordinator: node, took_us: 3, calls: vec![call] };
+    let response = StrongResponse::Explained(StrongResponse::Proposed(Ok(StepResult::Done)).into(), explanation);
+    [StrongMessage::Request(1, request), StrongMessage::Response(0, response)]
 }
 
 /// Returns a strong key, and its partition, for which node 1 is the first primary in the first of the [`layouts`].
@@ -225,11 +238,14 @@ fn strong_requests() -> Vec<StrongRequest> {
         StrongRequest::Accept(partition, vote().accepted.unwrap()),
         StrongRequest::Read(key),
         StrongRequest::ListUnstored(STRONG_PREFIX.into()),
-        StrongRequest::Continue { request: Box::new(request), timeout_ms: 50 },
-        StrongRequest::Execute { transaction, timeout_ms: 50 },
+        StrongRequest::Continue { request: Box::new(request), timeout_ms: 50, explain: Explain::No },
+        StrongRequest::Execute { transaction, timeout_ms: 50, explain: Explain::No },
         StrongRequest::ListOpen,
     ];
-    requests.into_iter().chain(steps.map(|step| StrongRequest::Propose { partition, step, timeout_ms: 500 })).collect()
+    requests
+        .into_iter()
+        .chain(steps.map(|step| StrongRequest::Propose { partition, step, timeout_ms: 500, explain: Explain::No }))
+        .collect()
 }
 
 fn strong_responses() -> Vec<StrongResponse> {
@@ -270,7 +286,8 @@ fn request_messages() -> Vec<Message> {
     };
     let read = Outcome::Read(ReadResult { state: state(), responses: 2, replicas: 3, hinted: 0 });
     let result = CallResult::Versions(vec![dot(1, 5)]);
-    let part = ReplicaCall { node: NodeId(2), kind: CallKind::State, sent_us: 1, responded_us: Some(2), result };
+    let part =
+        ReplicaCall { node: NodeId(2), kind: CallKind::State, sent_us: 1, responded_us: Some(2), result, round: None };
     let explanation = Explanation { coordinator: NodeId(2), took_us: 3, calls: vec![part] };
     let outcomes = [
         Outcome::Explained(Box::new(read.clone()), explanation),
@@ -335,7 +352,7 @@ fn anti_entropy_messages() -> Vec<Message> {
     let report =
         ClockReport { partition, clock: dots(), complete: true, has_residuals: false, resets: 0, keys: 2, bytes: 9 };
     let object = PulledObject { key: key("k"), state: state(), dots: dot(1, 5).into() };
-    let (field, operand) = ("/a/0".to_owned().try_into().ok(), serde_json::json!({"b": [1.5, "c"]}));
+    let (field, operand) = ("/a/0".to_owned().try_into().ok(), serde_json::json!({"b": [1.5, "c"]}).into());
     let filter =
         Filter { value: Some("v".into()), conditions: vec![ValueCondition { field, operator: Operator::Eq, operand }] };
     let query = KeyQuery {
