@@ -3,8 +3,10 @@
 use super::role::Grant;
 use super::status::{PartitionStatus, PreferredNode};
 use crate::status::Unavailable;
+use crate::timestamp::Timestamp;
 use dunlin_model::base::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The result of the liveness probe.
@@ -131,6 +133,98 @@ pub struct NodeReport {
     pub full: bool,
     /// The completed HTTP requests, per operation.
     pub requests: Vec<RequestCounts>,
+    /// The work of the process since it started.
+    #[serde(default)]
+    pub totals: Activity,
+    /// The current use of resources.
+    #[serde(default)]
+    pub resources: Resources,
+    /// The smoothed round-trip time to each connected peer in microseconds, by node id (RFC 9002, section 5.3).
+    #[serde(default)]
+    pub round_trips_us: BTreeMap<String, u64>,
+}
+
+/// The work of a node, as totals or per second. The requests are those for keys and transactions, without watches.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Activity {
+    /// Reads, listings and queries.
+    pub reads: f64,
+    /// Puts, deletes and uploads.
+    pub writes: f64,
+    /// Other requests, such as batches and transactions.
+    pub other: f64,
+    /// Responses with a status of 500 or above.
+    pub errors: f64,
+    /// User and system CPU time in seconds.
+    pub cpu_seconds: f64,
+    /// The requests in each latency bucket. Empty buckets at the end may be omitted.
+    pub latency: Vec<f64>,
+    /// The batches that were written and synced to the log, in the same buckets.
+    pub sync_latency: Vec<f64>,
+}
+
+/// The resources that a node uses at one time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Resources {
+    /// The resident memory of the process in bytes, or 0 if it is unknown.
+    pub resident_bytes: u64,
+    /// The size of the live records in bytes.
+    pub record_bytes: u64,
+    /// The free space on the disk, or below the limit of the in-memory mode, in bytes.
+    pub free_bytes: u64,
+    /// The number of hints stored for other nodes.
+    pub hints: u64,
+    /// The longest round-trip time to a connected peer in microseconds, or 0 if there is none.
+    pub round_trip_us: u64,
+}
+
+/// The measurements of one interval.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct HistorySample {
+    /// The end of the interval in cluster time.
+    pub time: Timestamp,
+    /// The work per second.
+    pub rates: Activity,
+    /// The use of resources at the end.
+    pub resources: Resources,
+}
+
+/// The last hour of one node, or of all nodes together.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct History {
+    /// The current cluster time.
+    pub now: Timestamp,
+    /// The time between two samples in milliseconds.
+    pub interval_ms: u64,
+    /// The upper bounds of the latency buckets in seconds. A last bucket has no bound.
+    pub latency_bounds: Vec<f64>,
+    /// The samples, oldest first. A node has none for the time in which it was down or unreachable.
+    pub samples: Vec<HistorySample>,
+}
+
+/// A change in the state of a node or of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClusterEvent {
+    /// When the change was noticed, in cluster time.
+    pub time: Timestamp,
+    /// The kind of change, such as `down` or `layout_started`. Later versions may add kinds.
+    pub kind: String,
+    /// The id of the affected node, or null for the whole cluster.
+    #[schema(required)]
+    pub node: Option<String>,
+    /// A description. The wording may change between releases.
+    pub message: String,
+}
+
+/// The recent events that a node knows.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ClusterEvents {
+    /// The events, newest first.
+    pub events: Vec<ClusterEvent>,
+    /// The time since which each member is down or stopped, by node id, if it is known.
+    pub down_since: BTreeMap<String, Timestamp>,
 }
 
 /// The hints that one node stores for another.

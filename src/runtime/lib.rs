@@ -14,6 +14,7 @@ pub mod auth;
 pub mod cluster;
 pub mod executor;
 pub mod fairness;
+pub mod history;
 pub mod large;
 pub mod maintenance;
 pub mod memory;

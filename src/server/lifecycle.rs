@@ -34,6 +34,7 @@ use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlHandle, control_channel};
 use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use dunlin_runtime::executor::polled_when_woken;
+use dunlin_runtime::history::ClusterHistory;
 use dunlin_runtime::maintenance::unknown_files;
 use dunlin_runtime::memory::fit_settings;
 use dunlin_runtime::service::{AccessAdmin, KeyValueService, ServiceConfig, TokenSecrets};
@@ -110,6 +111,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         store,
         metrics: Arc::clone(&metrics),
     })?;
+    let history = ClusterHistory::start(&drivers, cluster.clone(), clock.clone(), Arc::clone(&metrics));
     let mut state = http_state(&settings, secrets, &clock, &drivers, metrics, &authenticator);
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
     secure_remote_access(&settings, &identity, &authenticator, &access, &clock).await?;
@@ -120,6 +122,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     services.insert(Arc::new(LayoutService::new(control, cluster, &drivers, &settings)));
     services.insert(Arc::clone(&drivers.reports));
     services.insert(admission);
+    services.insert(history);
     issuer.map(|issuer| services.insert(issuer));
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, revoked, drivers, http, Arc::new(state), lifecycle, thread).await
@@ -467,6 +470,7 @@ fn http_state(
     tokio::spawn(state.large.discard_revoked(drivers.reports.usage()));
     let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());
     state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
+    state.allowed_origins.clone_from(&settings.node.allowed_origins);
     state
 }
 

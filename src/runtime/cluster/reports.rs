@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, broadcast, watch};
 use tokio::time::Instant;
 
 /// How long a round waits for the members that are up.
@@ -20,10 +20,14 @@ const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the result of a round is reused. This bounds the traffic between nodes, however many clients ask.
 const MAX_RESULT_AGE: Duration = Duration::from_millis(250);
 
+/// Maximum number of messages that wait for the recorder of the history. The oldest are dropped.
+const MAX_HISTORY_MESSAGES: usize = 512;
+
 /// Requests reports from the other members, and responds to their requests.
 pub struct ReportExchange {
     transport: Arc<Transport>,
     usage: Arc<UsageExchange>,
+    history_messages: broadcast::Sender<(NodeId, String)>,
     status: watch::Receiver<Arc<ClusterStatus>>,
     metrics: Arc<Metrics>,
     started: Instant,
@@ -51,7 +55,18 @@ impl ReportExchange {
         let (transport, metrics) = (Arc::clone(transport), Arc::clone(metrics));
         let (round, last) = (watch::Sender::new(Round::default()), Mutex::default());
         let usage = UsageExchange::new(scanner, &transport, status.clone());
-        ReportExchange { transport, usage, status, metrics, started: Instant::now(), reserve_bytes, round, last }
+        let history_messages = broadcast::Sender::new(MAX_HISTORY_MESSAGES);
+        ReportExchange {
+            transport,
+            usage,
+            history_messages,
+            status,
+            metrics,
+            started: Instant::now(),
+            reserve_bytes,
+            round,
+            last,
+        }
     }
 
     /// Returns the exchange for the usage of namespaces.
@@ -90,8 +105,10 @@ impl ReportExchange {
             ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } => {
                 self.usage.on_message(from, message)
             }
+            // An error means that the recorder is not running.
+            ReportMessage::History { json } => _ = self.history_messages.send((from, json)),
             ReportMessage::Request { request } => {
-                // Serializing cannot fail, because a report contains no map.
+                // Serializing cannot fail, because all keys of maps are strings.
                 let json = serde_json::to_string(&self.own_report()).unwrap_or_default();
                 self.transport.send(&[from], &Message::Report(ReportMessage::Response { request, json }));
             }
@@ -113,9 +130,20 @@ impl ReportExchange {
         up.map(|member| member.id).filter(|id| *id != status.node.id).collect()
     }
 
-    fn own_report(&self) -> NodeReport {
+    /// Returns the messages that peers send for the history.
+    pub(crate) fn history_messages(&self) -> broadcast::Receiver<(NodeId, String)> {
+        self.history_messages.subscribe()
+    }
+
+    pub(crate) fn own_report(&self) -> NodeReport {
         let status = Arc::clone(&self.status.borrow());
-        node_report(&status, &self.metrics, self.started.elapsed(), self.reserve_bytes)
+        node_report(
+            &status,
+            &self.metrics,
+            self.started.elapsed(),
+            self.reserve_bytes,
+            &self.transport.round_trips_us(),
+        )
     }
 }
 

@@ -23,6 +23,7 @@ use quinn::{ClientConfig, Connection, ConnectionError, SendStream, WriteError};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -40,6 +41,8 @@ pub(crate) struct Peer {
     address: watch::Sender<String>,
     /// Interrupts the backoff delay or a stale dial.
     wake: Notify,
+    /// A copy of the connection's smoothed round-trip time, in microseconds.
+    round_trip_us: AtomicU64,
 }
 
 /// The peers with an established outgoing connection, and their boot ids.
@@ -83,6 +86,7 @@ impl Peer {
             links,
             address: watch::Sender::new(address),
             wake: Notify::new(),
+            round_trip_us: AtomicU64::new(0),
         })
     }
 
@@ -97,6 +101,18 @@ impl Peer {
     /// Returns the peer's boot id if it is connected.
     pub(crate) fn connected(&self) -> Option<u64> {
         self.links.borrow().get(&self.node).copied()
+    }
+
+    /// Returns the round-trip time in microseconds while the peer is connected.
+    pub(crate) fn round_trip_us(&self) -> Option<u64> {
+        self.connected().map(|_| self.round_trip_us.load(Ordering::Relaxed))
+    }
+
+    async fn track_round_trip(&self, connection: &Connection) {
+        loop {
+            self.round_trip_us.store(connection.rtt().as_micros() as u64, Ordering::Relaxed);
+            next_tick(KEEP_ALIVE).await;
+        }
     }
 
     /// Sets the address and ends any backoff delay. Reconnects if the address has changed.
@@ -207,6 +223,7 @@ impl Peer {
                 _ = dialler.write(connection, &self.bulk, Priority::Bulk) => {}
                 _ = changes.changed() => changes.mark_changed(),
                 _ = connection.closed() => {}
+                () = self.track_round_trip(connection) => {}
             }
         };
         tokio::select! {

@@ -209,6 +209,11 @@ impl Transport {
         self.links.subscribe()
     }
 
+    /// Returns the smoothed round-trip time to each connected peer, in microseconds.
+    pub(crate) fn round_trips_us(&self) -> BTreeMap<NodeId, u64> {
+        lock(&self.peers).iter().filter_map(|(node, known)| Some((*node, known.peer.round_trip_us()?))).collect()
+    }
+
     /// Returns a watch of the evidence that another process has this node's identity.
     pub fn duplicate(&self) -> watch::Receiver<Option<Duplicate>> {
         self.duplicate.subscribe()

@@ -2,7 +2,7 @@
 
 use super::quic::limits::MAX_SMALL_FRAME_BYTES;
 use dunlin_core::large::Entry;
-use dunlin_core::replication::{AntiEntropyMessage, Message, Operation, ReplicateRequest, RequestId};
+use dunlin_core::replication::{AntiEntropyMessage, Message, Operation, ReplicateRequest, ReportMessage, RequestId};
 
 /// Selects the queue and the stream for a frame. The value is the stream's priority in QUIC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +37,7 @@ fn is_bulk(message: &Message) -> bool {
             request: None | Some(RequestId::Handoff(_) | RequestId::BackgroundWrite(_)),
             ..
         })
+        | Message::Report(ReportMessage::History { .. })
         | Message::ReadResponse { request: RequestId::ChunkRead(_), .. } => true,
         Message::Replicate(write) => Entry::is_chunk(&write.key) && !write.state.versions.is_empty(),
         Message::Forward { command, .. } => {

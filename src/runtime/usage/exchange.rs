@@ -99,7 +99,7 @@ impl UsageExchange {
                     round.send_modify(|responses| drop(responses.insert(from, bytes)));
                 }
             }
-            ReportMessage::Request { .. } | ReportMessage::Response { .. } => {}
+            ReportMessage::Request { .. } | ReportMessage::Response { .. } | ReportMessage::History { .. } => {}
         }
     }
 

@@ -40,13 +40,14 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use quorums::QuorumMetrics;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thread_family::{Count, Latencies, ThreadFamily};
 use transfers::TransferMetrics;
 
 /// Histogram bucket bounds in seconds, from a page cache read (0.1 ms) to a request timeout.
-const LATENCY_BUCKETS: [f64; 14] =
+pub(crate) const LATENCY_BUCKETS: [f64; 14] =
     [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5];
 
 /// Content type of [`Metrics::render`].
@@ -80,6 +81,8 @@ pub struct Metrics {
     lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
     requests_in_flight: Family<InFlightLabels, Gauge>,
     flushes: Histogram,
+    /// The same samples for reports, because a `Histogram` cannot be read.
+    flush_latency: ThreadFamily<(), Latencies>,
     flushed_records: Counter,
     layout_version: Gauge,
     live_layouts: Gauge,
@@ -174,6 +177,7 @@ impl Metrics {
             lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
             requests_in_flight: Family::default(),
             flushes: Histogram::new(LATENCY_BUCKETS),
+            flush_latency: ThreadFamily::default(),
             flushed_records: Counter::default(),
             layout_version: Gauge::default(),
             live_layouts: Gauge::default(),
@@ -298,6 +302,7 @@ impl Metrics {
     /// Records one group commit.
     pub fn flushed(&self, records: usize, took: Duration) {
         self.flushes.observe(took.as_secs_f64());
+        self.flush_latency.observe((), took);
         self.flushed_records.inc_by(records as u64);
     }
 
@@ -332,6 +337,16 @@ impl Metrics {
     /// Counts corrupt records that were found.
     pub fn count_corrupt(&self, records: u64) {
         self.corrupt_records.inc_by(records);
+    }
+
+    /// Measures the resident memory for reports. It uses another thread, because some platforms must run `ps`.
+    pub(crate) async fn observe_resident_memory(self: Arc<Self>) {
+        // The task fails only while the runtime shuts down.
+        let _ = tokio::task::spawn_blocking(move || self.process.observe_memory()).await;
+    }
+
+    pub(crate) fn corrupt_records(&self) -> u64 {
+        self.corrupt_records.get()
     }
 
     /// Counts corrupt records that were repaired.

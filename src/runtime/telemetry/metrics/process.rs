@@ -40,11 +40,23 @@ impl ProcessMetrics {
 
     /// Updates the metrics. Values that the operating system does not provide stay at 0.
     pub(super) fn observe(&self) {
-        let clock = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-        let seconds = clock.tv_sec as f64 + clock.tv_nsec as f64 / 1e9;
-        self.cpu_seconds.inner().store(seconds.to_bits(), std::sync::atomic::Ordering::Relaxed);
-        let process = platform().process(std::process::id());
-        self.resident_bytes.set(gauge(process.map_or(0, |process| process.resident_bytes)));
+        self.cpu_seconds.inner().store(cpu_seconds().to_bits(), std::sync::atomic::Ordering::Relaxed);
+        self.observe_memory();
         self.open_files.set(gauge(platform().open_descriptors().unwrap_or_default()));
     }
+
+    pub(super) fn observe_memory(&self) {
+        let process = platform().process(std::process::id());
+        self.resident_bytes.set(gauge(process.map_or(0, |process| process.resident_bytes)));
+    }
+
+    /// Returns the last observation.
+    pub(super) fn resident_bytes(&self) -> u64 {
+        self.resident_bytes.get().unsigned_abs()
+    }
+}
+
+pub(super) fn cpu_seconds() -> f64 {
+    let clock = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    clock.tv_sec as f64 + clock.tv_nsec as f64 / 1e9
 }

@@ -1,7 +1,9 @@
 //! The figures that a node reports to its peers, so that one request can show the whole cluster.
 
-use super::{LATENCY_BUCKETS, Metrics, OperationLabel};
-use dunlin_api::{ClusterStatus, HintCount, NodeReport, NodeReports, RequestCounts};
+use super::{LATENCY_BUCKETS, Metrics, OperationLabel, process};
+use dunlin_api::{Activity, ClusterStatus, HintCount, NodeReport, NodeReports, RequestCounts, Resources};
+use dunlin_model::base::NodeId;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) fn node_reports(nodes: Vec<NodeReport>) -> NodeReports {
@@ -13,10 +15,19 @@ pub(crate) fn node_report(
     metrics: &Metrics,
     uptime: Duration,
     reserve_bytes: u64,
+    round_trips_us: &BTreeMap<NodeId, u64>,
 ) -> NodeReport {
     let hints = status.hints.iter().map(|hint| HintCount { target: hint.target.to_string(), count: hint.count });
     let free_memory = status.memory.map(|memory| memory.limit_bytes.saturating_sub(memory.data_bytes));
     let free_bytes = free_memory.unwrap_or_else(|| metrics.disk_free_bytes());
+    let resources = Resources {
+        resident_bytes: metrics.process.resident_bytes(),
+        record_bytes: status.local_partitions.iter().map(|partition| partition.bytes).sum(),
+        free_bytes,
+        hints: status.hints.iter().map(|hint| hint.count).sum(),
+        round_trip_us: round_trips_us.values().copied().max().unwrap_or_default(),
+    };
+    let requests = request_counts(metrics);
     NodeReport {
         id: status.node.id.to_string(),
         name: status.node.name.clone(),
@@ -24,7 +35,7 @@ pub(crate) fn node_report(
         ready: status.ready,
         reasons: status.reasons.clone(),
         keys: status.local_partitions.iter().map(|partition| partition.keys as u64).sum(),
-        record_bytes: status.local_partitions.iter().map(|partition| partition.bytes).sum(),
+        record_bytes: resources.record_bytes,
         free_bytes,
         writable_bytes: free_bytes.saturating_sub(reserve_bytes),
         hints: hints.collect(),
@@ -34,7 +45,10 @@ pub(crate) fn node_report(
         missing_votes: status.missing_votes,
         unavailable: status.unavailable.clone(),
         full: status.full_nodes.contains(&status.node.name),
-        requests: request_counts(metrics),
+        totals: totals(&requests, metrics),
+        requests,
+        resources,
+        round_trips_us: round_trips_us.iter().map(|(node, us)| (node.to_string(), *us)).collect(),
     }
 }
 
@@ -46,4 +60,29 @@ fn request_counts(metrics: &Metrics) -> Vec<RequestCounts> {
         RequestCounts { operation: operation.to_owned(), errors, latency: latencies.counts().to_vec() }
     });
     counts.collect()
+}
+
+fn totals(requests: &[RequestCounts], metrics: &Metrics) -> Activity {
+    let flushes = metrics.flush_latency.sums().remove(&()).unwrap_or_default();
+    let mut totals = Activity {
+        cpu_seconds: process::cpu_seconds(),
+        latency: vec![0.0; flushes.counts().len()],
+        sync_latency: flushes.counts().iter().map(|count| *count as f64).collect(),
+        ..Activity::default()
+    };
+    for RequestCounts { operation, errors, latency } in requests {
+        let total = match operation.as_str() {
+            // These include the console's own polling, and watches, which wait.
+            "admin" | "cluster" | "console" | "docs" | "health" | "metrics" | "other" | "watch" => {
+                continue;
+            }
+            "get" | "head" | "list" | "query" => &mut totals.reads,
+            "put" | "post" | "delete" | "upload" => &mut totals.writes,
+            _ => &mut totals.other,
+        };
+        *total += latency.iter().sum::<u64>() as f64;
+        totals.errors += *errors as f64;
+        totals.latency.iter_mut().zip(latency).for_each(|(total, count)| *total += *count as f64);
+    }
+    totals
 }

@@ -1,6 +1,6 @@
 //! The operator routes, with their roles and error codes.
 
-use super::{access, admission, backup, layout, status, strong};
+use super::{access, admission, backup, layout, metrics, status, strong};
 use dunlin_api::{Code, Role};
 use dunlin_http::protocol::endpoint::{Endpoint, KEY, Scope};
 use dunlin_http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
@@ -25,9 +25,11 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(HEALTH, routes!(status::get_liveness)),
         Route::new(HEALTH, routes!(status::get_readiness)),
-        Route::new(METRICS, routes!(status::get_metrics)),
+        Route::new(METRICS, routes!(metrics::get_metrics)),
         Route::new(DISCOVERY, routes!(status::get_cluster)),
         Route::new(CLUSTER, routes!(status::get_node_reports)),
+        Route::new(status::HISTORY, routes!(status::get_history)).errors(&[&[Code::ParameterInvalid, Code::NotFound]]),
+        Route::new(CLUSTER, routes!(status::get_events)),
         Route::new(DISCOVERY, routes!(status::get_caller)),
         Route::new(DISCOVERY, routes!(status::get_ring)),
         Route::new(Endpoint { parameters: &[KEY], ..DISCOVERY }, routes!(status::get_key_placement))

@@ -1,17 +1,28 @@
-//! Health checks, metrics and the node's view of the cluster.
+//! Health checks and the node's view of the cluster.
 
 use dunlin_api::{
-    CallerInfo, ClusterStatus, Code, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring, RingPartition, Role,
-    text_or_base64,
+    CallerInfo, ClusterEvents, ClusterStatus, Code, History, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring,
+    RingPartition, Role, text_or_base64,
 };
+use dunlin_http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
 use dunlin_http::protocol::path;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, RETRY_AFTER_SECONDS, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_runtime::cluster::reports::ReportExchange;
-use dunlin_runtime::telemetry::metrics::CONTENT_TYPE as OPEN_METRICS;
+use dunlin_runtime::history::ClusterHistory;
 use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
+
+pub(super) const HISTORY: Endpoint = Endpoint { parameters: &[NODE], ..Endpoint::new("cluster", Role::Metrics) };
+
+const NODE: Parameter = Parameter {
+    name: "node",
+    location: Location::Query,
+    kind: Kind::Text,
+    example: Example::Value("node1"),
+    description: "The name or the id of a member. Without it, the samples of all nodes are added up.",
+};
 
 /// Liveness probe
 #[utoipa::path(get, path = "/livez", tag = "status", responses(
@@ -36,18 +47,6 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
     let mut response = response::json(StatusCode::SERVICE_UNAVAILABLE, &Ready { ready: false, reasons });
     response::set(&mut response, RETRY_AFTER, RETRY_AFTER_SECONDS);
     response
-}
-
-/// Get Prometheus metrics
-#[utoipa::path(get, path = "/metrics", tag = "status", responses(
-    (status = 200, description = "Metrics in the OpenMetrics text format", content_type = OPEN_METRICS),
-))]
-pub(super) async fn get_metrics(request: ApiRequest) -> Response {
-    let (service, tls) = (&request.state.service, &request.state.tls);
-    let usage = service.namespace_usage().await;
-    service.metrics().observe_namespaces(&service.authenticator().rules().namespaces, &usage);
-    service.metrics().certificate("http", tls.as_ref().map(|tls| tls.expires_at()));
-    response::with_body(StatusCode::OK, OPEN_METRICS, service.metrics().render(&service.core().status()))
 }
 
 /// Get this node's view of the cluster
@@ -77,6 +76,35 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
 pub(super) async fn get_node_reports(request: ApiRequest) -> Result<Response, Problem> {
     let reports: &ReportExchange = request.state.admin_service()?;
     Ok(response::json(StatusCode::OK, &*reports.collect().await))
+}
+
+/// Get the measurements of the last hour
+///
+/// Every node keeps the samples of all nodes in memory, so those of a node that is down remain available.
+#[utoipa::path(get, path = "/cluster/history", tag = "status", responses(
+    (status = 200, description = "One sample for every 10 seconds", body = History),
+))]
+pub(super) async fn get_history(request: ApiRequest) -> Result<Response, Problem> {
+    let (status, mut node) = (request.state.service.core().status(), None);
+    HISTORY.visit_query(request.head.uri.query(), |_, value| {
+        let value = String::from_utf8_lossy(&value);
+        let named = status.members.iter().filter(|member| member.name == value || member.id.to_string() == value);
+        // A node may have the name of the node that it has replaced.
+        let member = named.min_by_key(|member| member.state);
+        node = Some(member.ok_or_else(|| Problem::new(Code::NotFound, "no member has this name or id"))?.id);
+        Ok(())
+    })?;
+    let history: &ClusterHistory = request.state.admin_service()?;
+    Ok(response::json(StatusCode::OK, &history.samples(node)))
+}
+
+/// List the recent events of the cluster
+#[utoipa::path(get, path = "/cluster/events", tag = "status", responses(
+    (status = 200, description = "The last 256 events, such as failures, restarts and layout changes", body = ClusterEvents),
+))]
+pub(super) async fn get_events(request: ApiRequest) -> Result<Response, Problem> {
+    let history: &ClusterHistory = request.state.admin_service()?;
+    Ok(response::json(StatusCode::OK, &history.events()))
 }
 
 /// Get the caller's name and permissions

@@ -1,0 +1,279 @@
+//! The task that records the history and exchanges it with the peers.
+
+use super::events::{EventLog, event, own_changes};
+use super::samples::{self, INTERVAL_MS, Samples};
+use crate::cluster::clock::ClusterClock;
+use crate::cluster::reports::ReportExchange;
+use crate::cluster::snapshot::ClusterSnapshot;
+use crate::shard::builder::Drivers;
+use crate::telemetry::metrics::{LATENCY_BUCKETS, Metrics};
+use crate::transport::Transport;
+use dunlin_api::{ClusterEvent, ClusterEvents, ClusterStatus, History, HistorySample, NodeReport, Timestamp};
+use dunlin_core::control::LiveLayouts;
+use dunlin_core::replication::{Message, ReportMessage};
+use dunlin_model::base::{NodeId, WallTime};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// The number of its own latest events that a node sends over each new connection.
+const MAX_OWN_EVENTS: usize = 16;
+
+/// The least time between two samples. Rates over a shorter time would be noisy.
+const MIN_INTERVAL_MS: u64 = 1_000;
+
+/// This node's copy of the history. Reading it involves no other node.
+#[derive(Debug)]
+pub struct ClusterHistory {
+    clock: ClusterClock,
+    samples: Mutex<Samples>,
+    events: Mutex<EventLog>,
+}
+
+/// The JSON in [`ReportMessage::History`]. Receivers ignore unknown variants and fields. New fields need a default.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum HistoryMessage {
+    /// The sender's own sample and events, and the time from which its history is complete.
+    Update {
+        start: WallTime,
+        sample: Option<HistorySample>,
+        events: Vec<ClusterEvent>,
+    },
+    /// Requests the samples of the next node. One message per node keeps the frames small.
+    BackfillRequest {
+        after: Option<NodeId>,
+    },
+    BackfillSamples {
+        node: NodeId,
+        samples: Vec<HistorySample>,
+    },
+    /// The response if no node follows.
+    BackfillEnd {
+        start: WallTime,
+        events: ClusterEvents,
+    },
+}
+
+struct Recorder {
+    history: Arc<ClusterHistory>,
+    transport: Arc<Transport>,
+    reports: Arc<ReportExchange>,
+    metrics: Arc<Metrics>,
+    /// The time from which the history is complete. A backfill moves it back.
+    start: WallTime,
+    /// The source of the backfill in progress, and the time at which its response is overdue.
+    backfill: Option<(NodeId, Instant)>,
+    own_events: Vec<ClusterEvent>,
+    // The other fields hold the previous observations.
+    report: NodeReport,
+    status: Arc<ClusterStatus>,
+    layouts: Arc<LiveLayouts>,
+    links: BTreeMap<NodeId, u64>,
+    corrupt_records: u64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl ClusterHistory {
+    /// Starts a task that records the history until the drivers stop.
+    pub fn start(
+        drivers: &Drivers,
+        cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+        clock: ClusterClock,
+        metrics: Arc<Metrics>,
+    ) -> Arc<ClusterHistory> {
+        let history = Arc::new(ClusterHistory { clock, samples: Mutex::default(), events: Mutex::default() });
+        let recorder = Recorder {
+            history: Arc::clone(&history),
+            transport: Arc::clone(&drivers.transport),
+            reports: Arc::clone(&drivers.reports),
+            metrics,
+            start: history.clock.now(),
+            backfill: None,
+            own_events: Vec::new(),
+            report: drivers.reports.own_report(),
+            status: Arc::default(),
+            layouts: Arc::clone(&cluster.borrow().view.layouts),
+            links: BTreeMap::new(),
+            corrupt_records: 0,
+        };
+        tokio::spawn(recorder.run(drivers.status.clone(), cluster));
+        history
+    }
+
+    /// Returns the last hour of one node, or the sums over all nodes.
+    pub fn samples(&self, node: Option<NodeId>) -> History {
+        let (all, now) = (lock(&self.samples), self.clock.now());
+        let samples = node.map_or_else(|| all.total(now), |node| all.of(node));
+        History { now: Timestamp(now), interval_ms: INTERVAL_MS, latency_bounds: LATENCY_BUCKETS.to_vec(), samples }
+    }
+
+    /// Returns the recent events.
+    pub fn events(&self) -> ClusterEvents {
+        lock(&self.events).list()
+    }
+}
+
+impl Recorder {
+    async fn run(
+        mut self,
+        mut status: watch::Receiver<Arc<ClusterStatus>>,
+        mut cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+    ) {
+        let (mut messages, mut links) = (self.reports.history_messages(), self.transport.connected());
+        Arc::clone(&self.metrics).observe_resident_memory().await;
+        // The local clock may be wrong until it has been compared with those of the peers.
+        let _ = cluster.wait_for(|cluster| !cluster.members.is_empty() && !cluster.view.time.is_measuring).await;
+        let Ok(node) = status.wait_for(|status| !status.members.is_empty()).await.map(|status| status.node.clone())
+        else {
+            return;
+        };
+        (self.start, self.status) = (self.now(), Arc::new(ClusterStatus { node, ..ClusterStatus::default() }));
+        self.announce("started", concat!("started with version ", env!("CARGO_PKG_VERSION")));
+        links.mark_changed();
+        status.mark_changed();
+        let mut sample_at = self.next_sample();
+        loop {
+            tokio::select! {
+                biased;
+                changed = status.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let (status, layouts) = (Arc::clone(&status.borrow()), Arc::clone(&cluster.borrow().view.layouts));
+                    self.on_status(status, layouts);
+                }
+                Ok(()) = links.changed() => {
+                    let links = links.borrow().clone();
+                    self.on_links(links);
+                }
+                () = sleep_until(sample_at) => {
+                    Arc::clone(&self.metrics).observe_resident_memory().await;
+                    self.take_sample();
+                    sample_at = self.next_sample();
+                }
+                Ok((from, json)) = messages.recv() => match serde_json::from_str(&json) {
+                    Ok(message) => self.on_message(from, message),
+                    Err(error) => tracing::debug!(peer = %from, %error, "ignoring an unknown history message"),
+                },
+            }
+        }
+    }
+
+    fn now(&self) -> WallTime {
+        self.history.clock.now()
+    }
+
+    fn next_sample(&self) -> Instant {
+        let into_interval = self.now().0.saturating_add(MIN_INTERVAL_MS) % INTERVAL_MS;
+        Instant::now() + Duration::from_millis(MIN_INTERVAL_MS + INTERVAL_MS - into_interval)
+    }
+
+    fn take_sample(&mut self) {
+        let (before, now) = (std::mem::replace(&mut self.report, self.reports.own_report()), self.now());
+        let sample = samples::between(&before, &self.report, now);
+        lock(&self.history.samples).remove_expired(now);
+        self.publish(Some(sample), Vec::new());
+        let corrupt = self.metrics.corrupt_records();
+        if corrupt > std::mem::replace(&mut self.corrupt_records, corrupt) {
+            self.announce("corruption", &format!("found corrupt records ({corrupt} since it started)"));
+        }
+    }
+
+    fn on_status(&mut self, status: Arc<ClusterStatus>, layouts: Arc<LiveLayouts>) {
+        lock(&self.history.events).observe_members(&self.status, &status, self.now());
+        lock(&self.history.events).observe_layouts(&self.layouts, &layouts, self.now());
+        own_changes(&self.status, &status).into_iter().for_each(|(kind, text)| self.announce(kind, &text));
+        (self.status, self.layouts) = (status, layouts);
+    }
+
+    fn on_links(&mut self, links: BTreeMap<NodeId, u64>) {
+        let new: Vec<_> = links.keys().copied().filter(|node| self.links.get(node) != links.get(node)).collect();
+        self.send(&new, &HistoryMessage::Update { start: self.start, sample: None, events: self.own_events.clone() });
+        self.links = links;
+    }
+
+    fn on_message(&mut self, from: NodeId, message: HistoryMessage) {
+        let source = self.backfill.filter(|(_, overdue)| Instant::now() < *overdue).map(|(source, _)| source);
+        match message {
+            HistoryMessage::Update { start, sample, events } => {
+                self.store(from, sample);
+                events.into_iter().for_each(|event| lock(&self.history.events).insert(event));
+                if start < self.start && source.is_none() {
+                    self.request_backfill(from, None);
+                }
+            }
+            HistoryMessage::BackfillRequest { after } => {
+                let samples = lock(&self.history.samples);
+                let response = match samples.next_node(after) {
+                    Some(node) => HistoryMessage::BackfillSamples { node, samples: samples.of(node) },
+                    None => HistoryMessage::BackfillEnd { start: self.start, events: self.history.events() },
+                };
+                self.send(&[from], &response);
+            }
+            _ if source != Some(from) => {}
+            HistoryMessage::BackfillSamples { node, samples } => {
+                self.store(node, samples);
+                self.request_backfill(from, Some(node));
+            }
+            HistoryMessage::BackfillEnd { start, events } => {
+                lock(&self.history.events).backfill(events, self.start);
+                (self.start, self.backfill) = (self.start.min(start), None);
+            }
+        }
+    }
+
+    fn store(&self, node: NodeId, samples: impl IntoIterator<Item = HistorySample>) {
+        let (mut all, now) = (lock(&self.history.samples), self.now());
+        samples.into_iter().for_each(|sample| all.insert(node, sample, now));
+    }
+
+    fn request_backfill(&mut self, source: NodeId, after: Option<NodeId>) {
+        self.backfill = Some((source, Instant::now() + Duration::from_millis(INTERVAL_MS)));
+        self.send(&[source], &HistoryMessage::BackfillRequest { after });
+    }
+
+    /// Publishes an event of this node. `text` follows the node's name.
+    fn announce(&mut self, kind: &str, text: &str) {
+        let event = event(self.now(), kind, Some(self.status.node.id), format!("{} {text}", self.status.node.name));
+        self.own_events.push(event.clone());
+        self.own_events.drain(..self.own_events.len().saturating_sub(MAX_OWN_EVENTS));
+        self.publish(None, vec![event]);
+    }
+
+    /// Adds to the history of this node and of all connected peers.
+    fn publish(&mut self, sample: Option<HistorySample>, events: Vec<ClusterEvent>) {
+        let update = HistoryMessage::Update { start: self.start, sample, events };
+        self.send(&self.links.keys().copied().collect::<Vec<_>>(), &update);
+        self.on_message(self.status.node.id, update);
+    }
+
+    fn send(&self, to: &[NodeId], message: &HistoryMessage) {
+        // Serializing cannot fail, because all keys of maps are strings.
+        let json = serde_json::to_string(message).unwrap_or_default();
+        self.transport.send(to, &Message::Report(ReportMessage::History { json }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn update_of_another_version_is_understood() {
+        let json = r#"{"update": {"start": 1, "added": 1,
+            "sample": {"time": "2030-01-01T00:00:00Z", "rates": {"reads": 2, "added": 1}, "resources": {}},
+            "events": [{"time": "2030-01-01T00:00:00Z", "kind": "added", "message": "text"}]}}"#;
+        let HistoryMessage::Update { sample, events, .. } = serde_json::from_str(json).unwrap() else { panic!() };
+        assert_eq!(
+            (sample.unwrap().rates, events.len()),
+            (dunlin_api::Activity { reads: 2.0, ..Default::default() }, 1)
+        );
+    }
+}
