@@ -9,12 +9,15 @@ import { Button, Card, Empty, Loaded, PageHeader, Table, Time } from '../lib/wid
 
 const REFRESH_MS = 2000;
 
+/** An id has 16 hexadecimal digits each for the node, the process and a counter. */
+const abbreviated = (id) => `${id.slice(0, 8)}…${id.slice(32).replace(/^0{0,12}/, '')}`;
+
 export function TransactionsPage() {
   const resource = useResource(() => get('transactions'), [], REFRESH_MS);
   const abort = ({ id, user }) =>
     confirm({
       title: 'Abort this transaction?',
-      text: `The uncommitted writes of ${user} will be discarded.`,
+      text: `The uncommitted writes of ${user} in transaction ${abbreviated(id)} will be discarded.`,
       action: 'Abort',
       async run() {
         await send('DELETE', `transactions/${encodeURIComponent(id)}`);
@@ -23,7 +26,7 @@ export function TransactionsPage() {
       },
     });
   const columns = {
-    Id: ({ id }) => html`<span class="mono clipped" title=${id}>${id}</span>`,
+    Id: ({ id }) => html`<span class="mono" title=${id}>${abbreviated(id)}</span>`,
     User: ({ user }) => user,
     Node: ({ node }) => node,
     'Exclusive prefix': (transaction) => {
