@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-from playwright.sync_api import expect
+from dev_cluster import wait_until
+from playwright.sync_api import Route, expect
 
 from harness import Cluster, Console
 
@@ -88,7 +89,10 @@ def test_listing_skips_large_folders_and_loads_more(admin: Console, cluster: Clu
     keys = [f"tree/a/{number}" for number in range(210)] + [f"tree/a{number:03}" for number in range(210)]
     cluster.request("POST", "/batch?timeout=30s", {"ops": [{"op": "put", "key": key, "value": ""} for key in keys]})
     admin.open("keys", prefix="tree/")
-    expect(admin.region("Key list")).to_contain_text("1 folder, 200 keys")
+    expect(admin.region("Key list")).to_contain_text("Showing the first 201")
+    expect(admin.region("Key list")).not_to_contain_text("200 keys")
+    admin.button("Count all").click()
+    expect(admin.region("Key list")).to_contain_text("This prefix has 420 keys.")
     admin.button("Load more").click()
     expect(admin.region("Key list")).to_contain_text("1 folder, 210 keys")
     expect(admin.button("Load more")).to_have_count(0)
@@ -161,3 +165,60 @@ def test_longest_key_leaves_room_for_its_value_on_a_phone(admin: Console, cluste
     expect(link).to_be_in_viewport()
     link.click()
     expect(admin.region("Key").get_by_text("still visible")).to_be_in_viewport()
+
+
+def test_deletion_of_a_prefix_asks_shows_progress_and_can_be_stopped(admin: Console, cluster: Cluster) -> None:
+    def remaining() -> int:
+        return len(cluster.request("GET", "/kv?prefix=old&limit=1000&timeout=30s").json()["items"])
+
+    keys = [f"old a+b/{number}/x" for number in range(448)] + ["old a+b", "old a b/kept"]
+    cluster.request("POST", "/batch?timeout=30s", {"ops": [{"op": "put", "key": key, "value": ""} for key in keys]})
+    cluster.put(b"old a+b/\xff", "binary")
+    cluster.put_siblings("old a+b/conflict", "one", "two")
+    admin.open("keys", prefix="old a+b/")
+    admin.button("Delete prefix").click()
+    expect(admin.dialog).to_contain_text("This prefix has 450 keys.")
+    assert remaining() == 452
+
+    # Each batch waits until the test lets it pass.
+    admin.page.evaluate("""() => {
+        const send = fetch;
+        window.held = [];
+        window.fetch = async (url, options) => {
+            if (url.includes('/batch')) await new Promise((resolve) => held.push(resolve));
+            return send(url, options);
+        };
+    }""")
+    admin.button("Delete", admin.dialog).click()
+    wait_until(lambda: admin.page.evaluate("held.length === 1"))
+    admin.page.evaluate("held[0]()")
+    expect(admin.dialog).to_contain_text("Deleted 200 of 450.")
+    wait_until(lambda: admin.page.evaluate("held.length === 2"))
+    admin.submit("Stop")
+    admin.page.evaluate("held[1]()")
+    expect(admin.page.get_by_text("Stopped after deleting 400 keys")).to_be_visible()
+    assert remaining() == 52
+
+    admin.page.reload()
+    admin.button("Delete prefix").click()
+    admin.submit("Delete")
+    expect(admin.region("Key list")).to_contain_text("No keys")
+    assert remaining() == 2
+
+
+def test_failed_deletion_of_a_prefix_is_reported_and_continued(admin: Console, cluster: Cluster) -> None:
+    def fail_last_operation(route: Route) -> None:
+        batch = route.request.post_data_json
+        batch["ops"][-1]["if_none_match"] = "*"
+        route.continue_(post_data=batch)
+
+    for key in ("failing/a", "failing/b"):
+        cluster.put(key, "value")
+    admin.page.route(re.compile("/batch"), fail_last_operation, times=1)
+    admin.open("keys", prefix="failing/")
+    admin.button("Delete prefix").click()
+    admin.button("Delete", admin.dialog).click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text("The deletion failed after 1 key.")
+    assert cluster.get("failing/b").status == 200
+    admin.submit("Delete")
+    expect(admin.region("Key list")).to_contain_text("No keys")

@@ -3,13 +3,14 @@
 import { can, prefixesWith } from '../lib/api.js';
 import { fromDisplay, toDisplay } from '../lib/bytes.js';
 import { openDialog } from '../lib/dialogs.js';
-import { counted, size } from '../lib/format.js';
+import { counted, number, size } from '../lib/format.js';
 import { link, navigate } from '../lib/route.js';
 import { html, sleep, useEffect, useMemo, useRef, useResource, useState, useStore, visible } from '../lib/view.js';
 import { Badge, Button, Card, Empty, Icon, Loaded, PageHeader } from '../lib/widgets.js';
 import { KeyDetail } from './detail.js';
 import { Editor } from './editor.js';
 import { conditionsOf, FindForm } from './find.js';
+import { DeletePrefix, KeyCount } from './prefix.js';
 import { findKeys, folderOf, listFolder, readKey, watch } from './store.js';
 
 const RECONNECT_MS = 2000;
@@ -42,6 +43,7 @@ export function KeysPage({ parameters: { prefix = '', key, where }, monitor }) {
     const start = can('write', prefix) ? prefix : prefixesWith('write')[0];
     openDialog(html`<${Editor} prefix=${start} source=${source} onSaved=${onSaved} />`);
   }
+  const deletePrefix = () => openDialog(html`<${DeletePrefix} prefix=${prefix} onChange=${refresh} />`);
   function toggleFind() {
     setFinding(!isFinding && !where);
     navigate('keys', { prefix, key });
@@ -59,6 +61,8 @@ export function KeysPage({ parameters: { prefix = '', key, where }, monitor }) {
   return html`
     <${PageHeader} title="Keys">
       <${Button} icon="search" disabled=${!mayList} aria-pressed=${showsForm} onClick=${toggleFind}>Find by value<//>
+      ${prefix && !where && can('write', prefix) && html`
+        <${Button} kind="destructive" onClick=${deletePrefix}>Delete prefix<//>`}
       ${prefixesWith('write').length > 0 && html`
         <${Button} onClick=${() => create('File')}>Upload<//>
         <${Button} kind="primary" icon="plus" onClick=${() => create('Text')}>New key<//>`}
@@ -196,6 +200,9 @@ function Entries({ entries, hasMore, plan, isRestricted, prefix, where, selected
     [folders, 'folder'],
     [entries.length - folders, 'key'],
   ].filter(([count]) => count);
+  const summary = hasMore
+    ? `Showing the first ${number(entries.length)}`
+    : counts.map((count) => counted(...count)).join(', ');
   const hidden = isRestricted ? 0 : parentOf(prefix).length;
   return html`
     <ul class="entries" onKeyDown=${moveFocus}>
@@ -212,7 +219,8 @@ function Entries({ entries, hasMore, plan, isRestricted, prefix, where, selected
     </ul>
     <footer>
       <small>
-        ${isRestricted ? 'You can read only these prefixes.' : counts.map((count) => counted(...count)).join(', ')}
+        ${isRestricted ? 'You can read only these prefixes.' : summary}
+        ${hasMore && !where && html`<div><${KeyCount} key=${prefix} prefix=${prefix} /></div>`}
         ${plan && (plan === 'index' ? ' · found with an index' : ' · found by a scan')}
       </small>
       ${hasMore && html`<${Button} onClick=${onMore}>Load more<//>`}

@@ -11,6 +11,9 @@ const MAX_BATCH_VALUE_BYTES = 1 << 20;
 
 const PAGE_KEYS = 200;
 
+/** The timeout for each key of a count or a deletion. One slow key should not end the whole task. */
+const BULK_TIMEOUT = '20s';
+
 /** The most requests for one page of a listing. Skipping a large folder takes one request. */
 const MAX_PAGE_REQUESTS = 20;
 
@@ -172,6 +175,27 @@ export async function listFolder(prefix, pages) {
     position = next && (afterFolder ? { start: afterFolder } : { cursor: next });
   }
   return { entries, hasMore: Boolean(position) };
+}
+
+/** Yields all keys that start with `prefix`, in pages of up to `limit` keys. Ends early once `signal` is aborted. */
+export async function* keyPages(prefix, limit, signal) {
+  let cursor;
+  do {
+    const { items, next } = await get(`kv${queryOf({ prefix, limit, cursor, timeout: BULK_TIMEOUT })}`);
+    if (signal.aborted) return;
+    yield items.map((item) => fromField(item, 'key'));
+    cursor = next;
+  } while (cursor && !signal.aborted);
+}
+
+/** Deletes all values of `keys`. Returns an error for each key that may remain. */
+export async function deleteKeys(keys) {
+  if (keys.length === 0) return [];
+  // Because of the condition, every setting of `blind_writes` allows the deletes. 412 means that the key is gone.
+  const ops = keys.map((key) => ({ op: 'delete', key_b64: btoa(key), if_match: '*' }));
+  const { results } = await send('POST', `batch?timeout=${BULK_TIMEOUT}`, { ops });
+  const failed = results.filter(({ status }) => status >= 300 && status !== 412);
+  return failed.map(({ problem, status }) => new ApiError({ ...problem, status }));
 }
 
 /** Returns `{entries, hasMore, plan}` with the keys below `prefix` that match `where`, which is JSON text. */

@@ -30,9 +30,9 @@ export function Overlays() {
 
 /**
  * A modal form. `onSubmit` receives the fields by name. The dialog closes when it succeeds, and shows the error when it
- * throws. Without `onSubmit`, the dialog can only be closed.
+ * throws. Without `onSubmit`, the dialog can only be closed. `stopLabel` replaces Cancel while `onSubmit` runs.
  */
-export function Dialog({ title, action, kind = 'primary', size = '', onSubmit, children }) {
+export function Dialog({ title, action, kind = 'primary', size = '', stopLabel, onSubmit, children }) {
   const element = useRef();
   const isModified = useRef(false);
   const [{ id }] = useState(current.value);
@@ -64,7 +64,7 @@ export function Dialog({ title, action, kind = 'primary', size = '', onSubmit, c
         <div class="dialog-body">${children}</div>
         ${error && html`<${Notice} tone="danger">${error.message}<//>`}
         <footer class="actions">
-          <${Button} onClick=${() => element.current.close()}>${onSubmit ? 'Cancel' : 'Close'}<//>
+          <${Button} onClick=${() => element.current.close()}>${(isBusy && stopLabel) || (onSubmit ? 'Cancel' : 'Close')}<//>
           ${onSubmit && html`<${Button} type="submit" kind=${kind} aria-busy=${isBusy}>${action}<//>`}
         </footer>
       </form>

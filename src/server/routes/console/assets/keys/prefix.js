@@ -1,0 +1,82 @@
+// Counts and deletes all keys that start with a prefix.
+
+import { toDisplay } from '../lib/bytes.js';
+import { Dialog, toast } from '../lib/dialogs.js';
+import { counted, number } from '../lib/format.js';
+import { html, useEffect, useState } from '../lib/view.js';
+import { Notice } from '../lib/widgets.js';
+import { deleteKeys, keyPages } from './store.js';
+
+const COUNT_PAGE_KEYS = 1000;
+
+/** A deletion can be stopped after each batch of this size. */
+const DELETE_BATCH_KEYS = 200;
+
+/** Counts while `isActive` holds. Returns `{count, isComplete, error}`. */
+function useCount(prefix, isActive) {
+  const [state, setState] = useState({ count: 0 });
+  useEffect(() => {
+    if (!isActive) return undefined;
+    const controller = new AbortController();
+    let count = 0;
+    (async () => {
+      for await (const keys of keyPages(prefix, COUNT_PAGE_KEYS, controller.signal)) {
+        count += keys.length;
+        setState({ count });
+      }
+      setState({ count, isComplete: !controller.signal.aborted });
+    })().catch((error) => setState({ count, error }));
+    return () => controller.abort();
+  }, [prefix, isActive]);
+  return state;
+}
+
+function describe({ count, isComplete, error }) {
+  if (error) return `The keys could not be counted. ${error.message}`;
+  return isComplete ? `This prefix has ${counted(count, 'key')}.` : `Counting… ${number(count)} so far.`;
+}
+
+/** Counting lists every key, so it starts only on request. */
+export function KeyCount({ prefix }) {
+  const [isActive, setActive] = useState(false);
+  const total = useCount(prefix, isActive);
+  return isActive ? describe(total) : html`<button type="button" class="link" onClick=${() => setActive(true)}>Count all</button>`;
+}
+
+/** Closing the dialog stops the deletion. After a failure, submitting it again continues. */
+export function DeletePrefix({ prefix, onChange }) {
+  const [deleted, setDeleted] = useState(null);
+  const [controller] = useState(() => new AbortController());
+  const total = useCount(prefix, deleted === null);
+  useEffect(() => () => controller.abort(), []);
+
+  async function run() {
+    let count = deleted ?? 0;
+    setDeleted(count);
+    try {
+      for await (const keys of keyPages(prefix, DELETE_BATCH_KEYS, controller.signal)) {
+        const errors = await deleteKeys(keys);
+        count += keys.length - errors.length;
+        setDeleted(count);
+        if (errors.length) throw errors[0];
+      }
+    } catch (error) {
+      throw new Error(`The deletion failed after ${counted(count, 'key')}. ${error.message}`);
+    } finally {
+      onChange();
+    }
+    if (controller.signal.aborted) toast(`Stopped after deleting ${counted(count, 'key')}`, 'warning');
+    else toast(`Deleted ${counted(count, 'key')}`);
+  }
+  const all = total.isComplete ? Math.max(total.count, deleted) : undefined;
+  return html`
+    <${Dialog} title="Delete this prefix?" action="Delete" kind="danger" stopLabel="Stop" onSubmit=${run}>
+      <p>All keys that start with <code>${toDisplay(prefix)}</code> will be deleted. This cannot be undone.</p>
+      ${!prefix.endsWith('/') && html`
+        <${Notice} tone="warning">The prefix does not end with a slash, so it also covers longer names.<//>`}
+      <p role="status">
+        ${deleted === null ? describe(total) : `Deleted ${number(deleted)} ${all ? `of ${number(all)}` : 'so far'}.`}
+      </p>
+      ${deleted !== null && html`<progress aria-label="Deletion" ...${all && { value: deleted / all }} />`}
+    <//>`;
+}
