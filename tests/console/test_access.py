@@ -25,8 +25,12 @@ def test_read_only_user_sees_its_prefix_and_no_controls_that_write(console: Cons
     page.get_by_role("link", name="notice").click()
     expect(console.region("Key")).to_contain_text("open at nine")
     expect(console.button("Download")).to_be_visible()
-    for name in ("New key", "Upload", "Edit", "Delete"):
+    for name in ("New key", "Upload", "Edit", "Delete", "Delete prefix"):
         expect(console.button(name)).to_have_count(0)
+
+    console.open("overview")
+    page.get_by_role("link", name="node2").click()
+    expect(page.get_by_role("main")).to_contain_text("Measurements and events need a grant without a prefix.")
 
     console.open("keys", key="private/salary")
     expect(console.region("Key").get_by_role("alert")).to_contain_text("does not have the read role")

@@ -37,6 +37,14 @@ def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster
     assert cluster.request("POST", f"/transactions/{begun['id']}/begin").status == 404
 
 
+def test_transactions_of_one_node_show_different_ids(admin: Console, cluster: Cluster) -> None:
+    ids = [cluster.request("POST", "/transactions", {"ttl": "10m"}).json()["id"] for _ in range(2)]
+    admin.open("transactions")
+    for each in ids:
+        expect(admin.page.get_by_title(each)).to_have_text(f"{each[:8]}…{each[-4:]}")
+        assert cluster.request("DELETE", f"/transactions/{each}").status == 204
+
+
 def test_layout_change_is_staged_planned_applied_and_followed(page: Page) -> None:
     with running_cluster(*SINGLE_NODE) as cluster:
         cluster.put("moved", "value")
@@ -66,3 +74,5 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page) -> Non
         assert len(cluster.request("GET", "/admin/layout").json()["live"]) == 1
         console.open("overview")
         expect(console.row("Nodes", "node1")).to_contain_text("east")
+        expect(console.region("Recent events")).to_contain_text("added joined in layout 2")
+        expect(console.region("Recent events")).to_contain_text("The change to layout 2 finished")

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import time
+from typing import Any
 
+from dev_cluster import wait_until
 from playwright.sync_api import expect
 
 from harness import TIMEOUT_SECONDS, Cluster, Console
@@ -34,6 +36,41 @@ def test_killed_node_goes_down_and_its_hints_build_up_and_drain(admin: Console, 
         cluster.processes.start("node3")
         expect(health).to_have_text(HEALTHY)
     expect(hints).to_have_text("0")
+
+
+def test_node_page_keeps_its_history_through_an_outage_and_a_restart(admin: Console, cluster: Cluster) -> None:
+    def samples(at: Cluster) -> list[Any]:
+        return at.request("GET", "/cluster/history?node=node2").json()["samples"]
+
+    def events(at: Cluster) -> list[Any]:
+        return at.request("GET", "/cluster/events").json()["events"]
+
+    Cluster(cluster.processes, "node2").put("recorded", "value")
+    admin.page.get_by_role("link", name="node2").click()
+    expect(admin.region("Usage")).to_contain_text(re.compile(r"CPU[\d.]+%Memory[\d.]+ MiBDisk free[1-9]"))
+    round_trip = admin.row("Round-trip times", "node1").locator("[data-label='To node2']")
+    expect(round_trip).to_have_text(re.compile(r"[1-9][\d.]* m?s"))
+    wait_until(lambda: all(any(s["rates"][name] for s in samples(cluster)) for name in ("writes", "sync_latency")))
+
+    cluster.processes.kill("node2")
+    try:
+        expect(admin.page.get_by_role("alert")).to_contain_text("Down since")
+        # After a reload, only the recorded samples can provide figures.
+        admin.page.reload()
+        for title in ("CPU", "Memory", "Free space", "Sync latency", "Round-trip time", "Requests per second"):
+            expect(admin.region(title)).to_contain_text(re.compile(r"Peak [\d.]*[1-9]"))
+        expect(admin.region("Recent events").get_by_role("listitem").first).to_contain_text("node2 is down")
+        recorded = samples(cluster)
+    finally:
+        cluster.processes.start("node2")
+    for text in ("node2 is up again", "node2 started"):
+        expect(admin.region("Recent events")).to_contain_text(re.compile(f"{text}.*node2 is down"))
+    restarted = Cluster(cluster.processes, "node2")
+    wait_until(lambda: any(event["message"] == "node2 is down" for event in events(restarted)))
+    assert recorded[-1] in samples(restarted)
+    admin.open("overview")
+    expect(admin.region("Health")).to_have_text(HEALTHY)
+    expect(admin.region("Requests per second")).to_contain_text(re.compile(r"Peak [\d.]*[1-9]"))
 
 
 def test_charts_show_the_requests_of_other_nodes(admin: Console, cluster: Cluster) -> None:
@@ -82,7 +119,7 @@ def test_health_sentence_names_the_failure_that_the_cluster_survives(console: Co
 
 def test_no_page_is_wider_than_a_phone(admin: Console) -> None:
     admin.page.set_viewport_size({"width": 360, "height": 740})
-    for title in ("Overview", "Keys", "Transactions", "Namespaces", "Access", "Layout"):
+    for title in ("Overview", "node1", "Keys", "Transactions", "Namespaces", "Access", "Layout"):
         admin.page.get_by_role("link", name=title, exact=True).click()
         expect(admin.page.get_by_role("heading", level=1)).to_have_text(title)
         expect(admin.page.get_by_role("status", name="Loading")).to_have_count(0)

@@ -20,15 +20,17 @@ import { link, route } from './lib/route.js';
 import { html, render, useEffect, useRef, useResource, useState, useStore } from './lib/view.js';
 import { Button, Card, Choice, Empty, Field, Icon, Loading, Notice } from './lib/widgets.js';
 import { useMonitor } from './overview/monitor.js';
+import { NodePage } from './overview/node.js';
 import { OverviewPage } from './overview/page.js';
 
 const SESSION_REFRESH_MS = 10_000;
 const SESSION_RETRY_MS = 2000;
 const THEMES = ['system', 'light', 'dark'];
 
-/** `role` is the lowest role that can use the page. */
+/** `role` is the lowest role that can use the page. A page with a `parent` has no entry in the navigation. */
 const PAGES = [
   { name: 'overview', title: 'Overview', role: 'metrics', Component: OverviewPage },
+  { name: 'node', title: 'Node', role: 'metrics', Component: NodePage, parent: 'overview' },
   { name: 'keys', title: 'Keys', role: 'read', Component: KeysPage },
   { name: 'transactions', title: 'Transactions', role: 'read', Component: TransactionsPage },
   { name: 'namespaces', title: 'Namespaces', role: 'admin', Component: NamespacesPage },
@@ -95,7 +97,7 @@ function Console({ caller }) {
   useEffect(() => {
     document.title = `${page?.title ?? 'Not found'} · Dunlin`;
     scrollTo(0, 0);
-  }, [page]);
+  }, [page, parameters.id]);
 
   return html`
     <div class="console">
@@ -129,8 +131,8 @@ function Sidebar({ caller, current, node }) {
     <aside class="sidebar">
       <${Brand} />
       <nav aria-label="Pages">
-        ${PAGES.filter(mayOpen).map((page) => html`
-          <a href=${link(page.name)} aria-current=${page === current ? 'page' : undefined}>
+        ${PAGES.filter((page) => !page.parent && mayOpen(page)).map((page) => html`
+          <a href=${link(page.name)} aria-current=${page.name === (current?.parent ?? current?.name) ? 'page' : undefined}>
             <${Icon} name=${page.name} />${page.title}
           </a>`)}
         <a href=${urlOf('docs')} target="_blank"><${Icon} name="book" />API reference</a>

@@ -31,6 +31,10 @@ export function roughly(ms) {
   return `${Math.round(ms / unitMs)} ${unit === 'm' ? 'min' : unit}`;
 }
 
+/** The date and the time in the browser's zone, as in `3 Feb 2030, 14:05:09`. */
+export const dateAndTime = (timestamp) =>
+  new Date(timestamp).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
+
 export function relative(timestamp) {
   const ms = Date.parse(timestamp) - serverNow();
   if (Math.abs(ms) < 2000) return 'now';

@@ -1,13 +1,16 @@
-// The live charts, drawn by uPlot from the monitor's history.
+// The charts of the cluster and of one node, drawn by uPlot.
 
-import { compact, milliseconds } from '../lib/format.js';
+import { compact, milliseconds, size } from '../lib/format.js';
 import { html, useLayoutEffect, useRef, useState } from '../lib/view.js';
-import { Card } from '../lib/widgets.js';
+import { Card, Choice } from '../lib/widgets.js';
+import { useHistory } from './history.js';
 
 const HEIGHT = 122;
 
 /** The time axis covers at least this many seconds, and grows with the history. */
 const MIN_SECONDS = 60;
+
+const PERIOD_SECONDS = { '5 minutes': 300, '1 hour': 3600 };
 
 // A canvas cannot follow the theme, so these colors suit both the light and the dark one.
 const [TEAL, VIOLET, AMBER, RED] = ['#14a396', '#8b7cf0', '#d9930d', '#e5565b'];
@@ -17,6 +20,8 @@ const AXIS = {
   ticks: { show: false },
   grid: { stroke: '#7d889826', width: 1 },
 };
+
+const BYTE_TICKS = { incrs: Array.from({ length: 53 }, (_, power) => 2 ** power) };
 
 /** Each series is the name of a field of the samples, its label and its color. */
 const CHARTS = [
@@ -38,11 +43,44 @@ const CHARTS = [
     ],
   },
   { title: 'Errors per second', format: compact, series: [['errors', 'Status 5xx', RED]] },
-  { title: 'Pending hints', format: compact, series: [['hints', 'All nodes', AMBER]] },
+  { title: 'Pending hints', format: compact, series: [['hints', 'Stored for other nodes', AMBER]] },
 ];
 
-export const Charts = ({ history }) => html`
-  <div class="charts">${CHARTS.map((chart) => html`<${Chart} ...${chart} history=${history} />`)}</div>`;
+export const cpuShare = (seconds) => `${compact(100 * seconds)}%`;
+
+const NODE_CHARTS = [
+  { title: 'CPU', format: cpuShare, series: [['cpu_seconds', 'Share of one core', TEAL]] },
+  { title: 'Memory', format: size, series: [['resident_bytes', 'Resident', VIOLET]] },
+  { title: 'Data', format: size, series: [['record_bytes', 'Live records', TEAL]] },
+  { title: 'Free space', format: size, series: [['free_bytes', 'For data', VIOLET]] },
+  {
+    title: 'Sync latency',
+    format: milliseconds,
+    series: [
+      ['syncP50', 'Median', TEAL],
+      ['syncP99', '99th percentile', VIOLET],
+    ],
+  },
+  { title: 'Round-trip time', format: milliseconds, series: [['roundTrip', 'Slowest peer', AMBER]] },
+  ...CHARTS,
+];
+
+/** `polled` is the monitor's history of the node with the id `node`, or of all nodes. */
+export function Charts({ polled, node }) {
+  const [period, setPeriod] = useState('1 hour');
+  const { points, error } = useHistory(polled, node);
+  const history = points.filter(({ time }) => time >= points.at(-1).time - PERIOD_SECONDS[period]);
+  return html`
+    <div class="charts">
+      <div class="actions spread">
+        <small>${error ? `The history is unavailable. ${error.message}` : `Since ${clock(history[0].time)}`}</small>
+        <${Choice} label="Period" options=${Object.keys(PERIOD_SECONDS)} value=${period} onChange=${setPeriod} />
+      </div>
+      ${(node ? NODE_CHARTS : CHARTS).map((chart) => html`<${Chart} ...${chart} history=${history} />`)}
+    </div>`;
+}
+
+const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString('en-GB');
 
 function Chart({ title, format, series, history }) {
   const container = useRef();
@@ -62,17 +100,19 @@ function Chart({ title, format, series, history }) {
   }, []);
   useLayoutEffect(() => {
     const fields = ['time', ...series.map(([field]) => field)];
-    plot.current.setData(fields.map((field) => history.map((sample) => sample[field])));
+    plot.current.setData(fields.map((field) => history.map((sample) => sample[field] ?? null)));
   }, [history]);
 
   const sample = history[hovered] ?? history.at(-1);
+  const values = history.flatMap((point) => series.map(([field]) => point[field])).filter((value) => value != null);
+  const peak = values.length > 0 && html`<small>Peak ${format(Math.max(...values))}</small>`;
   return html`
-    <${Card} title=${title}>
+    <${Card} title=${title} actions=${peak}>
       <ul class="legend">
         ${series.map(([field, label, color]) => html`
           <li>
             <i class="swatch" style=${{ color }} />${label}
-            <b>${sample[field] === null ? '–' : format(sample[field])}</b>
+            <b>${sample[field] == null ? '–' : format(sample[field])}</b>
           </li>`)}
       </ul>
       <div ref=${container} class="plot" aria-hidden="true" />
@@ -86,7 +126,6 @@ function isolatedPoints({ data }, series) {
 }
 
 function optionsOf(series, format, onHover) {
-  const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString('en-GB');
   const lines = series.map(([, , color]) => ({
     stroke: color,
     fill: `${color}1a`,
@@ -109,7 +148,7 @@ function optionsOf(series, format, onHover) {
     },
     axes: [
       { ...AXIS, size: 24, space: 80, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
-      { ...AXIS, size: 58, space: 24, values: (_, ticks) => ticks.map(format) },
+      { ...AXIS, size: 66, space: 24, ...(format === size && BYTE_TICKS), values: (_, ticks) => ticks.map(format) },
     ],
     series: [{}, ...lines],
   };

@@ -76,7 +76,7 @@ function tolerance(owners, ring) {
 /** During a layout change, the previous owners still serve the partitions that a node is copying. */
 const bootstrappingOf = ({ report }) => new Set(report?.live_layouts === 1 ? report.partitions_bootstrapping : []);
 
-function notesOn({ name, state, report }) {
+export function notesOn({ name, state, report }) {
   if (state === 'suspect') return [`${name} has missed probes of the failure detector.`];
   if (!report) return [`${name} did not send its status in time.`];
   if (!report.ready) return [`${name} is not ready: ${report.reasons.join('; ')}.`];

@@ -1,11 +1,13 @@
-// The overview: health, totals, the ring, live charts and the nodes.
+// The overview: health, totals, the ring, charts, the nodes and recent events.
 
 import { compact, milliseconds, number, roughly, size } from '../lib/format.js';
+import { link } from '../lib/route.js';
 import { html, useMemo } from '../lib/view.js';
-import { Badge, Card, Facts, Icon, Loaded, PageHeader, Table } from '../lib/widgets.js';
+import { Badge, Card, Facts, Icon, Loaded, PageHeader, Table, Time } from '../lib/widgets.js';
 import { Charts } from './charts.js';
+import { Events, useEvents } from './events.js';
 import { assess, isUp } from './health.js';
-import { sum } from './monitor.js';
+import { sum } from './history.js';
 import { Ring, Swatch } from './ring.js';
 
 const MAX_NOTES = 5;
@@ -13,6 +15,7 @@ const MAX_NOTES = 5;
 export function OverviewPage({ monitor }) {
   // Once there is data, the console itself reports a failed poll.
   const resource = monitor.data ? { data: monitor.data } : monitor;
+  const events = useEvents();
   return html`
     <${PageHeader} title="Overview" />
     <${Loaded} resource=${resource}>
@@ -21,8 +24,9 @@ export function OverviewPage({ monitor }) {
           ${!monitor.error && html`<${Health} data=${data} />`}
           ${data.hasReports && html`
             <${Totals} ...${data} />
-            <div class="overview"><${Ring} ...${data} /><${Charts} history=${data.history} /></div>`}
-          <${Nodes} ...${data} />
+            <div class="overview"><${Ring} ...${data} /><${Charts} polled=${data.history} /></div>`}
+          <${Nodes} ...${data} downSince=${events.data?.down_since} />
+          ${data.hasReports && html`<${Events} resource=${events} />`}
         </div>`}
     <//>`;
 }
@@ -53,7 +57,7 @@ function Totals({ nodes, ring, history }) {
     'Replicas per key': ring.replicas,
     'Keys, estimated': copies ? compact(Math.round(total('keys') / copies)) : '–',
     'Data per replica': copies ? size(total('record_bytes') / copies) : '–',
-    'Requests per second': rate === null ? '–' : compact(rate),
+    'Requests per second': rate === undefined ? '–' : compact(rate),
   };
   return html`<div class="card"><${Facts} kind="totals" items=${items} /></div>`;
 }
@@ -67,14 +71,19 @@ export function NodeState({ node: { state, report } }) {
   return html`<${Badge} tone="ok">Up<//>`;
 }
 
-function Nodes({ cluster, nodes, hasReports }) {
+export const NodeLink = ({ node }) => html`
+  <div class="node-name"><${Swatch} node=${node} /><a href=${link('node', { id: node.id })}><b>${node.name}</b></a></div>`;
+
+function Nodes({ cluster, nodes, hasReports, downSince = {} }) {
   const columns = {
     Node: (node) => html`
-      <div class="node-name"><${Swatch} node=${node} /><b>${node.name}</b></div>
+      <${NodeLink} node=${node} />
       <small>${node.addresses.http}${node.partitions === 0 && ' · no partitions'}</small>`,
-    State: (node) => html`<${NodeState} node=${node} />`,
+    State: (node) => html`
+      <${NodeState} node=${node} />
+      ${!isUp(node) && downSince[node.id] && html`${' '}<small><${Time} value=${downSince[node.id]} /></small>`}`,
     Zone: (node) => node.zone || null,
-    'Requests/s': ({ traffic }) => traffic && compact(traffic.total),
+    'Requests/s': ({ rates, history }) => rates && compact(history.at(-1).total),
     Keys: ({ report }) => report && number(report.keys),
     Data: ({ report }) => report && size(report.record_bytes),
     [cluster.memory ? 'Memory free' : 'Disk free']: ({ report }) => report && size(report.free_bytes),
