@@ -14,7 +14,7 @@ pub enum RequestError {
     /// that too few replicas responded.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),
-    /// The request is invalid or unauthorized, or its precondition failed. Nothing was written.
+    /// The request is invalid or unauthorized, exceeds a quota, or its precondition failed. Nothing was written.
     #[error("{0}")]
     Refused(Problem),
 }

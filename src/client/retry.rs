@@ -92,6 +92,8 @@ pub(super) fn classify(problem: Problem) -> RequestError {
         status if status.is_server_error() && problem.code.is_empty() => {
             RequestError::OutcomeUnknown(problem.to_string())
         }
+        // Unlike a full disk, a quota applies at every node.
+        StatusCode::INSUFFICIENT_STORAGE if problem.code == "quota_exceeded" => RequestError::Refused(problem),
         StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS | StatusCode::INSUFFICIENT_STORAGE => {
             RequestError::Unavailable(problem.to_string())
         }
@@ -164,6 +166,8 @@ mod tests {
         assert_eq!(report(vec![response(301)]), "refused", "redirect from a proxy");
         let lost = Response { status: StatusCode::SERVICE_UNAVAILABLE, headers: HeaderMap::new(), body: Bytes::new() };
         assert_eq!(report(vec![Ok(lost)]), "unknown", "a 503 from a proxy does not prove that nothing was written");
+        let body = Bytes::from_static(br#"{"code": "quota_exceeded"}"#);
+        assert_eq!(report(vec![response(507).map(|full| Response { body, ..full })]), "refused");
         let retry = |outcomes| steps(&put, InDoubt::Retry, outcomes);
         assert_eq!(retry(vec![broken(), response(503), response(412)]), "retry? retry? unknown");
         assert_eq!(retry(vec![broken(), response(204)]), "retry? done");

@@ -84,7 +84,9 @@ fn classify(error: RequestError) -> ReplaceError {
         RequestError::Refused(problem) if problem.status == 413 => {
             ReplaceError::Key(format!("413: {problem}; raise limits.max_value_bytes"))
         }
-        RequestError::Refused(problem) if problem.status != 401 => ReplaceError::Key(problem.to_string()),
+        RequestError::Refused(problem) if !matches!(problem.status.as_u16(), 401 | 507) => {
+            ReplaceError::Key(problem.to_string())
+        }
         error => ReplaceError::Cluster(error.to_string()),
     }
 }
