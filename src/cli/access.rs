@@ -1,6 +1,7 @@
 //! `dunlin namespace`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
 
 use crate::process::consistency::consistency_parser;
+use crate::process::exit::usage;
 use crate::process::password::read_password;
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
@@ -8,11 +9,11 @@ use crate::remote::login::Secret;
 use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
-use dunlin_api::{Consistency, Grant, NewToken, TokenRequest, UserRequest};
+use dunlin_api::{Consistency, Grant, Namespaces, NewToken, TokenRequest, UserInfo, UserRequest, Users};
 use dunlin_client::{Method, escaped};
 use dunlin_core::store::Compression;
 use dunlin_host::settings::parse_duration;
-use dunlin_model::policy::{BlindWrites, Conflicts, KeyPrefix};
+use dunlin_model::policy::{BlindWrites, Conflicts, KeyPrefix, Namespace};
 use dunlin_runtime::auth::BearerToken;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -20,7 +21,9 @@ use std::time::Duration;
 /// Manage per-prefix settings (consistency, TTL, quorums, conflicts, compression, indexes, quota)
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
-    /// Create or replace the settings for a key prefix; omitted options revert to their defaults
+    /// Change the named settings of a key prefix, and print the result
+    ///
+    /// Creates the namespace if necessary. Omitted options keep their values, and --unset restores a default.
     Set(SetNamespace),
     /// List all namespaces
     List(Listed),
@@ -31,7 +34,7 @@ pub(super) enum NamespaceCommand {
 /// Manage users and their roles
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
-    /// Create or update a user
+    /// Create or update a user, and print the result
     ///
     /// The first user must be an admin. Once a user exists, the cluster rejects unauthenticated requests.
     Add(AddUser),
@@ -84,12 +87,16 @@ pub(super) struct SetNamespace {
     /// Compression of new values: none, lz4 (faster) or zstd (smaller) [default: each node's storage.compression]
     #[arg(long, value_parser = named::<Compression>)]
     compression: Option<Compression>,
-    /// Index this field for `dunlin find`: a JSON Pointer such as /city, or '' for the whole value. Repeatable
+    /// Index this field for `dunlin find`: a JSON Pointer such as /city, or '' for the whole value. Repeat it to
+    /// name all indexes of the namespace
     #[arg(long = "index", alias = "indexes", value_name = "FIELD")]
     indexes: Vec<String>,
     /// Quota for one copy of all data with this prefix, e.g. 1000000 or 10GiB [default: unlimited]
     #[arg(long, value_name = "SIZE")]
     max_bytes: Option<ByteSize>,
+    /// Restore the default of these settings
+    #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = SETTINGS)]
+    unset: Vec<String>,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -123,7 +130,7 @@ pub(super) struct AddUser {
     /// Role to grant: metrics, read, write or admin. All but admin accept a key prefix, e.g. read:logs/. Repeatable
     #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]")]
     roles: Vec<Grant>,
-    /// Set no password; the user can only authenticate with a client certificate
+    /// Set no password. An existing user keeps its password, and a new one can only use a client certificate
     #[arg(long)]
     no_password: bool,
     #[command(flatten)]
@@ -187,48 +194,76 @@ impl NamespaceCommand {
 
 impl SetNamespace {
     fn run(self) -> Result<()> {
-        let Self {
-            prefix,
-            conflicts,
-            blind_writes,
-            consistency,
-            ttl,
-            r,
-            w,
-            sloppy,
-            compression,
-            indexes,
-            max_bytes,
-            admin,
-        } = self;
-        let ttl_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let members = [
-            ("conflicts", json!(conflicts)),
-            ("blind_writes", json!(blind_writes)),
-            ("consistency", json!(consistency)),
-            ("ttl_ms", json!(ttl_ms)),
-            ("r", json!(r)),
-            ("w", json!(w)),
-            ("sloppy", json!(sloppy)),
-            ("max_bytes", json!(max_bytes.map(|size| size.as_u64()))),
-            ("compression", json!(compression)),
-            ("indexes", json!(Some(indexes).filter(|indexes| !indexes.is_empty()))),
+        let Self { prefix, admin, .. } = &self;
+        let Namespaces { namespaces, used_bytes } = admin.request(Method::GET, "/admin/namespaces", None)?;
+        // The list is sorted, so the last match has the longest prefix.
+        let applied = namespaces.into_iter().rfind(|other| prefix.as_bytes().starts_with(other.prefix.as_bytes()));
+        let own = applied.as_ref().filter(|applied| applied.prefix == *prefix);
+        let before = own.map(|own| own.settings.clone()).unwrap_or_default();
+        let set: Value =
+            admin.request(Method::PUT, &namespace_path(prefix), Some(self.changed(&before)?.to_string()))?;
+        if !self.indexes.is_empty() {
+            for index in before.indexes.iter().flat_map(|all| all.iter()).filter(|old| !self.indexes.contains(old)) {
+                eprintln!("removed the index {index:?}, because --index names all indexes");
+            }
+        }
+        if let Some(outer) = applied.filter(|outer| outer.prefix != *prefix)
+            && (Namespace { indexes: None, max_bytes: None, ..outer.settings }) != Namespace::default()
+        {
+            eprintln!("the new namespace inherits only the consistency, indexes and quota of {:?}", outer.prefix);
+        }
+        admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))
+    }
+
+    /// Applies the options to the current settings.
+    fn changed(&self, current: &Namespace) -> Result<Value> {
+        let ttl_ms = self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let options = [
+            ("conflicts", "conflicts", json!(self.conflicts)),
+            ("blind-writes", "blind_writes", json!(self.blind_writes)),
+            ("consistency", "consistency", json!(self.consistency)),
+            ("ttl", "ttl_ms", json!(ttl_ms)),
+            ("r", "r", json!(self.r)),
+            ("w", "w", json!(self.w)),
+            ("sloppy", "sloppy", json!(self.sloppy)),
+            ("max-bytes", "max_bytes", json!(self.max_bytes.map(|size| size.as_u64()))),
+            ("compression", "compression", json!(self.compression)),
+            ("index", "indexes", json!(Some(&self.indexes).filter(|indexes| !indexes.is_empty()))),
         ];
-        let given = members.into_iter().filter(|(_, value)| !value.is_null());
-        let namespace: Map<String, Value> = given.map(|(name, value)| (name.to_owned(), value)).collect();
-        let namespace = Value::Object(namespace).to_string();
-        let set: Value = admin.request(Method::PUT, &namespace_path(&prefix), Some(namespace))?;
-        admin.show(&set, "")
+        let mut fields: Map<String, Value> = serde_json::from_value(json!(current))?;
+        for (option, field, value) in options {
+            match (value, self.unset.iter().any(|name| name == option)) {
+                (Value::Null, false) => {}
+                (Value::Null, true) => _ = fields.remove(field),
+                (value, false) => _ = fields.insert(field.into(), value),
+                (_, true) => return Err(usage(format!("--{option} cannot be combined with --unset {option}"))),
+            }
+        }
+        Ok(fields.into())
+    }
+}
+
+impl AddUser {
+    fn run(self) -> Result<()> {
+        let Self { name, roles, no_password, password, admin } = self;
+        let Users { users } = admin.request(Method::GET, "/admin/users", None)?;
+        let before = users.into_iter().find(|user| user.name == name);
+        let password = if no_password { None } else { Some(password.read()?) };
+
+        let has_password = password.is_some() || before.as_ref().is_some_and(|user| user.has_password);
+        set_user(&admin, &name, &UserRequest { password, grants: Some(roles.clone()) })?;
+        for grant in before.iter().flat_map(|user| &user.grants).filter(|old| !roles.contains(old)) {
+            eprintln!("removed the role {grant}, because --role names all roles");
+        }
+        let user = UserInfo { name, grants: roles, has_password };
+        admin.show(&user, &table(&json!({"users": [user]}), "users", &USER_COLUMNS))
     }
 }
 
 impl UserCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
-            Self::Add(AddUser { name, roles, no_password, password, admin }) => {
-                let password = if no_password { None } else { Some(password.read()?) };
-                set_user(&admin, &name, &UserRequest { password, grants: Some(roles) })
-            }
+            Self::Add(add) => add.run(),
             Self::List(Listed { admin }) => {
                 admin.print("/admin/users", |response| table(response, "users", &USER_COLUMNS))
             }
@@ -269,6 +304,10 @@ impl PasswordArgs {
         }
     }
 }
+
+/// The options of `namespace set` that can be unset.
+const SETTINGS: [&str; 9] =
+    ["conflicts", "blind-writes", "ttl", "r", "w", "sloppy", "compression", "index", "max-bytes"];
 
 const NAMESPACE_COLUMNS: [&str; 12] = [
     "prefix",

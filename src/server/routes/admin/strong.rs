@@ -94,7 +94,7 @@ pub(super) fn check_removal(service: &KeyValueService, prefix: &KeyPrefix) -> Re
         return Ok(());
     }
     let detail = format!(
-        "the namespace {prefix:?} is strong and cannot be removed, because strong keys never become eventual again; to reset its settings, set it without any"
+        "the namespace {prefix:?} is strong and cannot be removed, because strong keys never become eventual again; to reset its settings, use `dunlin namespace set` with --unset"
     );
     Err(invalid("prefix", detail))
 }
