@@ -10,3 +10,4 @@ pub(super) mod password;
 pub(super) mod shutdown;
 pub(super) mod stdout;
 pub(super) mod table;
+pub(super) mod terminal;

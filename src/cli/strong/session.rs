@@ -2,7 +2,7 @@
 
 use super::update::parse_ttl;
 use crate::data::find::QueryArgs;
-use crate::process::escape;
+use crate::process::{escape, terminal};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
@@ -10,6 +10,7 @@ use dunlin_api::Page;
 use dunlin_client::{
     Cluster, InvalidResponse, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions,
 };
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 /// How long a transaction survives between two commands. A person may type slowly.
@@ -17,7 +18,7 @@ const TRANSACTION_TTL: Duration = Duration::from_secs(600);
 
 const HELP: &str = "\
 get KEY             print the value of a key
-put KEY VALUE       write a value; quote words that contain spaces
+put KEY VALUE       write a value; quote it if it contains spaces and is not JSON
 delete KEY          delete a key
 increment KEY [N]   add N or 1 to a strong key, and print the sum; a TTL after N applies if the key is created
 touch KEY TTL       change only the expiry of a strong key
@@ -77,6 +78,7 @@ impl Session {
             ["put", key, value] => {
                 self.send(Request::put(key.as_bytes(), (*value).to_owned())).await.map(|_| "ok\n".into())
             }
+            ["put", _, _, ..] => Err(CommandError::Usage("quote a value that contains spaces and is not valid JSON")),
             ["delete", key] => self.send(Request::delete(key.as_bytes())).await.map(|_| "ok\n".into()),
             ["increment", key] => self.increment(key, "1", None).await,
             ["increment", key, by] => self.increment(key, by, None).await,
@@ -113,8 +115,21 @@ impl Session {
     }
 
     async fn get(&self, key: &str) -> Result<String, CommandError> {
+        let is_terminal = io::stdout().is_terminal();
+        let with_hint = |summary| format!("{summary}; save it with `dunlin get KEY --output FILE`\n");
+        // The headers are read first, because a value may have gigabytes. Only the GET explains a failure.
+        if is_terminal
+            && let Ok(head) = self.send(Request::head(key.as_bytes())).await
+            && let Some(summary) = terminal::summary_by_length(&head)
+        {
+            return Ok(with_hint(summary));
+        }
+        let line = |value: &[u8]| {
+            let summary = terminal::summary(value).filter(|_| is_terminal || terminal::is_binary(value));
+            summary.map_or_else(|| escape::line(value) + "\n", with_hint)
+        };
         let read = ReadResult::parse(&self.send(Request::get(key.as_bytes())).await?)?;
-        let values: String = read.siblings.iter().map(|one| format!("{}\n", escape::line(&one.value))).collect();
+        let values: String = read.siblings.iter().map(|one| line(&one.value)).collect();
         Ok(match read.siblings.len() + read.omitted.len() {
             0 => "(not found)\n".into(),
             1 => values,

@@ -1,10 +1,10 @@
 //! `dunlin shell`: a prompt for keys and transactions.
 
-use super::connection::ConnectionArgs;
 use super::session::Session;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
+use crate::remote::connection::ConnectionArgs;
 use anyhow::{Result, anyhow};
 use rustix::termios;
 use rustyline::completion::Completer;
@@ -169,7 +169,7 @@ async fn script(session: &mut Session) -> Result<()> {
 }
 
 async fn execute(session: &mut Session, line: &str) -> Result<ControlFlow<()>> {
-    let words = shlex::split(line).ok_or_else(|| anyhow!("the line has an unclosed quote"))?;
+    let words = super::words::split(line).ok_or_else(|| anyhow!("the line has an unclosed quote"))?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     if matches!(words.as_slice(), ["exit" | "quit"]) {
         return Ok(ControlFlow::Break(()));

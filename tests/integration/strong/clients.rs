@@ -2,16 +2,13 @@
 
 use super::fixture::*;
 use crate::support::manual_cluster::Node;
-use crate::support::process::{Process, dunlin, runtime, wait_for};
+use crate::support::process::{Process, dunlin, open_terminal, runtime, wait_for};
 use crate::support::requests::expect;
 use dunlin_client::{Cluster, Lock, RequestError, RetryPolicy, Transaction, TransactionOptions};
 use dunlin_host::platform::{PORTABLE_VARIABLE, platform};
 use futures_util::future::try_join_all;
-use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
-use rustix::pty;
 use std::cell::Cell;
-use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -182,12 +179,7 @@ fn check_shell(node: &Node) {
 }
 
 fn check_pasted_lines(node: &Node) {
-    let mut keyboard = File::from(pty::openpt(pty::OpenptFlags::RDWR | pty::OpenptFlags::NOCTTY).unwrap());
-    // If the shell inherited this descriptor, it would outlive a failed test.
-    rustix::io::fcntl_setfd(&keyboard, rustix::io::FdFlags::CLOEXEC).unwrap();
-    pty::grantpt(&keyboard).and_then(|()| pty::unlockpt(&keyboard)).unwrap();
-    let name = pty::ptsname(&keyboard, Vec::new()).unwrap();
-    let terminal = rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).unwrap();
+    let (mut keyboard, terminal) = open_terminal();
     let mut shell = dunlin();
     shell.args(["shell", "--url", &node.url()]).env("TERM", "xterm").stdout(terminal.try_clone().unwrap());
     let mut shell = shell.stdin(terminal).spawn().unwrap();

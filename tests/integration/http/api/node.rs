@@ -151,7 +151,7 @@ fn requests_are_counted_by_operation_and_status() {
         api.state.service.metrics().count_event(dunlin_core::node::NodeEvent::ReadRepaired);
         let response = api.get("/metrics").await;
         let text = String::from_utf8(response.body.to_vec()).unwrap();
-        assert!(response.header("content-type").unwrap().starts_with("application/openmetrics-text"));
+        assert!(response.header("content-type").unwrap().starts_with("text/plain; version=0.0.4"));
         for line in [
             "dunlin_http_requests_total{operation=\"put\",status=\"201\"} 1",
             "dunlin_http_requests_total{operation=\"get\",status=\"404\"} 1",
@@ -175,7 +175,7 @@ fn requests_are_counted_by_operation_and_status() {
 #[test]
 fn cli_puts_gets_and_deletes() {
     use clap::{Args, Parser};
-    use dunlin_cli::kv::{self, DeleteArgs, Exit, GetArgs, Output, PutArgs};
+    use dunlin_cli::kv::{self, DeleteArgs, Destination, Exit, GetArgs, Output, PutArgs};
     #[derive(Parser)]
     struct Line<A: Args> {
         #[command(flatten)]
@@ -190,21 +190,21 @@ fn cli_puts_gets_and_deletes() {
         assert_eq!(api.last_command().options.w, Quorum::All);
         let get = Line::<GetArgs>::parse_from(["get", "a b", "--url", &url]).args;
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-        assert_eq!(kv::get(&get, output).await.unwrap(), Exit::Done);
+        assert_eq!(kv::get(&get, Destination::Redirected, output).await.unwrap(), Exit::Done);
         assert_eq!(stdout, b"bytes\xff");
         let delete = Line::<DeleteArgs>::parse_from(["delete", "a b", "--url", &url]).args;
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
         assert_eq!(kv::delete(&delete, output).await.unwrap(), Exit::Done);
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-        assert_eq!(kv::get(&get, output).await.unwrap(), Exit::NotFound);
+        assert_eq!(kv::get(&get, Destination::Redirected, output).await.unwrap(), Exit::NotFound);
         api.make_siblings("/kv/a%20b", &["one", "two"]).await;
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-        assert_eq!(kv::get(&get, output).await.unwrap(), Exit::Siblings);
+        assert_eq!(kv::get(&get, Destination::Redirected, output).await.unwrap(), Exit::Siblings);
         assert_eq!(stdout, b"bytes\xff");
         let unserved = ReservedPort::at(0).unwrap();
         let unreachable_url = format!("http://{}", unserved.address());
         let unreachable_url = Line::<GetArgs>::parse_from(["get", "k", "--url", &unreachable_url]).args;
         let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-        assert_eq!(kv::get(&unreachable_url, output).await.unwrap(), Exit::Failed);
+        assert_eq!(kv::get(&unreachable_url, Destination::Redirected, output).await.unwrap(), Exit::Failed);
     });
 }

@@ -1,0 +1,52 @@
+//! Questions to the user, and summaries of the values that are not readable on a terminal.
+
+use super::escape;
+use anyhow::{Result, anyhow};
+use dunlin_api::Item;
+use dunlin_client::Response;
+use std::io::{self, IsTerminal};
+
+/// Maximum size in bytes of a value that is printed on a terminal.
+const MAX_PRINTED_BYTES: u64 = 64 << 10;
+
+/// Asks a question, and returns the trimmed answer. It is empty if standard input is not a terminal.
+pub(crate) fn ask(question: &str) -> Result<String> {
+    let mut answer = String::new();
+    if io::stdin().is_terminal() {
+        eprint!("{question}");
+        io::stdin().read_line(&mut answer).map_err(|error| anyhow!("cannot read the answer: {error}"))?;
+    }
+    Ok(answer.trim().to_owned())
+}
+
+/// Returns whether a value has a NUL byte or is not UTF-8.
+pub(crate) fn is_binary(value: &[u8]) -> bool {
+    value.contains(&0) || std::str::from_utf8(value).is_err()
+}
+
+/// Returns the text that replaces a binary or long value.
+pub(crate) fn summary(value: &[u8]) -> Option<String> {
+    if is_binary(value) {
+        Some(format!("({} bytes of binary data)", value.len()))
+    } else {
+        summary_by_size(value.len() as u64)
+    }
+}
+
+/// Like [`summary`], from only the headers of a response to a read.
+pub(crate) fn summary_by_length(response: &Response) -> Option<String> {
+    summary_by_size(response.header("content-length").filter(|_| response.status.is_success())?.parse().ok()?)
+}
+
+fn summary_by_size(bytes: u64) -> Option<String> {
+    (bytes > MAX_PRINTED_BYTES).then(|| format!("({bytes} bytes, too long to print)"))
+}
+
+/// Formats the value of a listing item as one field of a line on standard output.
+pub(crate) fn value_field(item: &Item) -> String {
+    match item.value_bytes() {
+        Some(value) => summary(&value).filter(|_| io::stdout().is_terminal()).unwrap_or_else(|| escape::field(&value)),
+        None if item.siblings == 1 => format!("({} bytes)", item.size),
+        None => format!("({} siblings)", item.siblings),
+    }
+}
