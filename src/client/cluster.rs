@@ -2,17 +2,18 @@
 
 use super::cluster_map::{ClusterMap, Failure};
 use super::connection::{Client, ClientError, ResponseBody};
-use super::operation::{increment, only_result, sum, touch};
+use super::operation::{delete_if_present, increment, only_result, successful, sum, touch};
 use super::query::{Found, Query, QueryPage};
 use super::read_result::ReadResult;
-use super::request::{Request, Response};
+use super::request::{InvalidResponse, Request, Response};
 use super::request_error::{Problem, RequestError};
 use super::retry::{InDoubt, RetryState, Step};
 use super::security::Security;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use dunlin_api::{BatchOperation, BatchResult, Txn, TxnResults};
+use dunlin_api::{BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, Txn, TxnResults};
 use hyper::{Method, StatusCode};
+use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -22,6 +23,12 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Upper bound of the backoff, so that a restarted node gets traffic again soon.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// Number of keys in one batch of [`Cluster::delete_prefix`]. A node runs 32 operations of a batch at a time.
+const DELETE_BATCH_KEYS: usize = 128;
+
+/// Such a batch may take this many times as long as one operation.
+const DELETE_BATCH_TIMEOUTS: u32 = 4;
 
 /// A client for a whole cluster.
 ///
@@ -130,6 +137,72 @@ impl Cluster {
     /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
+    }
+
+    /// Deletes all keys with a prefix, and returns their number. An empty prefix is refused.
+    ///
+    /// The deletion is not atomic, and a key that is written meanwhile may remain. After any error, some keys may have
+    /// been deleted, and another call deletes the rest.
+    pub async fn delete_prefix(&self, prefix: &[u8]) -> Result<u64, RequestError> {
+        self.delete_prefix_with(prefix, &[], |_| {}).await
+    }
+
+    /// Like [`Cluster::delete_prefix`], with any of the query parameters `r`, `w`, `sloppy` and `timeout`. Calls
+    /// `progress` after each batch with the number of keys deleted so far.
+    pub async fn delete_prefix_with(
+        &self,
+        prefix: &[u8],
+        parameters: &[(&str, &str)],
+        mut progress: impl FnMut(u64),
+    ) -> Result<u64, RequestError> {
+        if prefix.is_empty() {
+            let (code, detail) = ("parameter_invalid".into(), "an empty prefix would delete all keys".into());
+            return Err(RequestError::Refused(Problem { status: StatusCode::BAD_REQUEST, code, detail }));
+        }
+        let add = |request: Request, (name, value): &(&str, &str)| request.query(name, value);
+        let batch = parameters.iter().fold(Request::raw(Method::POST, "/batch"), add);
+        let list = parameters.iter().filter(|(name, _)| *name != "w").fold(Request::raw(Method::GET, "/kv"), add);
+        let list = list.query_bytes("prefix", prefix).query("limit", &MAX_BATCH_OPERATIONS.to_string());
+        let attempt_timeout = self.retry.attempt_timeout.saturating_mul(DELETE_BATCH_TIMEOUTS);
+        let retry_for = self.retry.retry_for.saturating_mul(DELETE_BATCH_TIMEOUTS);
+        let cluster = self.with_retry_policy(RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::Retry });
+        let (mut deleted, mut cursor) = (0, Some(String::new()));
+        while let Some(position) = cursor {
+            let Page { items, next, .. } = cluster.send(list.clone().query("cursor", &position)).await?.parse()?;
+            for items in items.chunks(DELETE_BATCH_KEYS) {
+                cluster.delete_listed(&batch, items).await?;
+                deleted += items.len() as u64;
+                progress(deleted);
+            }
+            cursor = next;
+        }
+        Ok(deleted)
+    }
+
+    /// Deletes keys with the request `batch`, and repeats the operations that fail transiently.
+    async fn delete_listed(&self, batch: &Request, items: &[Item]) -> Result<(), RequestError> {
+        let (started, mut pending) = (Instant::now(), Vec::from_iter(items.iter().map(delete_if_present)));
+        loop {
+            let BatchResults { results } = self.send(batch.clone().json(&json!({"ops": pending}))).await?.parse()?;
+            if results.len() != pending.len() {
+                return Err(InvalidResponse::Field("results").into());
+            }
+            for (operation, result) in std::mem::take(&mut pending).into_iter().zip(results) {
+                match successful(result) {
+                    Ok(_) | Err(RequestError::Refused(Problem { status: StatusCode::PRECONDITION_FAILED, .. })) => {}
+                    Err(RequestError::Unavailable(_) | RequestError::OutcomeUnknown(_))
+                        if started.elapsed() < self.retry.retry_for =>
+                    {
+                        pending.push(operation)
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            if pending.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(MAX_BACKOFF).await;
+        }
     }
 
     /// Atomically adds `by` to the decimal value of a strong key, and returns the sum. An absent key counts as 0, and is

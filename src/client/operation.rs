@@ -5,14 +5,18 @@ use super::request_error::{Problem, RequestError};
 use super::retry::classify;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::{BatchOperation, BatchResult, TimeToLive, Txn, TxnComparison};
+use dunlin_api::{BatchOperation, BatchResult, Item, TimeToLive, Txn, TxnComparison};
 use hyper::StatusCode;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Returns the result of a request with one operation, or the error of that operation.
 pub(super) fn only_result(mut results: Vec<BatchResult>) -> Result<BatchResult, RequestError> {
-    let result = results.pop().ok_or(InvalidResponse::Field("results"))?;
+    successful(results.pop().ok_or(InvalidResponse::Field("results"))?)
+}
+
+/// Returns the result of an operation that has succeeded, or else its error.
+pub(super) fn successful(result: BatchResult) -> Result<BatchResult, RequestError> {
     let status = StatusCode::from_u16(result.status).map_err(|_| InvalidResponse::Field("status"))?;
     if status.is_success() {
         return Ok(result);
@@ -53,6 +57,12 @@ pub(super) fn put(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
 
 pub(super) fn delete(key: &[u8]) -> BatchOperation {
     BatchOperation::Delete { key: None, key_b64: base64(key), context: None, if_match: None, if_none_match: None }
+}
+
+/// Deletes all values of a listed key. Because of its condition, every setting of `blind_writes` allows it.
+pub(super) fn delete_if_present(item: &Item) -> BatchOperation {
+    let (key, key_b64) = (item.key.clone(), item.key_b64.clone());
+    BatchOperation::Delete { key, key_b64, context: None, if_match: Some("*".into()), if_none_match: None }
 }
 
 pub(super) fn increment(key: &[u8], by: i64, ttl: Option<Duration>) -> BatchOperation {

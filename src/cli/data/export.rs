@@ -5,6 +5,7 @@ use super::kv::{Exit, Output};
 use super::pages::{Pages, RangeArgs};
 use super::session::ClusterArgs;
 use crate::process::escape;
+use crate::process::terminal::value_field;
 use clap::Args;
 use dunlin_api::Item;
 use serde_json::{Value, json};
@@ -23,6 +24,10 @@ pub(crate) struct ListArgs {
     /// Read quorum: 1..N, one, quorum, local_quorum or all. A range with strong keys always needs a majority [default: that of the node]
     #[arg(long)]
     pub(super) r: Option<String>,
+    /// Print each value after its key and a tab. Values above 1 MiB and conflicts are summarized, and so are binary and
+    /// long values on a terminal
+    #[arg(long)]
+    values: bool,
     /// Print one JSON object per key, with its size, content type, modification time and sibling count
     #[arg(long)]
     pub(super) json: bool,
@@ -45,14 +50,21 @@ pub(crate) struct ExportArgs {
 
 /// Prints the keys in the range. Returns `Err` only if writing the output fails.
 pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
-    let format = if args.json { ItemFormat::Json } else { ItemFormat::Key };
+    let format = if args.json {
+        ItemFormat::Json
+    } else if args.values {
+        ItemFormat::KeyAndValue
+    } else {
+        ItemFormat::Key
+    };
     let mut left = args.limit.unwrap_or(usize::MAX);
     let session = match args.cluster.session() {
         Ok(session) => session,
         Err(error) => return failed(&mut output, error),
     };
     let quorum = args.r.as_deref().map(|r| ("r", r));
-    let mut pages = Pages::new(&session, &args.range, quorum.as_slice());
+    let parameters = Vec::from_iter(quorum.into_iter().chain(args.values.then_some(("values", "true"))));
+    let mut pages = Pages::new(&session, &args.range, &parameters);
     while left > 0 {
         let items = match pages.next(left).await {
             Ok(Some(items)) => items,
@@ -70,15 +82,17 @@ pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ItemFormat {
     Key,
+    KeyAndValue,
     Json,
 }
 
 /// Prints an item of a listing as one line.
 pub(super) fn print_item(output: &mut Output<'_>, item: &Item, format: ItemFormat) -> io::Result<()> {
-    let line = if format == ItemFormat::Json {
-        json!(item).to_string()
-    } else {
-        escape::field(&item.key_bytes().unwrap_or_default())
+    let key = escape::field(&item.key_bytes().unwrap_or_default());
+    let line = match format {
+        ItemFormat::Key => key,
+        ItemFormat::KeyAndValue => format!("{key}\t{}", value_field(item)),
+        ItemFormat::Json => json!(item).to_string(),
     };
     writeln!(output.stdout, "{line}")
 }

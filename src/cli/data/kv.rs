@@ -1,18 +1,18 @@
 //! `dunlin put`, `get` and `delete`.
 
 use super::files::{self, Sender, TransferError};
-use crate::process::escape;
-use crate::remote::DEFAULT_URL;
-use crate::remote::login::LoginArgs;
+use super::prefix;
+use super::session::Session;
+use crate::process::{escape, terminal};
+use crate::remote::connection::{ConnectionArgs, Nodes};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use dunlin_api::{ProblemDetails, Sibling, header};
 use dunlin_client::{
-    Client, ClientError, HeaderMap, Problem, Request, RequestError, Response, ResponseBody, StatusCode, Upload,
-    UploadOptions,
+    ClientError, HeaderMap, Problem, Request, RequestError, Response, ResponseBody, StatusCode, Upload, UploadOptions,
 };
-use hyper::header::{CONTENT_TYPE, LAST_MODIFIED, RANGE};
+use hyper::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, LAST_MODIFIED, RANGE};
 use serde_json::{Map, Value, json};
 use std::ffi::OsString;
 use std::fs::File;
@@ -39,14 +39,8 @@ pub enum Exit {
 /// Arguments shared by the single-key commands.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// Key, taken literally (no percent-decoding)
-    pub key: OsString,
-    /// URL of any node
-    #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL)]
-    pub url: String,
-    /// Credentials and TLS options.
     #[command(flatten)]
-    pub login: LoginArgs,
+    connection: ConnectionArgs,
     /// Read quorum: 1..N, one, quorum, local_quorum or all. With 1, a write without context reads no other replica first
     #[arg(long)]
     pub r: Option<String>,
@@ -64,12 +58,29 @@ pub struct Target {
     pub json: bool,
 }
 
+/// The condition of a write.
+#[derive(Debug, Clone, Args)]
+#[group(multiple = false)]
+struct ConditionArgs {
+    /// Fail if the key has a value
+    #[arg(long)]
+    if_absent: bool,
+    /// Fail if the key has no value
+    #[arg(long)]
+    if_present: bool,
+    /// Fail if the key has changed since the response with this context, which --json prints
+    #[arg(long, value_name = "CONTEXT", allow_hyphen_values = true)]
+    if_match: Option<String>,
+}
+
 /// Write a value to a key
 ///
-/// Exit status: 0 success, 2 the key has too many siblings, 3 any other failure.
+/// Exit status: 0 success, 2 the key has too many siblings, 3 a false condition or any other failure.
 #[derive(Debug, Clone, Args)]
 pub struct PutArgs {
-    /// The key and the request options.
+    /// Key, taken literally (no percent-decoding)
+    key: OsString,
+    /// The connection and the request options.
     #[command(flatten)]
     pub target: Target,
     /// Value; omit it or pass - to read from standard input
@@ -87,6 +98,8 @@ pub struct PutArgs {
     /// Time to live, e.g. 10m, 1h or 7d, or none to override the namespace's default
     #[arg(long)]
     pub ttl: Option<String>,
+    #[command(flatten)]
+    condition: ConditionArgs,
 }
 
 /// Print the value of a key
@@ -94,10 +107,14 @@ pub struct PutArgs {
 /// Writes the raw bytes to standard output. Of racing writes without a context, the newest is printed. If the key has
 /// other siblings (concurrent values), prints their ids and context to standard error instead.
 ///
+/// A terminal gets only the size of a value that is binary or larger than 64 KiB, unless you pass `--output -`.
+///
 /// Exit status: 0 success, 1 not found, 2 siblings, 3 any other failure.
 #[derive(Debug, Clone, Args)]
 pub struct GetArgs {
-    /// The key and the request options.
+    /// Key, taken literally (no percent-decoding)
+    key: OsString,
+    /// The connection and the request options.
     #[command(flatten)]
     pub target: Target,
     /// Write the value to this file, which appears once it is complete. Repeating an interrupted command resumes the
@@ -112,17 +129,40 @@ pub struct GetArgs {
     pub resolve: Option<String>,
 }
 
-/// Delete a key
+/// Delete a key, or all keys with a prefix
+///
+/// Deleting a prefix is not atomic, and a key that is written meanwhile may remain. If the command is interrupted, run it
+/// again.
 ///
 /// Exit status: 0 success (also if the key did not exist), 3 failure.
 #[derive(Debug, Clone, Args)]
 pub struct DeleteArgs {
-    /// The key and the request options.
+    /// Key, taken literally (no percent-decoding)
+    #[arg(required_unless_present = "prefix")]
+    key: Option<OsString>,
+    /// Delete all keys with this prefix, taken literally. Shows their number and asks first
+    #[arg(long, conflicts_with_all = ["key", "context", "ConditionArgs"])]
+    prefix: Option<OsString>,
+    /// With --prefix, do not ask
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    condition: ConditionArgs,
+    /// The connection and the request options.
     #[command(flatten)]
     pub target: Target,
     /// Delete only the versions covered by this context from an earlier response [default: all current versions]
     #[arg(long)]
     pub context: Option<String>,
+}
+
+/// The kind of file that standard output is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Destination {
+    /// A terminal, which cannot show every value.
+    Terminal,
+    /// A file or a pipe.
+    Redirected,
 }
 
 /// The output streams of a command. Tests substitute buffers.
@@ -163,12 +203,14 @@ pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'
         return put_whole(args, first, output).await;
     }
     let target = &args.target;
-    let cluster = files::connect(&target.client().map_err(io::Error::other)?, &target.url).await?;
+    let cluster = files::connect(&target.connection).await?;
     let sender = Sender {
         cluster: &cluster,
-        key: target.key.as_bytes(),
+        key: args.key.as_bytes(),
         options: UploadOptions { content_type: args.content_type.clone(), ttl: args.ttl.clone(), ..Default::default() },
-        customize: &|request| with_context(target.with_options(request), args.context.as_deref()),
+        customize: &|request| {
+            with_context(args.condition.add_to(target.with_options(request)), args.context.as_deref())
+        },
     };
     let sent = match file.as_ref().filter(|file| file.metadata().is_ok_and(|metadata| metadata.is_file())) {
         Some(file) => {
@@ -185,8 +227,8 @@ pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'
 }
 
 async fn put_whole(args: &PutArgs, value: Vec<u8>, output: Output<'_>) -> io::Result<Exit> {
-    let request = args.target.with_options(Request::put(args.target.key.as_bytes(), value));
-    let request = with_context(request, args.context.as_deref());
+    let request = args.target.with_options(Request::put(args.key.as_bytes(), value));
+    let request = with_context(args.condition.add_to(request), args.context.as_deref());
     let request = with(request, "ttl", args.ttl.as_deref());
     let request = match &args.content_type {
         Some(content_type) => request.header(CONTENT_TYPE, content_type),
@@ -196,20 +238,38 @@ async fn put_whole(args: &PutArgs, value: Vec<u8>, output: Output<'_>) -> io::Re
 }
 
 /// Reads a value and writes its raw bytes to stdout. Returns `Err` only if writing the output fails.
-pub async fn get(args: &GetArgs, output: Output<'_>) -> io::Result<Exit> {
-    let request = args.target.with_options(Request::get(args.target.key.as_bytes()));
+pub async fn get(args: &GetArgs, destination: Destination, output: Output<'_>) -> io::Result<Exit> {
+    let request = args.target.with_options(Request::get(args.key.as_bytes()));
     let request = with(request, "sibling", args.sibling.as_deref());
     let request = with(request, "resolve", args.resolve.as_deref());
-    let (target, client) = (&args.target, args.target.client());
-    let opened = match (client, args.output.as_deref().filter(|path| *path != Path::new("-"))) {
-        (Ok(client), Some(path)) => return get_file(target, &client, request, path, output).await,
-        (Ok(client), None) => client.open(request).await,
+    let target = &args.target;
+    let is_filtered = destination == Destination::Terminal && !target.json && args.output.is_none();
+    let opened = match (target.nodes(), args.output.as_deref().filter(|path| *path != Path::new("-"))) {
+        (Ok(nodes), Some(path)) => return get_file(target, &nodes, request, path, output).await,
+        (Ok(nodes), None) => nodes.open(request).await,
         (Err(error), _) => Err(error),
     };
     match opened {
+        Ok((response, body)) if response.status.is_success() && is_filtered => {
+            print_on_terminal(&response, body, output).await
+        }
         Ok((response, body)) if response.status.is_success() => print_value(target, response, body, output).await,
         failed => target.report(failed.map(|(response, _)| response), output),
     }
+}
+
+async fn print_on_terminal(response: &Response, mut body: ResponseBody, output: Output<'_>) -> io::Result<Exit> {
+    let (too_long, mut value) = (terminal::summary_by_length(response), Vec::new());
+    while too_long.is_none()
+        && let Some(bytes) = next_bytes(&mut body).await?
+    {
+        value.extend(bytes);
+    }
+    match too_long.or_else(|| terminal::summary(&value)) {
+        Some(summary) => writeln!(output.stderr, "{summary}; redirect the output, or pass --output FILE")?,
+        None => output.stdout.write_all(&value)?,
+    }
+    output.stdout.flush().map(|()| Exit::Done)
 }
 
 async fn print_value(
@@ -223,9 +283,7 @@ async fn print_value(
         return print_without_value(&response, [("size", size.into()), ("truncated", true.into())], output.stdout);
     }
     let mut value = Vec::new();
-    while let Some(bytes) =
-        body.next().await.map_err(|error| io::Error::other(format!("the value is cut off: {error}")))?
-    {
+    while let Some(bytes) = next_bytes(&mut body).await? {
         let written = if target.json { value.write_all(&bytes) } else { output.stdout.write_all(&bytes) };
         if written.is_err() {
             return ignore_broken_pipe(written).map(|()| Exit::Done);
@@ -234,19 +292,23 @@ async fn print_value(
     target.report(Ok(Response { body: value.into(), ..response }), output)
 }
 
+async fn next_bytes(body: &mut ResponseBody) -> io::Result<Option<bytes::Bytes>> {
+    body.next().await.map_err(|error| io::Error::other(format!("the value is cut off: {error}")))
+}
+
 async fn get_file(
     target: &Target,
-    client: &Client,
+    nodes: &Nodes,
     request: Request,
     path: &Path,
     output: Output<'_>,
 ) -> io::Result<Exit> {
     // This request is not retried, so that a wrong URL is reported at once. It also lists any siblings.
-    match client.open(request.clone().header(RANGE, "bytes=0-0")).await {
+    match nodes.open(request.clone().header(RANGE, "bytes=0-0")).await {
         Ok((response, _)) if response.status.is_success() || response.status == StatusCode::RANGE_NOT_SATISFIABLE => {}
         failed => return target.report(failed.map(|(response, _)| response), output),
     }
-    match files::receive_file(&files::connect(client, &target.url).await?, request, path, output.stderr).await {
+    match files::receive_file(&files::connect(&target.connection).await?, request, path, output.stderr).await {
         Ok(download) if target.json => {
             let fields = [("status", 200.into()), ("size", download.position().size.into())];
             print_without_value(download.response(), fields, output.stdout)
@@ -269,24 +331,62 @@ fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Deletes a key. Returns `Err` only if writing the output fails.
+/// Deletes a key or a prefix. Returns `Err` if writing the output fails, or if the prefix was not deleted completely.
 pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
-    let request = args.target.with_options(Request::delete(args.target.key.as_bytes()));
-    args.target.finish(with_context(request, args.context.as_deref()), output).await
+    let target = &args.target;
+    if let Some(prefix) = &args.prefix {
+        let deleted = delete_prefix(args, prefix.as_bytes()).await.map_err(io::Error::other)?;
+        let line = if target.json {
+            json!({"deleted": deleted}).to_string()
+        } else {
+            format!("deleted {}", prefix::keys(deleted))
+        };
+        return ignore_broken_pipe(writeln!(output.stdout, "{line}")).map(|()| Exit::Done);
+    }
+    let request = target.with_options(Request::delete(args.key.as_deref().unwrap_or_default().as_bytes()));
+    target.finish(with_context(args.condition.add_to(request), args.context.as_deref()), output).await
+}
+
+async fn delete_prefix(DeleteArgs { target, yes, .. }: &DeleteArgs, prefix: &[u8]) -> anyhow::Result<u64> {
+    anyhow::ensure!(!prefix.is_empty(), "--prefix must not be empty, because that would delete all keys");
+    let session = Session::new(target.connection.clone(), target.timeout.clone())?;
+    let count = prefix::count(&session, prefix).await?;
+    if count == 0 {
+        return Ok(0);
+    }
+    if !yes {
+        prefix::confirm(prefix, count)?;
+    }
+    prefix::delete(session.cluster().await?, prefix, &Vec::from_iter(target.parameters()), count).await
+}
+
+impl ConditionArgs {
+    fn add_to(&self, request: Request) -> Request {
+        match self.if_match.as_deref().or(self.if_present.then_some("*")) {
+            Some("*") => request.header(IF_MATCH, "*"),
+            Some(context) => request.header(IF_MATCH, &format!("\"{}\"", context.trim_matches('"'))),
+            None if self.if_absent => request.header(IF_NONE_MATCH, "*"),
+            None => request,
+        }
+    }
 }
 
 impl Target {
-    fn with_options(&self, request: Request) -> Request {
+    fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
         let options = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy), ("timeout", &self.timeout)];
-        options.into_iter().fold(request, |request, (name, value)| with(request, name, value.as_deref()))
+        options.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)))
     }
 
-    fn client(&self) -> Result<Client, ClientError> {
-        self.login.client([self.url.as_str()])
+    fn with_options(&self, request: Request) -> Request {
+        self.parameters().fold(request, |request, (name, value)| request.query(name, value))
+    }
+
+    fn nodes(&self) -> Result<Nodes, ClientError> {
+        self.connection.client().map(Nodes::new)
     }
 
     async fn finish(&self, request: Request, output: Output<'_>) -> io::Result<Exit> {
-        let response = async { self.client()?.send(request).await }.await;
+        let response = async { self.nodes()?.send(request).await }.await;
         self.report(response, output)
     }
 
@@ -468,6 +568,9 @@ mod tests {
         let line = Line::<PutArgs>::parse_from(["put", "k", "-1", "--w", "all"]);
         assert_eq!((line.args.value, line.args.target.w.as_deref()), (Some("-1".into()), Some("all")));
         assert!(Line::<GetArgs>::try_parse_from(["get"]).is_err());
-        assert_eq!(Line::<DeleteArgs>::parse_from(["delete", "k", "--url", "http://a"]).args.target.url, "http://a");
+        assert_eq!(
+            Line::<DeleteArgs>::parse_from(["delete", "k", "--url", "http://a"]).args.target.connection.url(),
+            "http://a"
+        );
     }
 }

@@ -11,6 +11,7 @@ pub(super) mod import;
 pub mod kv;
 pub(super) mod pages;
 mod parts;
+mod prefix;
 mod replace;
 pub(super) mod session;
 
@@ -19,7 +20,7 @@ use crate::process::escape::{self, Escaped};
 use crate::process::exit::ExitStatus;
 use export::{ExportArgs, ListArgs};
 use import::ImportArgs;
-use kv::{DeleteArgs, Exit, GetArgs, Output, PutArgs};
+use kv::{DeleteArgs, Destination, Exit, GetArgs, Output, PutArgs};
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Write};
 use std::process::ExitCode;
@@ -34,10 +35,11 @@ pub(super) fn put(args: &PutArgs) -> ExitCode {
 /// Runs `dunlin get`.
 pub(super) fn get(args: &GetArgs) -> ExitCode {
     let (mut escaped, mut stderr) = streams();
+    let destination = if escaped.0.is_terminal() { Destination::Terminal } else { Destination::Redirected };
     // A pipe or file receives the exact value.
     let stdout: &mut dyn Write =
         if args.target.json || escaped.0.is_terminal() { &mut escaped } else { &mut escaped.0 };
-    run(kv::get(args, Output { stdout, stderr: &mut stderr }))
+    run(kv::get(args, destination, Output { stdout, stderr: &mut stderr }))
 }
 
 /// Runs `dunlin delete`.
