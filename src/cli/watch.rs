@@ -2,8 +2,9 @@
 
 use super::process::block_on::{block_on, cannot_start};
 use super::process::shutdown::Signals;
-use super::strong::ConnectionArgs;
 use crate::process::escape::{self, Escaped};
+use crate::process::terminal::value_field;
+use crate::remote::connection::ConnectionArgs;
 use anyhow::{Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -74,11 +75,7 @@ impl WatchCommand {
         let word = |key: &[u8]| escape::field(key).replace(' ', "\\x20");
         match event {
             WatchEvent::Put { key, .. } if self.keys_only => format!("put {}", word(key)),
-            WatchEvent::Put { key, value: Some(value), .. } => format!("put {} {}", word(key), escape::field(value)),
-            WatchEvent::Put { key, value: None, item } => match item.siblings {
-                1 => format!("put {} ({} bytes)", word(key), item.size),
-                siblings => format!("put {} ({siblings} siblings)", word(key)),
-            },
+            WatchEvent::Put { key, item, .. } => format!("put {} {}", word(key), value_field(item)),
             WatchEvent::Delete { key } => format!("delete {}", word(key)),
             WatchEvent::Synced => "synced".into(),
             WatchEvent::Reset => "reset".into(),

@@ -120,7 +120,7 @@ impl Backup {
         let session = self.cluster.session().map_err(usage)?;
         let (contents, incomplete) = block_on(create::create(&session, self, key))
             .map_err(|error| cannot_start(&error))?
-            .map_err(|error| anyhow!("cannot back up {} to {to}: {error:#}", self.cluster.url))?;
+            .map_err(|error| anyhow!("cannot back up {} to {to}: {error:#}", self.cluster.url()))?;
         match key {
             Some(_) => eprintln!("the backup is encrypted, and cannot be restored without the key"),
             None => eprintln!(
@@ -165,7 +165,7 @@ impl Restore {
         let session = Arc::new(self.cluster.session().map_err(usage)?);
         let summary = block_on(backup.restore(&session, self.existing()))
             .map_err(|error| cannot_start(&error))?
-            .map_err(|error| anyhow!("cannot restore into {}: {error}", self.cluster.url))?;
+            .map_err(|error| anyhow!("cannot restore into {}: {error}", self.cluster.url()))?;
         let done = json!({"contents": contents, "keys": summary});
         self.format.print(&done, &format!("restored {description}: {summary}\n"))
     }

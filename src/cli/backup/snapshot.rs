@@ -142,7 +142,8 @@ impl Source<'_> {
         let Begun { id, .. } = begun.parse()?;
         let result = work.await;
         let commit = self.session.send(|| post(&format!("/transactions/{id}/commit"))).await;
-        Ok(result.and(commit)?.status.is_success())
+        // The commit fails if the node of the transaction is lost. Another node can then begin the next pause.
+        result.map(|()| commit.is_ok_and(|response| response.status.is_success()))
     }
 }
 

@@ -1,14 +1,13 @@
 //! `dunlin cluster invite`: creates a join ticket.
 
 use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
-use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
 use dunlin_api::{ClusterStatus, MemberState, MemberStatus, NewTicket, TicketRequest};
-use dunlin_client::{Method, Request, StatusCode};
+use dunlin_client::Method;
 use dunlin_host::process::wall_clock::system_wall_clock;
 use dunlin_host::settings::{HostPort, duration_text, parse_duration};
 use dunlin_host::tls::certificates::Authority;
@@ -36,8 +35,8 @@ pub(crate) struct Invite {
     /// Lifetime of the ticket, at most 30 days
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = validity)]
     expires: Duration,
-    /// URL of the node that creates and accepts the ticket [default: http://127.0.0.1:8101]. With --dir, a node that
-    /// supplies the current addresses
+    /// URL of the node that creates and accepts the ticket; of several, the first that responds [default:
+    /// http://127.0.0.1:8101]. With --dir, a node that supplies the current addresses
     #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
     url: Option<String>,
     /// Create the ticket without a running node, from a directory that contains ca.pem, ca-key.pem and layout.json.
@@ -148,15 +147,8 @@ pub(crate) fn member_id(url: &str, login: &LoginArgs, name: &str) -> Result<Opti
 
 /// Returns the members that the node at `url` reports in one of `states`, in the order of `states`.
 fn members(url: &str, login: &LoginArgs, states: &[MemberState]) -> Result<Vec<Member>> {
-    let failed = |error: String| anyhow!("{url}/cluster: {error}");
-    let client = login.client([url]).map_err(|error| failed(error.to_string()))?;
-    let response =
-        block_on(client.send(Request::raw(Method::GET, "/cluster"))).map_err(|error| cannot_start(&error))?;
-    let response = response.map_err(|error| failed(error.to_string()))?;
-    if response.status != StatusCode::OK {
-        return Err(failed(response.status.to_string()));
-    }
-    let status: ClusterStatus = response.parse().map_err(|error| failed(format!("invalid response: {error}")))?;
+    let admin = AdminArgs::new(Some(url.into()), login.clone(), OutputFormat::default());
+    let status: ClusterStatus = admin.request(Method::GET, "/cluster", None)?;
     let in_state = |state| status.members.iter().filter(move |member| member.state == state).cloned();
     let known = |MemberStatus { name, id, addresses, .. }| Member {
         name,

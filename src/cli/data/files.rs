@@ -1,7 +1,8 @@
 //! Transfers between local files and keys, with bounded memory, a progress bar, and resumption after an interruption.
 
+use crate::remote::connection::ConnectionArgs;
 use dunlin_client::{
-    Client, Cluster, Download, DownloadPosition, Request, RequestError, Response, RetryPolicy, StatusCode, Upload,
+    Cluster, Download, DownloadPosition, Request, RequestError, Response, RetryPolicy, StatusCode, Upload,
     UploadOptions,
 };
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -40,9 +41,9 @@ pub(super) struct Sender<'a> {
     pub(super) customize: &'a dyn Fn(Request) -> Request,
 }
 
-/// Discovers the nodes behind `url`, so that a transfer can continue at another node.
-pub(super) async fn connect(client: &Client, url: &str) -> io::Result<Cluster> {
-    let cluster = Cluster::connect_with_security([url], client.security().clone()).await.map_err(io::Error::other)?;
+/// Discovers the nodes, so that a transfer can continue at another node.
+pub(super) async fn connect(connection: &ConnectionArgs) -> io::Result<Cluster> {
+    let cluster = connection.connect().await.map_err(io::Error::other)?;
     let retry = RetryPolicy { attempt_timeout: ATTEMPT_TIMEOUT, retry_for: RETRY_TIME, ..RetryPolicy::default() };
     Ok(cluster.with_retry_policy(retry))
 }

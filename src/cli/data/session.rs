@@ -1,11 +1,10 @@
 //! The connection of a command that sends many requests, and that must outlast the restart of a node.
 
 use super::files::connect;
-use crate::remote::DEFAULT_URL;
-use crate::remote::login::LoginArgs;
+use crate::remote::connection::{ConnectionArgs, Nodes};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use dunlin_client::{Client, ClientError, Cluster, Request, Response, StatusCode};
+use dunlin_client::{ClientError, Cluster, Request, Response, StatusCode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -25,11 +24,8 @@ const MAX_PAGE_RESPONSE_BYTES: usize = 2 << 30;
 /// Connection options of the multi-key commands.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ClusterArgs {
-    /// URL of any node
-    #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL)]
-    pub(crate) url: String,
     #[command(flatten)]
-    login: LoginArgs,
+    connection: ConnectionArgs,
     /// Server-side timeout for each request, e.g. 500ms or 2s
     #[arg(long)]
     timeout: Option<String>,
@@ -37,8 +33,8 @@ pub(crate) struct ClusterArgs {
 
 /// A client that retries transient failures. Every request must be safe to repeat.
 pub(crate) struct Session {
-    client: Client,
-    url: String,
+    nodes: Nodes,
+    connection: ConnectionArgs,
     cluster: OnceCell<Cluster>,
     timeout: Option<String>,
     /// Until a request has succeeded, a connection failure probably means a wrong URL and is not retried.
@@ -46,18 +42,25 @@ pub(crate) struct Session {
 }
 
 impl ClusterArgs {
+    /// Returns the list of URLs as it was given.
+    pub(crate) fn url(&self) -> &str {
+        self.connection.url()
+    }
+
     pub(crate) fn session(&self) -> Result<Session> {
-        let client = self.login.client([self.url.as_str()])?;
-        let client = client.with_max_response_bytes(MAX_PAGE_RESPONSE_BYTES);
-        let (url, cluster) = (self.url.clone(), OnceCell::new());
-        Ok(Session { client, url, cluster, timeout: self.timeout.clone(), has_succeeded: AtomicBool::new(false) })
+        Session::new(self.connection.clone(), self.timeout.clone())
     }
 }
 
 impl Session {
-    /// Returns the client for transfers of large values, which may use any node.
+    pub(super) fn new(connection: ConnectionArgs, timeout: Option<String>) -> Result<Session> {
+        let nodes = Nodes::new(connection.client()?.with_max_response_bytes(MAX_PAGE_RESPONSE_BYTES));
+        Ok(Session { nodes, connection, cluster: OnceCell::new(), timeout, has_succeeded: AtomicBool::new(false) })
+    }
+
+    /// Returns a client that may use any node of the cluster.
     pub(super) async fn cluster(&self) -> Result<&Cluster> {
-        Ok(self.cluster.get_or_try_init(|| connect(&self.client, &self.url)).await?)
+        Ok(self.cluster.get_or_try_init(|| connect(&self.connection)).await?)
     }
 
     /// Adds the `timeout` parameter to a request for keys, if one was given.
@@ -80,7 +83,7 @@ impl Session {
         let mut attempts = 0;
         loop {
             let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
-            let failure = match self.client.send(request()).await {
+            let failure = match self.nodes.send(request()).await {
                 Ok(response) if response.status == StatusCode::UNAUTHORIZED => bail!(describe_problem(&response)),
                 Ok(response) if is_transient(response.status) => describe_problem(&response),
                 Ok(response) => {
@@ -88,6 +91,11 @@ impl Session {
                     return Ok(response);
                 }
                 Err(error @ (ClientError::Unreachable { .. } | ClientError::Broken { .. })) if has_succeeded => {
+                    error.to_string()
+                }
+                Err(error @ (ClientError::Broken { .. } | ClientError::TimedOut { .. }))
+                    if self.nodes.has_several() =>
+                {
                     error.to_string()
                 }
                 Err(error) => return Err(error.into()),

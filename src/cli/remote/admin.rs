@@ -1,6 +1,6 @@
 //! Requests to the JSON routes under `/admin` and `/cluster`.
 
-use super::DEFAULT_URL;
+use super::connection::{ConnectionArgs, Nodes, first_responding};
 use super::login::LoginArgs;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::escape;
@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 /// Timeout for a request to a member other than the one at `--url`.
@@ -21,11 +22,11 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connection and output options of the administrative commands.
 #[derive(clap::Args)]
 pub(crate) struct AdminArgs {
-    /// URL of any node
-    #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL, value_name = "URL")]
-    url: String,
     #[command(flatten)]
-    login: LoginArgs,
+    connection: ConnectionArgs,
+    /// The index of the node that receives the requests.
+    #[arg(skip)]
+    node: OnceCell<usize>,
     #[command(flatten)]
     format: OutputFormat,
 }
@@ -33,7 +34,7 @@ pub(crate) struct AdminArgs {
 impl AdminArgs {
     /// Creates the options for a command that defines its own `--url`.
     pub(crate) fn new(url: Option<String>, login: LoginArgs, format: OutputFormat) -> Self {
-        Self { url: url.unwrap_or_else(|| DEFAULT_URL.into()), login, format }
+        Self { connection: ConnectionArgs::new(url, login), node: OnceCell::new(), format }
     }
 
     /// Fetches `path` and prints the response, formatted by `table` unless `--json` was given.
@@ -54,15 +55,25 @@ impl AdminArgs {
     }
 
     /// Sends a request and returns the response, whatever its status.
+    ///
+    /// All writes of a command go to the first node that responds, because staged changes are local to a node. A read goes
+    /// to another node if that one has failed since.
     pub(crate) fn send(&self, method: Method, path: &str, body: Option<String>) -> Result<Response> {
-        let failed = |error: String| anyhow!("{}{path}: {error}", self.url);
+        let failed = |error: String| anyhow!("{}{path}: {error}", self.connection.url());
         let request = Request::raw(method, path);
         let request = match body {
             Some(body) => request.body(body),
             None => request,
         };
-        let client = self.login.client([self.url.as_str()]).map_err(|error| failed(error.to_string()))?;
-        let response = block_on(client.send(request)).map_err(|error| cannot_start(&error))?;
+        let client = self.connection.client().map_err(|error| failed(error.to_string()))?;
+        let send = async {
+            let node = *self.node.get_or_init(|| first_responding(&client)).await;
+            match client.send(request.clone().at(node)).await {
+                Err(_) if request.method.is_safe() && client.nodes() > 1 => Nodes::new(client).send(request).await,
+                response => response,
+            }
+        };
+        let response = block_on(send).map_err(|error| cannot_start(&error))?;
         response.map_err(|error| failed(error.to_string()))
     }
 
@@ -70,11 +81,11 @@ impl AdminArgs {
     /// because a member's HTTP address need not be reachable from here.
     pub(crate) fn status_of_members(&self, names: &[&str]) -> BTreeMap<String, ClusterStatus> {
         let Ok(status) = self.request::<ClusterStatus>(Method::GET, "/cluster", None) else { return BTreeMap::new() };
-        let scheme = self.url.split_once("://").map_or("http", |(scheme, _)| scheme);
+        let scheme = self.connection.url().split_once("://").map_or("http", |(scheme, _)| scheme);
         let members = status.members.iter().filter(|member| names.contains(&member.name.as_str()));
         let fetch = async |member: &MemberStatus| -> Option<(String, ClusterStatus)> {
             let url = format!("{scheme}://{}", member.addresses.http);
-            let client = self.login.client([url]).ok()?;
+            let client = self.connection.login().client([url]).ok()?;
             let response = timeout(MEMBER_TIMEOUT, client.send(Request::raw(Method::GET, "/cluster"))).await;
             let own: ClusterStatus = response.ok()?.ok()?.parse().ok()?;
             // A loopback address may lead to another node.
@@ -86,7 +97,7 @@ impl AdminArgs {
 
     /// Parses the JSON response to a request for `path`, treating 204 as `null`. Any status but 2xx is an error.
     pub(crate) fn parse<T: DeserializeOwned>(&self, path: &str, response: &Response) -> Result<T> {
-        let failed = |error: String| anyhow!("{}{path}: {error}", self.url);
+        let failed = |error: String| anyhow!("{}{path}: {error}", self.connection.url());
         if !response.status.is_success() {
             let detail = response.problem().map(|problem| problem.detail).filter(|detail| !detail.is_empty());
             let body = detail.or_else(|| serde_json::to_string(&response.parse::<Ready>().ok()?.reasons).ok());

@@ -1,7 +1,5 @@
 //! Options and request handling shared by the commands that contact a running node.
 
 pub(super) mod admin;
+pub(super) mod connection;
 pub mod login;
-
-/// The default for `--url`: the first node of `dunlin dev`.
-pub(super) const DEFAULT_URL: &str = "http://127.0.0.1:8101";

@@ -1,11 +1,11 @@
 //! `dunlin lock`: runs a command while it holds a lock.
 
-use super::connection::ConnectionArgs;
 use super::process_tree::ProcessTree;
 use super::supervisor::{forward_signals, monotonic_ms};
 use super::update::parse_ttl;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::shutdown::Signals;
+use crate::remote::connection::ConnectionArgs;
 use anyhow::{Result, anyhow};
 use dunlin_client::Lock;
 use dunlin_host::platform::platform;

@@ -1,14 +1,13 @@
 //! The commands for strong keys: `increment`, `touch`, `lock` and `shell`.
 
-mod connection;
 mod lock;
 mod process_tree;
 mod session;
 mod shell;
 mod supervisor;
 mod update;
+mod words;
 
-pub(super) use connection::ConnectionArgs;
 pub(super) use lock::LockCommand;
 pub(super) use shell::Shell;
 pub(super) use supervisor::Supervisor;

@@ -1,9 +1,9 @@
 //! `dunlin increment` and `dunlin touch`.
 
-use super::connection::ConnectionArgs;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::ExitStatus;
 use crate::process::stdout::print;
+use crate::remote::connection::ConnectionArgs;
 use anyhow::Result;
 use dunlin_client::RequestError;
 use dunlin_host::settings::parse_duration;

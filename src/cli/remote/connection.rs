@@ -1,0 +1,134 @@
+//! The `--url` option, and failover between the nodes that it lists.
+
+use super::login::LoginArgs;
+use crate::process::exit::usage;
+use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, ResponseBody, StatusCode};
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+
+/// The default for `--url`: the first node of `dunlin dev`.
+const DEFAULT_URL: &str = "http://127.0.0.1:8101";
+
+/// A listed node is skipped if it does not respond to a probe within this time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The connection options of every command that contacts a cluster.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct ConnectionArgs {
+    /// URL of any node, or several separated by commas, so that the command works while a node is down
+    #[arg(long, env = "DUNLIN_URL", default_value = DEFAULT_URL, value_name = "URL,...")]
+    url: String,
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+/// Sends requests to one of the listed nodes until it fails, and then to the next.
+///
+/// Unlike [`Cluster`], it uses no other nodes, tries each node at most once per request, and returns error responses.
+pub(crate) struct Nodes {
+    client: Client,
+    current: OnceCell<AtomicUsize>,
+}
+
+impl ConnectionArgs {
+    /// Creates the options for a command that defines its own `--url`.
+    pub(super) fn new(url: Option<String>, login: LoginArgs) -> Self {
+        Self { url: url.unwrap_or_else(|| DEFAULT_URL.into()), login }
+    }
+
+    /// Returns the list of URLs as it was given.
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Returns a client for the listed nodes. Fails if a URL, file or credential is invalid.
+    pub(crate) fn client(&self) -> Result<Client, ClientError> {
+        self.login.client(self.urls())
+    }
+
+    pub(super) fn login(&self) -> &LoginArgs {
+        &self.login
+    }
+
+    /// Returns a client that also discovers the other nodes.
+    pub(crate) async fn connect(&self) -> anyhow::Result<Cluster> {
+        let security = self.client().map_err(usage)?.security().clone();
+        Cluster::connect_with_security(self.urls(), security).await.map_err(usage)
+    }
+
+    fn urls(&self) -> impl Iterator<Item = &str> {
+        self.url.split(',').map(str::trim).filter(|url| !url.is_empty())
+    }
+}
+
+impl Nodes {
+    pub(crate) fn new(client: Client) -> Nodes {
+        Nodes { client, current: OnceCell::new() }
+    }
+
+    /// Returns whether another node can replace one that has failed.
+    pub(crate) fn has_several(&self) -> bool {
+        self.client.nodes() > 1
+    }
+
+    /// Like [`Client::send`]. A write goes to another node only if it cannot have been applied.
+    pub(crate) async fn send(&self, request: Request) -> Result<Response, ClientError> {
+        let attempt = |request| async { self.client.send(request).await.map(|response| (response, ())) };
+        self.fail_over(request, attempt).await.map(|(response, ())| response)
+    }
+
+    /// Like [`Nodes::send`], but leaves the body of a 2xx response unread.
+    pub(crate) async fn open(&self, request: Request) -> Result<(Response, ResponseBody), ClientError> {
+        self.fail_over(request, |request| self.client.open(request)).await
+    }
+
+    async fn fail_over<B, F: Future<Output = Result<(Response, B), ClientError>>>(
+        &self,
+        request: Request,
+        attempt: impl Fn(Request) -> F,
+    ) -> Result<(Response, B), ClientError> {
+        let current = self.current.get_or_init(|| async { first_responding(&self.client).await.into() }).await;
+        let first = current.load(Ordering::Relaxed);
+        let (mut node, mut rejection) = (first, None);
+        loop {
+            let outcome = attempt(request.clone().at(node)).await;
+            let may_have_applied = match &outcome {
+                Err(ClientError::Unreachable { .. }) => false,
+                Err(ClientError::Broken { .. } | ClientError::TimedOut { .. }) => true,
+                // A response without an error code comes from a proxy, which does not know the outcome.
+                Ok((response, _)) if matches!(response.status.as_u16(), 502..=504) => {
+                    response.status != StatusCode::SERVICE_UNAVAILABLE || response.code().is_none()
+                }
+                _ => return outcome,
+            };
+            node += 1;
+            current.fetch_max(node, Ordering::Relaxed);
+            if may_have_applied && !request.method.is_safe() {
+                return outcome;
+            }
+            if node == first + self.client.nodes() {
+                // The response of a running node explains more than a connection failure.
+                return outcome.or_else(|error| rejection.ok_or(error));
+            }
+            rejection = outcome.ok().or(rejection);
+        }
+    }
+}
+
+/// Returns the index of the first node that responds to a probe, or else 0.
+///
+/// A node that hangs still accepts connections, and a write that it has received cannot be repeated at another node.
+pub(super) async fn first_responding(client: &Client) -> usize {
+    if client.nodes() == 1 {
+        return 0;
+    }
+    let probe = |node| async move {
+        let response = timeout(PROBE_TIMEOUT, client.send(Request::raw(Method::GET, "/livez").at(node))).await;
+        response.ok()?.ok()?.status.is_success().then_some(node)
+    };
+    let probes: FuturesOrdered<_> = (0..client.nodes()).map(probe).collect();
+    probes.filter_map(std::future::ready).next().await.unwrap_or(0)
+}

@@ -1,0 +1,49 @@
+//! Commands with several URLs, the first of which fails.
+
+use super::commands::{fails, path, succeeds};
+use crate::support::manual_cluster::single_node;
+use crate::support::requests::expect;
+use dunlin_client::Request;
+use dunlin_host::process::reserved_port::ReservedPort;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
+/// Returns the URL of a fake node that passes the probe, and exits after it has received the next request.
+fn failing_after_the_probe() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for response in ["HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n", ""] {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            stream.write_all(response.as_bytes()).unwrap();
+        }
+    });
+    url
+}
+
+#[test]
+fn commands_skip_a_node_that_is_down_or_hangs() {
+    let (cluster, node) = single_node(&[]);
+    let (down, file) = (ReservedPort::at(0).unwrap(), path(&cluster, "file"));
+    let urls = format!("http://{}, {}", down.address(), node.url());
+    let lines = "put k v; get k; get k --output FILE; list; find v; export; import /dev/null; backup --force --to FILE; \
+        delete --prefix k --yes; restore FILE; delete k; shell; cluster status; namespace set n/ --ttl 1m";
+    for line in lines.split("; ") {
+        let words = line.split(' ').map(|word| if word == "FILE" { &file } else { word });
+        succeeds(&Vec::from_iter(words.chain(["--url", &urls])));
+    }
+    let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
+    succeeds(&["put", "k", "v", "--url", &format!("http://{},{}", hanging.local_addr().unwrap(), node.url())]);
+}
+
+#[test]
+fn only_safe_requests_are_repeated_after_the_loss_of_a_node() {
+    let (cluster, node) = single_node(&[]);
+    let urls = || format!("{},{}", failing_after_the_probe(), node.url());
+    fails(&["put", "k", "v", "--url", &urls()], "may or may not have been applied");
+    expect(201, node.send(Request::put(b"k", "v")));
+    assert_eq!(succeeds(&["get", "k", "--url", &urls()]), "v");
+    succeeds(&["cluster", "layout", "--url", &urls()]);
+    succeeds(&["backup", "--to", &path(&cluster, "backup"), "--url", &urls()]);
+}
