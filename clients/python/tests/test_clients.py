@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import io
 import re
 import uuid
 from collections.abc import Callable
@@ -10,10 +11,12 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
+from dev_cluster import Cluster
 
 import generate_sync
-from dunlin import AsyncClient, Client, Condition, Delete, DunlinError, Entry, Get, Put, Sibling, errors
+from dunlin import AsyncClient, Client, Compare, Condition, Delete, DunlinError, Entry, Get, Put, Sibling, errors
 
 ROOT = Path(__file__).parents[3]
 
@@ -215,3 +218,49 @@ def test_both_clients_have_the_same_methods() -> None:
 
 def test_generated_client_is_up_to_date() -> None:
     assert generate_sync.TARGET.read_text(encoding="utf-8") == generate_sync.generate(), "run generate_sync.py"
+
+
+def test_txn_runs_the_branch_that_its_comparisons_select(db: Any, key: str) -> None:
+    key = f"strong/{key}"
+    create = [Compare(key, exists=False), Compare(key, revision=0)], [Put(key, "")], [Get(key)]
+    first, second = db.txn(*create), db.txn(*create)
+    assert (first.succeeded, second.succeeded, second.results[0].revision) == (True, False, first.results[0].revision)
+    assert not db.txn([Compare(key, value=b"\xff")], [Delete(key)])
+    assert db.txn([Compare(key, value="")], [Delete(key)])
+    assert not db.get(key)
+
+
+def test_txn_is_refused_within_a_transaction(cluster: Cluster) -> None:
+    with Client(",".join(cluster.urls)) as db, db.transaction(), pytest.raises(ValueError, match="commits at once"):
+        db.txn(then=[Put("strong/never", "")])
+
+
+def test_delete_prefix_deletes_only_its_keys(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dunlin._operations.PAGE_ITEMS", 2)
+    url, steps = cluster.urls[0], list[int]()
+    with Client(url) as db:
+        db.batch(Put(key, "") for key in (b"old/a", b"old/b c", b"old/\xff", b"old0"))
+        httpx.put(f"{url}/admin/namespaces/old/", json={"blind_writes": "reject"}, trust_env=False).raise_for_status()
+        with pytest.raises(ValueError, match="empty prefix"):
+            db.delete_prefix("")
+        assert db.delete_prefix("old/", progress=steps.append) == steps[-1] == 3
+        assert [listed.key for listed in db.list("old")] == ["old0"]
+
+
+def test_wrong_types_are_named_and_write_nothing(db: Any, key: str) -> None:
+    calls: dict[str, Callable[[], object]] = {
+        "json.dumps": lambda: db.put(key, {"a": 1}),
+        "value has the type NoneType": lambda: db.put(key, None),
+        "a key": lambda: db.get(7),
+        "a duration": lambda: db.put(key, "", ttl="10m"),
+        "metadata": lambda: db.put(key, "", metadata={"a": 1}),
+        "only_if": lambda: db.put(key, "", only_if=True),
+        "an operation": lambda: db.batch([*[Put(key, "")] * 1000, {"op": "get"}]),
+        "where": lambda: [*db.find(where={"field": "/a", "eq": 1})],
+        "open binary file": lambda: db.put_file(key, "film.mp4"),
+        '"rb"': lambda: db.put_file(key, io.StringIO("text")),
+    }
+    for message, call in calls.items():
+        with pytest.raises(TypeError, match=message):
+            call()
+    assert not db.get(key)

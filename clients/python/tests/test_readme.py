@@ -1,8 +1,10 @@
-"""Runs the examples in the README."""
+"""Runs and type-checks the examples in the README."""
 
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -25,3 +27,9 @@ def test_example_runs(example: str, cluster: Cluster, capsys: pytest.CaptureFixt
     # A comment after a print call gives its expected output.
     for expected in re.findall(r"print\(.*\) +# (.*)$", example, re.MULTILINE):
         assert expected in output
+
+
+def test_examples_pass_mypy(tmp_path: Path) -> None:
+    for number, example in enumerate(EXAMPLES):
+        (tmp_path / f"example_{number}.py").write_text(example)
+    subprocess.run([sys.executable, "-m", "mypy", tmp_path], cwd=Path(__file__).parents[1], check=True)

@@ -13,6 +13,7 @@ from ._lock import Lock
 from ._watch import Event
 from .errors import DunlinError
 from .values import (
+    Compare,
     Condition,
     Delete,
     Entry,
@@ -24,6 +25,7 @@ from .values import (
     Put,
     Sibling,
     Touch,
+    TxnResult,
     Upload,
     Written,
 )
@@ -31,6 +33,7 @@ from .values import (
 __all__ = [
     "AsyncClient",
     "Client",
+    "Compare",
     "Condition",
     "Delete",
     "DunlinError",
@@ -46,6 +49,7 @@ __all__ = [
     "Put",
     "Sibling",
     "Touch",
+    "TxnResult",
     "Upload",
     "Written",
     "errors",

@@ -19,6 +19,7 @@ from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._watch import Event, Watch
 from .values import (
+    Compare,
     Condition,
     Delete,
     Entry,
@@ -32,6 +33,7 @@ from .values import (
     Seen,
     Touch,
     Ttl,
+    TxnResult,
     Upload,
     Value,
     Written,
@@ -93,6 +95,16 @@ class AsyncClient(Connection):
     ) -> Written:
         """Deletes a key if it exists. `context` and `only_if` are the same as for `put`."""
         return await self._run(self._operations.delete(Delete(key, context, only_if)))
+
+    async def delete_prefix(self, prefix: str | bytes, *, progress: Callable[[int], object] | None = None) -> int:
+        """Deletes all keys with a prefix, and returns their number. An empty prefix raises `ValueError`.
+
+        The deletion is not atomic, and a key that is written meanwhile may remain. After any error, some keys may have
+        been deleted, and another call deletes the rest.
+
+        progress: is called after each batch with the number of keys deleted so far.
+        """
+        return await self._run(self._operations.delete_prefix(prefix, progress))
 
     async def increment(self, key: str | bytes, by: int = 1, *, ttl: Ttl | None = None) -> int:
         """Atomically adds to the decimal value of a strong key, and returns the sum. An absent key counts as 0.
@@ -188,6 +200,16 @@ class AsyncClient(Connection):
         A batch is not atomic.
         """
         return await self._run(self._operations.batch([*operations]))
+
+    async def txn(
+        self, compare: Iterable[Compare] = (), then: Iterable[Operation] = (), otherwise: Iterable[Operation] = ()
+    ) -> TxnResult:
+        """Runs `then` if all comparisons are true, and else `otherwise`, atomically and in one request.
+
+        All keys must be strong. The operations and results are those of `batch`, without `context` and `only_if`.
+        The limits are 128 keys and 4 MiB of values.
+        """
+        return await self._run(self._operations.txn(compare, [*then], [*otherwise]))
 
     async def list(self, prefix: str | bytes = "", *, start: str | bytes = "") -> AsyncIterator[Listed]:
         """Yields the keys with a prefix in byte order, beginning at `start` (inclusive)."""

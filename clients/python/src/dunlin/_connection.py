@@ -74,6 +74,7 @@ class Connection:
         """Creates a client.
 
         urls: one or more nodes, as `http://host:port` or `https://host:port`. List several for failover and routing.
+        A string can list several, separated by commas.
         token: a bearer token.
         user: a name and password, instead of a token.
         ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.
@@ -83,7 +84,8 @@ class Connection:
         """
         if token is not None and user is not None:
             raise ValueError("pass either token or user, not both")
-        self._operations = Operations(Nodes([urls] if isinstance(urls, str) else urls), options or Options())
+        urls = urls.replace(",", " ").split() if isinstance(urls, str) else urls
+        self._operations = Operations(Nodes(urls), options or Options())
         self._credentials = {} if token is None else {"authorization": f"Bearer {token}"}
         if user is not None:
             self._credentials = {"authorization": "Basic " + base64.b64encode(":".join(user).encode()).decode()}

@@ -11,8 +11,8 @@ from urllib.parse import quote
 from . import errors
 from ._delivery import Response, Steps
 from ._operations import Operations
-from ._translation import META, bytes_field, conditions, path_of, put_attributes, written
-from .values import Put, Upload, Written, key_text
+from ._translation import META, body_of, bytes_field, conditions, path_of, put_attributes, written
+from .values import Put, Upload, Written, check_type, key_text
 
 PART_BYTES = 8 << 20
 """The size of a part or a range. A failure repeats at most this much. 10,000 parts hold 78 GiB."""
@@ -41,7 +41,7 @@ class Uploads:
     def put_part(self, upload: Upload, number: int, data: bytes) -> Steps[None]:
         """Stores or replaces a part."""
         path = f"{_path(upload)}/{number}"
-        yield from self._sending.send("PUT", path, body=data, results=frozenset({204}), rounds=PART_TIMEOUTS)
+        yield from self._sending.send("PUT", path, body=body_of(data), results=frozenset({204}), rounds=PART_TIMEOUTS)
 
     def parts(self, upload: Upload) -> Steps[Mapping[int, int]]:
         """Returns the size of each stored part by number."""
@@ -60,6 +60,8 @@ class Uploads:
 
     def put_file(self, file: BinaryIO, put: Put) -> Steps[Written]:
         """Writes the rest of `file`, with the key, attributes and conditions of `put`. A failure aborts the upload."""
+        if not hasattr(file, "read"):
+            raise TypeError(f"file has the type {type(file).__name__}, but must be an open binary file")
         upload = yield from self.begin(put)
         try:
             number, data = 1, _read_part(file)
@@ -114,6 +116,7 @@ def _read_part(file: BinaryIO) -> bytes:
     """Reads a whole part, even from a pipe or socket that returns less at a time."""
     part = bytearray()
     while len(part) < PART_BYTES and (data := file.read(PART_BYTES - len(part))):
+        check_type("the file's content", data, (bytes, bytearray, memoryview), 'bytes; open the file with mode "rb"')
         part += data
     return bytes(part)
 

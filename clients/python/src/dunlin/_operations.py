@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
-from ._delivery import Nodes, Options, Request, Response, Steps, deliver
+from ._delivery import MAX_BACKOFF_SECONDS, Nodes, Options, Request, Response, Steps, deliver
 from ._translation import (
     batch_item_of,
     body_of,
     bytes_field,
+    comparison_of,
     conditions,
     context_of,
     entry_of,
+    key_of,
     milliseconds,
     path_of,
     put_attributes,
@@ -28,6 +31,8 @@ from ._translation import (
     written,
 )
 from .values import (
+    Compare,
+    Condition,
     Delete,
     Entry,
     Get,
@@ -38,7 +43,9 @@ from .values import (
     Put,
     Result,
     Touch,
+    TxnResult,
     Written,
+    check_type,
     key_bytes,
     key_text,
 )
@@ -56,6 +63,9 @@ BATCH_VALUE_BYTES = 10 << 20
 
 BATCH_CONCURRENCY = 32
 """Number of batch operations that a node runs concurrently. Each such group adds one timeout."""
+
+DELETE_BATCH_KEYS = 128
+"""Keys per batch when a prefix is deleted. The size of a batch determines how long a silent node delays it."""
 
 READ_STATUSES = frozenset({200, 404, 409})
 """Statuses of a successful read: one value, no value, or siblings."""
@@ -165,6 +175,37 @@ class Operations:
         response = yield from self.send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}))
         return written(delete.key, response)
 
+    def delete_prefix(self, prefix: str | bytes, progress: Callable[[int], object] | None) -> Steps[int]:
+        """Deletes the keys with a prefix, one listing page at a time."""
+        if not key_bytes(prefix):
+            raise ValueError("an empty prefix would delete all keys")
+        deleted, cursor = 0, None
+        while True:
+            page = yield from self.page(prefix, "", cursor, values=False)
+            for start in range(0, len(page.items), DELETE_BATCH_KEYS):
+                keys = [key_of(item) for item in page.items[start : start + DELETE_BATCH_KEYS]]
+                yield from self._delete_all(keys)
+                deleted += len(keys)
+                if progress is not None:
+                    progress(deleted)
+            if (cursor := page.next) is None:
+                return deleted
+
+    def _delete_all(self, keys: Sequence[str]) -> Steps[None]:
+        retry_for = self.options.retry_for * (DELETE_BATCH_KEYS // BATCH_CONCURRENCY)
+        operations = self.with_options(repeat_writes=True, retry_for=retry_for)
+        last_start = time.monotonic() + retry_for
+        while keys:
+            # Because of the condition, every setting of `blind_writes` allows the deletes.
+            results = yield from operations.batch([Delete(key, only_if=Condition.PRESENT) for key in keys])
+            failed = []
+            for key, result in zip(keys, results, strict=True):
+                if isinstance(result, errors.Unavailable | errors.OutcomeUnknown) and time.monotonic() < last_start:
+                    failed.append(key)
+                elif isinstance(result, errors.DunlinError) and not isinstance(result, errors.PreconditionFailed):
+                    raise result
+            keys, operations = failed, replace(operations, delay=MAX_BACKOFF_SECONDS)
+
     def resolve(self, key: str | bytes, merge: Merge) -> Steps[Entry]:
         """Reads a key and merges its siblings, if any."""
         entry = yield from self.get(key)
@@ -183,8 +224,9 @@ class Operations:
     def batch(self, operations: Sequence[Operation]) -> Steps[list[Result]]:
         """Runs operations in as few batch requests as the server's limits allow."""
         results: list[Result] = []
-        for part in _split_batch(operations):
-            body = json.dumps({"ops": [batch_item_of(operation) for operation in part]}).encode()
+        # All parts are encoded first, so that a wrong type is reported before anything is written.
+        for part, items in [(part, [*map(batch_item_of, part)]) for part in _split_batch(operations)]:
+            body = json.dumps({"ops": items}).encode()
             writes = any(not isinstance(operation, Get) for operation in part)
             rounds = 1 + len(part) // BATCH_CONCURRENCY
             response = yield from self.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
@@ -209,14 +251,32 @@ class Operations:
         self, operation: Operation, *, if_revision: int | None = None, otherwise: Operation | None = None
     ) -> Steps[tuple[bool, dict[str, Any]]]:
         """Runs a one-shot transaction on one key. Returns whether the revision has matched, and the result's fields."""
+        compare = [] if if_revision is None else [Compare(operation.key, revision=if_revision)]
+        succeeded, results = yield from self._send_txn(compare, [operation], [] if otherwise is None else [otherwise])
+        return succeeded, next(iter(results), {})
+
+    def txn(
+        self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
+    ) -> Steps[TxnResult]:
+        """Runs a one-shot transaction."""
+        if self.transaction.get() is not None:
+            raise ValueError("txn() commits at once, so it cannot be part of another transaction")
+        succeeded, results = yield from self._send_txn(compare, then, otherwise)
+        branch = then if succeeded else otherwise
+        return TxnResult(succeeded, [result_of(*pair) for pair in zip(branch, results, strict=True)])
+
+    def _send_txn(
+        self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
+    ) -> Steps[tuple[bool, list[dict[str, Any]]]]:
         txn = {
-            "if": [] if if_revision is None else [{**bytes_field("key", operation.key), "revision": if_revision}],
-            "then": [batch_item_of(operation)],
-            "else": [] if otherwise is None else [batch_item_of(otherwise)],
+            "if": [*map(comparison_of, compare)],
+            "then": [*map(batch_item_of, then)],
+            "else": [*map(batch_item_of, otherwise)],
         }
+        writes = any(not isinstance(operation, Get) for operation in (*then, *otherwise))
         operations = self.with_options(r=None, w=None, sloppy=None)
-        outcome = (yield from operations.send("POST", "/txn", body=json.dumps(txn).encode())).json()
-        return outcome["succeeded"], next(iter(outcome["results"]), {})
+        outcome = (yield from operations.send("POST", "/txn", body=json.dumps(txn).encode(), writes=writes)).json()
+        return outcome["succeeded"], outcome["results"]
 
     def page(
         self, prefix: str | bytes, start: str | bytes, cursor: str | None, values: bool, limit: int | None = None
@@ -290,6 +350,9 @@ class Operations:
 
 def query_of(value: str | bytes | None, where: Where, prefix: str | bytes, *, values: bool) -> dict[str, Any]:
     """Returns the body of a query, without its position."""
+    where = [*where]
+    for condition in where:
+        check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
     query = {"where": [dict(condition) for condition in where], "limit": PAGE_ITEMS, "values": values}
     return {**query, **bytes_field("prefix", prefix), **({} if value is None else bytes_field("value", value))}
 

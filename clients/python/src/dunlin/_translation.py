@@ -12,6 +12,7 @@ from urllib.parse import quote
 from . import errors
 from ._delivery import Response
 from .values import (
+    Compare,
     Condition,
     Delete,
     Entry,
@@ -22,11 +23,13 @@ from .values import (
     Operation,
     Put,
     Result,
+    Seen,
     Sibling,
     Touch,
     Ttl,
     Value,
     Written,
+    check_type,
     key_bytes,
     key_text,
 )
@@ -46,6 +49,7 @@ def path_of(key: str | bytes) -> str:
 
 def seconds_of(duration: Ttl) -> float:
     """Returns a duration in seconds."""
+    check_type("a duration", duration, (int, float, timedelta), "a number of seconds or a timedelta")
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
@@ -62,16 +66,21 @@ def bytes_field(name: str, key: str | bytes) -> dict[str, str]:
 def body_of(value: Value) -> bytes:
     """Returns the bytes to store for a value."""
     if isinstance(value, Sibling):
-        return value.value
-    return value.encode() if isinstance(value, str) else value
+        value = value.value
+    check_type("the value", value, (str, bytes, bytearray, memoryview), "str or bytes; for JSON, use json.dumps()")
+    return value.encode() if isinstance(value, str) else bytes(value)
 
 
 def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
     """Returns the headers and query parameters of a put. A `Sibling` value supplies the defaults."""
+    check_type("content_type", put.content_type or "", str, "str")
+    check_type("metadata", put.metadata or {}, Mapping, "a mapping")
     attributes = put.value if isinstance(put.value, Sibling) else Sibling(b"", OCTET_STREAM)
     content_type = "text/plain; charset=utf-8" if isinstance(put.value, str) else attributes.content_type
     headers = {"content-type": put.content_type or content_type, **conditions(put)}
     for name, text in (attributes.metadata if put.metadata is None else put.metadata).items():
+        check_type("a metadata name", name, str, "str")
+        check_type(f"metadata[{name!r}]", text, str, "str")
         headers[META + name.lower()] = text
     ttl = put.ttl
     if ttl is None and attributes.expires_at is not None:
@@ -83,24 +92,28 @@ def conditions(write: Put | Delete) -> dict[str, str]:
     """Returns the context and precondition headers of a write."""
     headers = {}
     if write.context is not None:
+        check_type("context", write.context, (str, Seen), "an Entry or its context")
         headers["dunlin-context"] = write.context if isinstance(write.context, str) else write.context.context
     if write.only_if is Condition.ABSENT:
         headers["if-none-match"] = "*"
     elif write.only_if is Condition.PRESENT:
         headers["if-match"] = "*"
     elif write.only_if is not None:
+        check_type("only_if", write.only_if, Seen, "an Entry or a Condition")
         headers["if-match"] = f'"{write.only_if.context}"'
     return headers
 
 
 def batch_item_of(operation: Operation) -> dict[str, Any]:
     """Encodes an operation for a batch request."""
+    check_type("an operation", operation, (Get, Put, Delete, Increment, Touch), "Get, Put, Delete, Increment or Touch")
     item: dict[str, Any] = bytes_field("key", operation.key)
     if isinstance(operation, Get):
         return {"op": "get", **item}
     if isinstance(operation, Touch):
         return {"op": "touch", **item, "ttl": milliseconds(operation.ttl)}
     if isinstance(operation, Increment):
+        check_type("by", operation.by, int, "int")
         item |= {} if operation.ttl is None else {"ttl": milliseconds(operation.ttl)}
         return {"op": "increment", **item, "by": operation.by}
     headers, ttl = put_attributes(operation) if isinstance(operation, Put) else (conditions(operation), {})
@@ -111,6 +124,14 @@ def batch_item_of(operation: Operation) -> dict[str, Any]:
     metadata = {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)}
     item |= {"content_type": headers["content-type"], "metadata": metadata, **ttl}
     return {"op": "put", **item, "value_b64": _base64(body_of(operation.value))}
+
+
+def comparison_of(compare: Compare) -> dict[str, Any]:
+    """Encodes a comparison for `/txn`."""
+    check_type("a comparison", compare, Compare, "Compare")
+    value = None if compare.value is None else _base64(body_of(compare.value))
+    fields = {"value_b64": value, "revision": compare.revision, "exists": compare.exists}
+    return {**bytes_field("key", compare.key), **{name: given for name, given in fields.items() if given is not None}}
 
 
 # Responses

@@ -6,15 +6,16 @@ Keys are returned as `str`. Bytes that are not UTF-8 use the `surrogateescape` e
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 from . import errors
 
 
+@runtime_checkable
 class Seen(Protocol):
     """An object that has a context token, such as `Entry`, `Written` or `Head`."""
 
@@ -237,8 +238,40 @@ Result: TypeAlias = Entry | int | Written | errors.DunlinError
 """The result of a batch operation: an `Entry` for a get, the sum for an increment, else `Written`; or an error."""
 
 
+@dataclass(frozen=True)
+class Compare:
+    """A comparison in `Client.txn`. It needs exactly one of `value`, `revision` and `exists`."""
+
+    key: str | bytes
+    _: KW_ONLY
+    value: str | bytes | None = None
+    revision: int | None = None
+    """A key without a value has revision 0."""
+    exists: bool | None = None
+
+
+@dataclass(frozen=True)
+class TxnResult:
+    """The outcome of `Client.txn`. Falsy if a comparison was false."""
+
+    succeeded: bool
+    """Whether all comparisons were true."""
+    results: Sequence[Result]
+    """One result for each operation of the branch that ran."""
+
+    def __bool__(self) -> bool:
+        return self.succeeded
+
+
+def check_type(name: str, value: object, types: type | tuple[type, ...], expected: str) -> None:
+    """Raises a `TypeError` that names the argument, unless `value` has one of the `types`."""
+    if not isinstance(value, types):
+        raise TypeError(f"{name} has the type {type(value).__name__}, but must be {expected}")
+
+
 def key_bytes(key: str | bytes) -> bytes:
     """Converts a key to its stored bytes."""
+    check_type("a key, prefix or search value", key, (str, bytes), "str or bytes")
     return key if isinstance(key, bytes) else key.encode("utf-8", "surrogateescape")
 
 
