@@ -2,6 +2,9 @@
 
 mod backup;
 mod commands;
+mod everyday;
+mod failover;
+mod golden;
 mod import;
 mod restarts;
 mod revocation;

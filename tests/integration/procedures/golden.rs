@@ -1,0 +1,240 @@
+//! The current binary on the data directory and the backup that each cluster version has written.
+//!
+//! With `DUNLIN_GOLDEN=vN`, the test first replaces `node`, `node.json` and `backup` in that version's golden directory.
+//! It writes them with the binary `DUNLIN_BINARY`, or with the current one.
+
+use super::commands::{send, set_namespace, succeeds, write_siblings};
+use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_node};
+use crate::support::process::{dunlin, wait_for};
+use crate::support::requests::{expect, keys, revision, with_header};
+use dunlin_client::{Method, Request, Response};
+use dunlin_host::data_dir::identity::load_node_id;
+use dunlin_host::tls::certificates::Authority;
+use serde_json::{Value, json};
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
+
+/// The credentials `root:golden`.
+const ROOT: &str = "Basic cm9vdDpnb2xkZW4=";
+
+/// Nearly the longest allowed TTL, so that the golden values do not expire.
+const TTL: &str = "36000d";
+
+/// The number of documents, each in a segment of its own. Four sealed segments start a merge.
+const DOCUMENTS: usize = 4;
+
+#[test]
+fn data_directory_and_backup_of_every_cluster_version_are_readable() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    if let Ok(version) = env::var("DUNLIN_GOLDEN") {
+        create(&root.join(version));
+    }
+    let versions = Vec::from_iter(file_names(&root).filter_map(|name| name.strip_prefix('v')?.parse::<u64>().ok()));
+    assert!(!versions.is_empty());
+    for version in versions {
+        eprintln!("checking cluster version {version}");
+        let golden = root.join(format!("v{version}"));
+        let saved = read_json(&golden.join("node.json"));
+        check_data_directory(&golden.join("node"), version, &saved);
+
+        let (_cluster, node) = single_node(&["--defaults-timeout", "30s"]);
+        succeeds(&["restore", golden.join("backup").to_str().unwrap(), "--url", &node.url()]);
+        check_contents(&node, &saved);
+    }
+}
+
+/// Checks the contents, and the state that a backup does not have.
+fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
+    let directory = tempfile::tempdir().unwrap();
+    unpack(golden, &saved["lengths"], directory.path());
+    let node = serve(dunlin(), directory.path());
+    assert_eq!(get_json(&node, "/cluster")["cluster_version"].as_u64().unwrap_or(1), version);
+    check_contents(&node, saved);
+    assert_eq!(get_json(&node, "/admin/layout")["staged"]["changes"][0]["zone"]["zone"], "east");
+    let [before, after] = [golden, directory.path()].map(|path| read_json(&path.join("runs.json"))["history"].take());
+    assert_eq!(after["ended"][DOCUMENTS]["boot_id"].as_u64().unwrap(), before["current"]["boot_id"]);
+
+    let text = |name: &str| saved[name].as_str().unwrap();
+    let page = as_root(&node, get("/kv?prefix=doc/").query("cursor", text("cursor")));
+    assert_eq!(keys(&expect(200, page).json().unwrap()), ["doc/2", "doc/3", "doc/tail"]);
+    expect(204, as_root(&node, Request::put(b"siblings", "merged").context(text("context"))));
+    assert_eq!(value(&node, "siblings").body, "merged");
+    assert_eq!(value(&node, "described").header("dunlin-expires-at"), Some(text("expires_at")));
+
+    assert_eq!(revision(&value(&node, "strong/lock")), saved["lock_revision"]);
+    let handover = expect(204, as_root(&node, Request::put(b"strong/lock", "next").context(text("lock_context"))));
+    assert!(revision(&handover) > saved["lock_revision"].as_u64().unwrap());
+    let write =
+        || Some(as_root(&node, Request::put(b"strong/held/key", "x"))).filter(|response| response.status != 423);
+    expect(201, wait_for("the exclusive transaction to expire", write));
+    // The node replaces some unreadable files instead of failing.
+    let log = node.log();
+    assert!(!["corrupt", "cannot read", "cannot load", "unknown"].iter().any(|text| log.contains(text)), "{log}");
+}
+
+fn check_contents(node: &Node, saved: &Value) {
+    let all = "described doc/0 doc/1 doc/2 doc/3 doc/tail large siblings strong/a strong/b strong/lock";
+    assert_eq!(keys(&get_json(node, "/kv")).join(" "), all);
+    let described = value(node, "described");
+    assert_eq!(["content-type", "dunlin-meta-color"].map(|name| described.header(name).unwrap()), ["text/csv", "red"]);
+    // A restore may shift the expiry time slightly.
+    let times = [described.header("dunlin-expires-at"), saved["expires_at"].as_str()];
+    let [found, written] = times.map(|time| humantime::parse_rfc3339(time.unwrap()).unwrap());
+    assert!(found.max(written).duration_since(found.min(written)).unwrap().as_secs() < 3600, "{times:?}");
+    assert!(value(node, "large").body == large_value());
+    let conflict = expect(409, as_root(node, Request::get(b"siblings"))).json().unwrap();
+    let mut siblings =
+        Vec::from_iter(conflict["siblings"].as_array().unwrap().iter().map(|one| one["value_b64"].as_str()));
+    siblings.sort_unstable();
+    assert_eq!(siblings, [Some("MA=="), Some("MQ==")]);
+    for key in ["strong/a", "strong/b", "strong/lock"] {
+        let response = value(node, key);
+        assert_eq!((&response.body[..], response.header("dunlin-consistency")), (key.as_bytes(), Some("strong")));
+    }
+
+    let query = post("/query", &json!({"prefix": "doc/", "where": [{"field": "/parity", "eq": 1}]}));
+    let page = expect(200, as_root(node, query)).json().unwrap();
+    assert_eq!(keys(&page), ["doc/1", "doc/3", "doc/tail"]);
+    assert_eq!(page["plan"], "index");
+
+    let bearer = format!("Bearer {}", saved["token"].as_str().unwrap());
+    expect(200, node.send(with_header(Request::get(b"doc/0"), "authorization", &bearer)));
+    expect(403, node.send(with_header(Request::get(b"described"), "authorization", &bearer)));
+    expect(401, node.send(Request::get(b"doc/0")));
+}
+
+/// Fills a new node, backs it up, kills it, and saves its files in `golden`.
+fn create(golden: &Path) {
+    let binary = || env::var_os("DUNLIN_BINARY").map_or_else(dunlin, Command::new);
+    let directory = tempfile::tempdir().unwrap();
+    let (data, backup) = (directory.path().join("data"), directory.path().join("backup"));
+    let mut node = serve(binary(), &data);
+    write_sealed_contents(&node);
+    for number in 0..DOCUMENTS {
+        send(&node, Request::put(format!("doc/{number}").as_bytes(), json!({"parity": number % 2}).to_string()));
+        // Each start begins a new segment.
+        node.stop();
+        node = serve(binary(), &data);
+    }
+    send(&node, Request::put(b"doc/tail", r#"{"parity":1}"#));
+    send(&node, Request::delete(b"deleted"));
+    send(&node, with_header(Request::put(b"strong/lock", "strong/lock").query("ttl", TTL), "if-none-match", "*"));
+    send(&node, post("/admin/layout/changes", &json!({"change": "zone", "node": "node1", "zone": "east"})));
+    let count = |suffix| file_names(&data).filter(|name| name.ends_with(suffix)).count();
+    wait_for("index files and merged files", || (count(".terms") > 0 && count(".keys") >= 2).then_some(()));
+
+    let run = |words: &[&str]| {
+        let output = binary().args(words).args(["--url", &node.url()]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    run(&["user", "add", "root", "--role", "admin", "--password", "golden"]);
+    let token = run(&["token", "create", "--role", "read:doc/", "--user", "root:golden"]);
+    run(&["backup", "--to", backup.to_str().unwrap(), "--user", "root:golden"]);
+    let lock = value(&node, "strong/lock");
+    let mut saved = json!({
+        "token": token.lines().next(),
+        "context": as_root(&node, Request::get(b"siblings")).context(),
+        "cursor": get_json(&node, "/kv?prefix=doc/&limit=2")["next"],
+        "expires_at": value(&node, "described").header("dunlin-expires-at"),
+        "lock_context": lock.context(),
+        "lock_revision": revision(&lock),
+    });
+    // This leaves a transaction record and prefix locks in the registers.
+    expect(201, as_root(&node, post("/transactions", &json!({"exclusive": "strong/held/"}))));
+    drop(node);
+
+    saved["lengths"] = pack(&data, &golden.join("node"));
+    fs::write(golden.join("node.json"), format!("{saved:#}\n")).unwrap();
+    fs::write(golden.join("backup"), fs::read(backup).unwrap()).unwrap();
+}
+
+fn write_sealed_contents(node: &Node) {
+    expect(200, make_strong(node, "strong/"));
+    set_namespace(node, "doc/", r#"{"indexes":["/parity"]}"#);
+    write_siblings(node, b"siblings", 2, |number| number.to_string());
+    let described = with_header(Request::put(b"described", "a,b").query("ttl", TTL), "content-type", "text/csv");
+    send(node, with_header(described, "dunlin-meta-color", "red"));
+    send(node, Request::put(b"expired", "x").query("ttl", "1ms"));
+    send(node, Request::put(b"deleted", "x"));
+    send(node, Request::put(b"large", large_value()));
+    let puts = ["strong/a", "strong/b"].map(|key| json!({"op": "put", "key": key, "value": key}));
+    send(node, post("/txn", &json!({"then": puts})));
+}
+
+/// Copies a data directory without its TLS files and without the zeros that pad its segments. Returns the full lengths.
+fn pack(data: &Path, golden: &Path) -> Value {
+    if golden.exists() {
+        fs::remove_dir_all(golden).unwrap();
+    }
+    fs::create_dir_all(golden).unwrap();
+    let copy = |name: String| {
+        let bytes = fs::read(data.join(&name)).unwrap();
+        let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        fs::write(golden.join(&name), &bytes[..end]).unwrap();
+        (name, bytes.len())
+    };
+    file_names(data).filter(|name| !name.ends_with(".pem") && name != "admin-token").map(copy).collect()
+}
+
+/// Reverses [`pack`], with a new CA and certificate.
+fn unpack(golden: &Path, lengths: &Value, data: &Path) {
+    for (name, length) in lengths.as_object().unwrap() {
+        let mut bytes = fs::read(golden.join(name)).unwrap();
+        bytes.resize(length.as_u64().unwrap() as usize, 0);
+        fs::write(data.join(name), bytes).unwrap();
+    }
+    let (node, cluster) = load_node_id(data).unwrap().unwrap();
+    let authority = Authority::generate(cluster).unwrap();
+    let issued = authority.issue(node).unwrap();
+    fs::write(data.join("ca.pem"), authority.certificate_pem()).unwrap();
+    fs::write(data.join("ca-key.pem"), authority.key_pem()).unwrap();
+    fs::write(data.join("certificate.pem"), issued.certificate_pem).unwrap();
+    fs::write(data.join("key.pem"), issued.key_pem).unwrap();
+}
+
+fn serve(mut command: Command, data: &Path) -> Node {
+    command.args(["serve", "--node-http-address", "127.0.0.1:0", "--node-data-dir"]).arg(data);
+    command.args(["--node-peer-address", &format!("127.0.0.1:{}", free_port_pair()), "--cluster-partitions", "2"]);
+    command.args(["--storage-segment-bytes", "1MiB", "--storage-compression", "zstd", "--storage-compaction", "0"]);
+    command.args(["--defaults-timeout", "30s"]);
+    let node = Node::start(command);
+    node.wait_ready();
+    node
+}
+
+/// Returns a compressible value of two chunks.
+fn large_value() -> String {
+    "chunked".repeat(150_000)
+}
+
+fn file_names(directory: &Path) -> impl Iterator<Item = String> {
+    fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap())
+}
+
+fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&fs::read(path).unwrap()).unwrap()
+}
+
+fn get(path: &str) -> Request {
+    Request::raw(Method::GET, path)
+}
+
+fn post(path: &str, body: &Value) -> Request {
+    Request::raw(Method::POST, path).json(body)
+}
+
+fn as_root(node: &Node, request: Request) -> Response {
+    node.send(with_header(request, "authorization", ROOT))
+}
+
+#[track_caller]
+fn get_json(node: &Node, path: &str) -> Value {
+    expect(200, as_root(node, get(path))).json().unwrap()
+}
+
+#[track_caller]
+fn value(node: &Node, key: &str) -> Response {
+    expect(200, as_root(node, Request::get(key.as_bytes())))
+}
