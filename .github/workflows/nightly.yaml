@@ -29,6 +29,15 @@ jobs:
       scenarios: ${{ steps.list.outputs.scenarios }}
     steps:
       - uses: actions/checkout@v4
+        with: {fetch-depth: 0}
+      - name: Build the last commit before the newest cluster version, for the scenario `upgrade`
+        run: |
+          newest=$(printf '%s\n' tests/golden/v[0-9]* | sort --version-sort | tail -n 1)
+          added=$(git log --format=%H --diff-filter=A -- "$newest" | tail -n 1)
+          git checkout --detach "$added^"
+          cargo build --locked --release --bin dunlin
+          cp target/release/dunlin target/release/dunlin-old
+          git checkout --detach "$GITHUB_SHA"
       - run: cargo build --locked --release --workspace --bins
       - name: List the live scenarios
         id: list
@@ -36,7 +45,7 @@ jobs:
           scenarios=$(target/release/chaos list | jq -Rnce '[inputs | scan("^live ([^:]+):")[]] | select(length > 0)')
           echo "scenarios=$scenarios" >> "$GITHUB_OUTPUT"
       # An archive preserves the permission to execute.
-      - run: tar -cf binaries.tar target/release/{dunlin,chaos}
+      - run: tar -cf binaries.tar target/release/{dunlin,dunlin-old,chaos}
       - uses: actions/upload-artifact@v4
         with: {name: binaries, path: binaries.tar, retention-days: 7}
 
@@ -60,7 +69,7 @@ jobs:
           mkdir run
           trap 'sudo chown --recursive "$USER" run' EXIT
           sudo TMPDIR="$PWD/run" target/release/chaos live --scenario "$SCENARIO" --duration 60s --seed "$SEED" \
-            --report run/report.json --html run/report.html
+            --old-binary target/release/dunlin-old --report run/report.json --html run/report.html
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
@@ -106,6 +115,8 @@ jobs:
       - uses: actions/download-artifact@v4
         with: {name: binaries}
       - run: tar -xf binaries.tar && rm binaries.tar
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.name == 'black-box'
       - run: ${{ matrix.run }}
       - uses: actions/upload-artifact@v4
         if: failure() && matrix.name == 'porcupine'

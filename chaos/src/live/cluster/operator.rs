@@ -18,6 +18,11 @@ impl Operator {
         Operator { binary: binary.into(), home }
     }
 
+    /// Returns a runner that uses another binary.
+    pub(crate) fn with_binary(self, binary: &Path) -> Operator {
+        Operator { binary: binary.into(), ..self }
+    }
+
     /// Runs `dunlin cluster <words> --url <url>`.
     pub(crate) async fn cluster_command(&self, url: &str, words: &[&str]) -> Result<(), String> {
         self.run(Command::new(&self.binary).arg("cluster").args(words).args(["--url", url])).await.map(|_| ())

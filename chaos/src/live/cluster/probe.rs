@@ -75,6 +75,16 @@ impl Probe {
         self.json(node, "/cluster").await.map(ClusterView)
     }
 
+    /// Returns the node's cluster version, and the newest cluster version that each member supports, by name.
+    pub(crate) async fn versions(&self, node: usize) -> Result<(u64, BTreeMap<String, u64>), String> {
+        let status: serde_json::Value = self.json(node, "/cluster").await?;
+        let newest = |member: &serde_json::Value| {
+            Some((member["name"].as_str()?.to_owned(), member["cluster_versions"]["newest"].as_u64()?))
+        };
+        let version = status["cluster_version"].as_u64().ok_or("/cluster has no cluster version")?;
+        Ok((version, status["members"].as_array().into_iter().flatten().filter_map(newest).collect()))
+    }
+
     /// Returns the state of each partition on the node.
     pub(crate) async fn partitions(&self, node: usize) -> Result<Vec<ReplicaSummary>, String> {
         let Partitions { partitions } = self.json(node, "/cluster/partitions").await?;

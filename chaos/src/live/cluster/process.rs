@@ -82,6 +82,11 @@ impl NodeProcess {
         self.environment.push((variable, value.into()));
     }
 
+    /// Replaces the binary, effective from the next start.
+    pub(crate) fn set_binary(&mut self, binary: &Path) {
+        self.binary = binary.into();
+    }
+
     /// Gives the node a faulty wall clock, effective from the next start.
     pub(crate) fn set_clock(&mut self, clock: WrongClock) {
         self.clock = Some(clock);

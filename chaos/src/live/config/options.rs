@@ -72,6 +72,9 @@ pub(crate) struct Options {
     /// The binary to test; not used for nodes with faulty clocks [default: dunlin next to this executable]
     #[arg(long, value_name = "PATH")]
     pub(crate) binary: Option<PathBuf>,
+    /// The binary that the scenario `upgrade` starts from. Its newest cluster version must be below that of --binary
+    #[arg(long, value_name = "PATH")]
+    pub(crate) old_binary: Option<PathBuf>,
     /// Write the JSON report to this file [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
@@ -91,8 +94,8 @@ pub(crate) struct Options {
 
 /// Flags that conflict with `--url`. They configure a local cluster or its faults, except for `--input`, whose keys
 /// could overwrite existing data.
-const SCENARIO_FLAGS: [&str; 9] =
-    ["scenario", "nodes", "partitions", "input", "cut", "points", "binary", "strong_history", "strict"];
+const SCENARIO_FLAGS: [&str; 10] =
+    ["scenario", "nodes", "partitions", "input", "cut", "points", "binary", "old_binary", "strong_history", "strict"];
 
 /// The credentials that `dunlin` commands read from the environment.
 #[derive(Debug, Parser)]
@@ -168,6 +171,7 @@ impl Options {
         words.extend(self.input.as_ref().map(|path| format!("--input {}", path.display())));
         words.extend(self.records.map(|records| format!("--records {records}")));
         words.extend(self.binary.as_ref().map(|path| format!("--binary {}", path.display())));
+        words.extend(self.old_binary.as_ref().map(|path| format!("--old-binary {}", path.display())));
         words.extend(self.strict.then(|| "--strict".into()));
         words.join(" ")
     }

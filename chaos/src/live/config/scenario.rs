@@ -43,6 +43,9 @@ pub enum Scenario {
     Clocks,
     /// Stop each node in turn with SIGTERM and restart it: no request fails
     RollingRestart,
+    /// Upgrade three nodes from --old-binary to --binary, downgrade and upgrade them with kills, and raise the cluster
+    /// version: no write or watch event is lost, and the Rust client hides the restarts
+    Upgrade,
     /// Renew each node's certificate, then restart each node in turn: no request fails
     Certificates,
     /// Kill and restart one node, then kill the node that is delivering hints to it: no write is lost
@@ -166,7 +169,9 @@ impl Scenario {
     /// Returns an environment variable and its value that the scenario sets on all nodes.
     pub(crate) fn setting(self) -> Option<(&'static str, &'static str)> {
         match self {
-            Scenario::Rot | Scenario::Truncation => Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES)),
+            Scenario::Rot | Scenario::Truncation | Scenario::Upgrade => {
+                Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES))
+            }
             Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
             _ => None,
         }
@@ -188,7 +193,9 @@ impl Scenario {
             Scenario::Partition if nodes <= MINORITY_IS_ONE => Strictness::ShortWindow,
             Scenario::KillOne | Scenario::KillMinority | Scenario::KillAll | Scenario::Pause => Strictness::ShortWindow,
             Scenario::Hints | Scenario::Rot | Scenario::Truncation | Scenario::Wipe => Strictness::ShortWindow,
-            Scenario::LongAbsence | Scenario::Clocks | Scenario::SyncError => Strictness::ShortWindow,
+            Scenario::LongAbsence | Scenario::Clocks | Scenario::SyncError | Scenario::Upgrade => {
+                Strictness::ShortWindow
+            }
             Scenario::RollingRestart | Scenario::Certificates | Scenario::HostileUser => Strictness::NoFailures,
             Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallShare,
             Scenario::Lossy | Scenario::BadNetwork | Scenario::ThreeSites | Scenario::TwoSites => {

@@ -91,8 +91,8 @@ impl Harness {
         let topology = scenario.sites().unwrap_or(Topology::single_zone(options.nodes as usize));
         let (nodes, more) = (topology.nodes, scenario.joining_nodes());
         let link_random = scenario.disturbs_links().then(|| random.fork());
-        let cluster =
-            Cluster::create(&binary, (topology, more), options.partitions, options.keep_policy(), link_random)?;
+        let first = options.old_binary.as_ref().filter(|_| scenario == Scenario::Upgrade).unwrap_or(&binary);
+        let cluster = Cluster::create(first, (topology, more), options.partitions, options.keep_policy(), link_random)?;
         let history = Arc::new(History::create(&cluster.directory().join("history.ndjson"))?);
         let tracker = Arc::new(NodeTracker::new(nodes, more));
         let registers = Registers::new(

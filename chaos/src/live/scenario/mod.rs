@@ -16,6 +16,7 @@ mod sites;
 mod soak;
 mod strong;
 mod syscalls;
+mod upgrade;
 mod watch;
 
 use crate::live::cluster::run_error::RunError;
@@ -33,11 +34,12 @@ const OTHER_FILES: u64 = 256;
 
 /// Runs a scenario. Violated guarantees are listed in the report; an error means that the harness itself failed.
 pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report, RunError> {
-    match scenario {
+    let options = &match scenario {
         Scenario::DiskReserve => return disk_reserve::run(options).await,
         Scenario::Syscalls => return syscalls::run(options).await,
-        _ => {}
-    }
+        Scenario::Upgrade => upgrade::adjust(options)?,
+        _ => options.clone(),
+    };
     // Each client may keep a connection to every node. A failure to open one would count against the cluster.
     let files = (options.connections + options.register_clients) * options.nodes + OTHER_FILES;
     if let Some(limit) = OpenFiles::current().soft.filter(|limit| *limit < files) {
@@ -69,6 +71,10 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
         Scenario::LongAbsence => processes::long_absence(harness).await,
         Scenario::Clocks => clocks::clocks(harness).await,
         Scenario::RollingRestart => processes::rolling_restart(harness).await,
+        Scenario::Upgrade => {
+            let faults = async |harness: &mut Harness, _: &_| upgrade::upgrade(harness, options).await;
+            strong::with_faults(harness, StrongWorkload::Bank, &history, faults).await
+        }
         Scenario::Certificates => processes::certificates(harness).await,
         Scenario::Hints => processes::hints(harness).await,
         Scenario::Partition => links::partition(harness).await,

@@ -37,9 +37,19 @@ enum Fault {
 
 /// Runs `workload` under faults, writes its history to the file `history`, and checks it.
 pub(super) async fn strong(harness: &mut Harness, workload: StrongWorkload, history: &Path) -> Result<(), String> {
+    with_faults(harness, workload, history, inject_faults).await
+}
+
+/// Like [`strong`], with other faults. `faults` returns the run time at which the last one ended.
+pub(super) async fn with_faults(
+    harness: &mut Harness,
+    workload: StrongWorkload,
+    history: &Path,
+    faults: impl AsyncFnOnce(&mut Harness, &StrongClients) -> Result<u64, String>,
+) -> Result<(), String> {
     admin::make_strong(harness, STRONG_PREFIX).await?;
     let mut clients = StrongClients::start(workload, harness.cluster.client()?, harness.random.fork());
-    let finished = run_and_read_back(harness, &mut clients).await;
+    let finished = run_and_read_back(harness, &mut clients, faults).await;
     clients.save(history)?;
     let (healed_ms, live_keys) = finished?;
     let (report, violations) = clients.check();
@@ -50,9 +60,13 @@ pub(super) async fn strong(harness: &mut Harness, workload: StrongWorkload, hist
 }
 
 /// Returns the run time at which the last fault ended, and the number of strong keys that have a value.
-async fn run_and_read_back(harness: &mut Harness, clients: &mut StrongClients) -> Result<(u64, u64), String> {
+async fn run_and_read_back(
+    harness: &mut Harness,
+    clients: &mut StrongClients,
+    faults: impl AsyncFnOnce(&mut Harness, &StrongClients) -> Result<u64, String>,
+) -> Result<(u64, u64), String> {
     harness.start_load(Fraction::WHOLE);
-    let healed_ms = inject_faults(harness, clients).await?;
+    let healed_ms = faults(harness, clients).await?;
     sleep(CALM).await;
     clients.stop().await?;
     // The final audits would release abandoned locks, so the nodes must do that on their own first.

@@ -11,3 +11,4 @@ pub(crate) mod stats;
 pub(crate) mod strong;
 pub(crate) mod tally;
 pub(crate) mod tracker;
+pub(crate) mod watchers;
