@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [walkthrough]     (default: all)
+# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [typescript] [recipes] [walkthrough]     (default: all)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
-# The console suite needs Chromium on the PATH or in CHROMIUM. As root on Debian, it installs the package.
+# The console and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
+# The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -15,14 +16,19 @@ install() { "$tools/pip" install --quiet --disable-pip-version-check "$@"; }
 [ -x "$tools/pip" ] || python3 -m venv target/python
 install --editable 'clients/python[test]'
 
-# Starts a cluster that lasts until the calling subshell exits. Sets `url` and an admin `token`.
-start_cluster() {
+# Starts a cluster that lasts until the calling subshell exits. Sets `url`.
+start_open_cluster() {
     scratch=$(mktemp -d)
     mkfifo "$scratch/ready"
     "$DUNLIN_BINARY" dev --http-port 0 --data "$scratch/data" > "$scratch/ready" 2> "$scratch/log" &
     cluster=$!
     trap 'kill "$cluster" 2> /dev/null || true; wait "$cluster" 2> /dev/null || true; rm -rf "$scratch"' EXIT
     read -r _ url _ < "$scratch/ready" || { cat "$scratch/log" >&2; exit 1; }
+}
+
+# The same with authentication. Also sets an admin `token`.
+start_cluster() {
+    start_open_cluster
     token=$("$DUNLIN_BINARY" token create --role admin --url "$url")
 }
 
@@ -66,6 +72,26 @@ run() (
         "$tools/ruff" check --quiet tests/console
         "$tools/python" -m pytest --quiet tests/console
         ;;
+    recipes)
+        PATH=$(dirname "$DUNLIN_BINARY"):$PATH:$PWD/target/recipes/bin
+        if ! hash ccache tofu 2> /dev/null; then
+            hash micromamba || { echo "install ccache and OpenTofu, or micromamba" >&2; exit 1; }
+            micromamba create --quiet --yes --prefix "$PWD/target/recipes" --channel conda-forge ccache opentofu
+        fi
+        start_open_cluster
+        awk '/^```/ { code = $0 == "```sh"; next } code' docs/guide/recipes.md > "$scratch/commands"
+        cd "$scratch"
+        awk 'sub(/.*# prints /, "") { gsub(/, /, "\n"); print }' commands > expected
+        env url="$url" DUNLIN_URL="$url" no_proxy='*' TF_CLI_CONFIG_FILE=/dev/null sh -eu commands | diff expected -
+        ;;
+    typescript)
+        command -v npm > /dev/null || { echo "install Node.js 20 or later, with npm" >&2; exit 1; }
+        install 'playwright>=1.48,<2'
+        CHROMIUM=${CHROMIUM:-$(find_chromium)}
+        export CHROMIUM
+        "$tools/ruff" check --quiet tests/typescript
+        "$tools/python" -m pytest --quiet tests/typescript
+        ;;
     walkthrough)
         PATH="$(dirname "$DUNLIN_BINARY"):$PATH" tests/walkthrough.sh
         ;;
@@ -76,7 +102,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi python-client console walkthrough
+[ $# -gt 0 ] || set -- conformance openapi python-client console typescript recipes walkthrough
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"

@@ -39,3 +39,11 @@ fn watch_examples_print_what_the_guide_says() {
     let cluster = Cluster::start(1, raise_timeout);
     assert!(run_examples(include_str!("../../docs/guide/watch.md"), &cluster.urls[0]) >= 4);
 }
+
+/// `tests/black_box.sh recipes` also runs the later recipes, which need other programs.
+#[test]
+fn session_and_rate_limit_recipes_print_what_the_guide_says() {
+    let cluster = Cluster::start_with_strong_namespace(1, raise_timeout);
+    let (recipes, _) = include_str!("../../docs/guide/recipes.md").split_once("## ccache").unwrap();
+    assert_eq!(run_examples(recipes, &cluster.urls[0]), 7);
+}
