@@ -130,6 +130,15 @@ pub struct Applied {
     pub layout_version: u64,
 }
 
+/// The result of an upgrade.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Upgraded {
+    /// The cluster version before the request.
+    pub previous: u8,
+    /// The cluster version now. It equals `previous` if no node supports a higher one.
+    pub cluster_version: u8,
+}
+
 /// The state of data transfers in the cluster.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Transfers {

@@ -17,6 +17,8 @@ pub struct ClusterStatus {
     pub members: Vec<MemberStatus>,
     /// The version of the current layout.
     pub layout_version: u64,
+    /// The version of the message and file formats in use. `POST /admin/upgrade` raises it.
+    pub cluster_version: u8,
     /// The number of layout versions that receive writes, which is above 1 during a layout change.
     #[serde(skip)]
     pub live_layouts: usize,
@@ -90,6 +92,15 @@ pub struct MemoryStatus {
     pub limit_bytes: u64,
 }
 
+/// An inclusive range of cluster versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClusterVersions {
+    /// The lowest version.
+    pub oldest: u8,
+    /// The highest version.
+    pub newest: u8,
+}
+
 /// A node's id and name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
@@ -122,6 +133,9 @@ pub struct MemberStatus {
     pub capacity: u64,
     /// The Dunlin version that the member runs.
     pub version: String,
+    /// The cluster versions that the member's binary supports. Null if the member has not been seen since this node started.
+    #[schema(required)]
+    pub cluster_versions: Option<ClusterVersions>,
     /// How far the member's wall clock is ahead of the cluster time, in milliseconds. Negative if it is behind, and
     /// null if it has not been measured.
     #[schema(required)]
@@ -374,6 +388,7 @@ mod tests {
     #[test]
     fn suspected_member_counts_as_up() {
         let members = MemberState::ALL.iter().zip(1u64..).map(|(state, id)| MemberStatus {
+            cluster_versions: None,
             name: format!("n{id}"),
             id: NodeId(id),
             state: *state,

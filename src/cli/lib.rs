@@ -42,7 +42,7 @@ const FIRST_STEPS: &str = "Quick start: run `dunlin serve` for one durable node 
 
 /// A leaderless, Dynamo-style key-value store with an HTTP API
 #[derive(Parser)]
-#[command(name = "dunlin", version, after_help = FIRST_STEPS)]
+#[command(name = "dunlin", version, long_version = long_version(), after_help = FIRST_STEPS)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,
@@ -137,6 +137,10 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
             ExitStatus::of(&failure).into()
         }
     }
+}
+
+fn long_version() -> String {
+    format!("{}\ncluster versions: {}", env!("CARGO_PKG_VERSION"), dunlin_model::base::VersionRange::SUPPORTED)
 }
 
 /// Prints the help, version or usage error, and returns the exit status.

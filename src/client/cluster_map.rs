@@ -326,6 +326,7 @@ mod tests {
         let urls = addresses.each_ref().map(|address| format!("http://{address}"));
         let identity = |at: usize| NodeStatus { id: NodeId(at as u64), name: at.to_string() };
         let member = |at: usize| MemberStatus {
+            cluster_versions: None,
             id: identity(at).id,
             name: identity(at).name,
             state: MemberState::Alive,

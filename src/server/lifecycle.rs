@@ -24,7 +24,7 @@ use dunlin_host::tls::inspect::key_hash;
 use dunlin_host::tls::watcher::CertificateWatcher;
 use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::base::{ClusterId, NodeId, NodeVersions, VersionRange};
 use dunlin_model::causal::{Actor, TokenSecret};
 use dunlin_model::policy::{KeyPrefix, PeerRules};
 use dunlin_runtime::auth::{
@@ -404,6 +404,7 @@ fn bind_transport(
         reset_key: identity.reset_key,
         connection_key: identity.connection_key,
         boot_id,
+        versions: NodeVersions::at(identity.layout.cluster_version),
         max_frame_bytes: max_frame_bytes(MAX_INLINE_VALUE_BYTES),
     };
     let bound = Transport::bind_sharded(config, sharding);
@@ -440,6 +441,7 @@ fn own_identity(
         actor: actor.0,
         layout_version: identity.layout.version,
         layout_hash: identity.layout.hash(),
+        cluster_versions: VersionRange::SUPPORTED,
     })
 }
 

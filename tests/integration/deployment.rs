@@ -40,6 +40,7 @@ fn metrics() -> String {
     let hints = vec![HintStatus { seconds_left: Some(1), ..HintStatus::new(NodeId(1), 1, 1) }];
     let transfers = vec![TransferStatus { owner: "a".into(), ..TransferStatus::default() }];
     let members = vec![MemberStatus {
+        cluster_versions: None,
         name: "a".into(),
         id: NodeId(1),
         state: MemberState::Alive,

@@ -3,7 +3,7 @@
 //! `DUNLIN_REGENERATE_GOLDEN=1` rewrites the golden file. A change in placement can lose data, so do that only while no
 //! cluster uses the old placement.
 
-use dunlin_model::base::{ClusterId, NodeId, Random};
+use dunlin_model::base::{ClusterId, ClusterVersion, NodeId, Random};
 use dunlin_model::ring::{
     Change, Departure, Layout, LayoutError, LayoutNode, MAX_FALLBACKS, PartitionId, Partitioning, StagedChanges, moves,
 };
@@ -34,7 +34,8 @@ fn equal_nodes(count: usize) -> Vec<LayoutNode> {
 }
 
 fn first(partitions: u32, replicas: usize, nodes: Vec<LayoutNode>) -> Layout {
-    Layout::first(ClusterId(7), Partitioning::new(partitions).unwrap(), replicas, nodes).unwrap()
+    let layout = Layout::first(ClusterId(7), Partitioning::new(partitions).unwrap(), replicas, nodes).unwrap();
+    Layout { cluster_version: ClusterVersion::V1, ..layout }
 }
 
 fn load(layout: &Layout, id: NodeId) -> usize {

@@ -4,7 +4,9 @@ use crate::support::process::runtime;
 use bytes::Bytes;
 use dunlin_core::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};
 use dunlin_host::tls::certificates::{Authority, IssuedCertificate, TlsFiles, cluster_name, node_name};
-use dunlin_model::base::{ClusterId, HybridTime, Key, NodeId};
+use dunlin_model::base::{
+    ClusterId, ClusterVersion, HybridTime, Key, NodeId, NodeVersions, VersionError, VersionRange,
+};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Version, WriteMode};
 use dunlin_runtime::transport::detector::{DetectorEndpoint, DetectorPacket};
 use dunlin_runtime::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE, max_frame_bytes};
@@ -135,6 +137,7 @@ fn config(tls: TlsFiles, node: NodeId, cluster: ClusterId, address: SocketAddr) 
         reset_key: [key; 64],
         connection_key: node.0,
         boot_id: node.0,
+        versions: NodeVersions::default(),
         max_frame_bytes: max_frame_bytes(1 << 20),
     }
 }
@@ -280,7 +283,10 @@ async fn malformed_frame_disconnects_only_its_sender() {
     let dialled = raw.connect(b.transport.local_address().unwrap(), &node_name(B, CLUSTER)).unwrap();
     let connection = within(dialled).await.unwrap();
     let mut stream = connection.open_uni().await.unwrap();
-    stream.write_all(&Preamble { kind: StreamKind::Foreground, boot_id: 1 }.encode()).await.unwrap();
+    stream
+        .write_all(&Preamble { kind: StreamKind::Foreground, boot_id: 1, versions: NodeVersions::default() }.encode())
+        .await
+        .unwrap();
     stream.write_all(&[9, 0, 0, 0, 0xc1, 1, 2, 3, 4, 5, 6, 7, 8]).await.unwrap();
     let closed = within(connection.closed()).await;
     assert!(matches!(closed, quinn::ConnectionError::ApplicationClosed(close) if close.error_code == 2u32.into()));
@@ -326,7 +332,7 @@ async fn unauthenticated_clients_are_refused_and_nothing_is_delivered() {
 /// Sends a valid message if the connection is still open.
 async fn send_message(connection: &quinn::Connection) {
     let Ok(mut stream) = connection.open_uni().await else { return };
-    let preamble = Preamble { kind: StreamKind::Foreground, boot_id: 1 }.encode();
+    let preamble = Preamble { kind: StreamKind::Foreground, boot_id: 1, versions: NodeVersions::default() }.encode();
     let _ = stream.write_all(&preamble).await;
     let body = rmp_serde::to_vec(&small(1)).unwrap();
     let _ = stream.write_all(&u32::try_from(body.len()).unwrap().to_le_bytes()).await;
@@ -370,6 +376,23 @@ async fn bind_fails_with_a_certificate_of_another_node_or_cluster() {
     let mut other = cluster.config(A, loopback());
     other.cluster = ClusterId(0xc2);
     assert!(matches!(started(other), Err(TransportError::Certificate(_))));
+}
+
+#[tokio::test]
+async fn old_binary_is_disconnected_and_told_once_the_version_is_raised() {
+    let (cluster, old) = (TestCluster::new(), NodeVersions::default());
+    let next = ClusterVersion(old.current.0 + 1);
+    let versions = NodeVersions { supported: VersionRange { newest: next, ..old.supported }, ..old };
+    let (a, mut b) =
+        (cluster.start(A).await, started(TransportConfig { versions, ..cluster.config(B, loopback()) }).unwrap());
+    a.add_peer(B, &b);
+    a.transport.send(&[B], &small(1));
+    assert_eq!(b.numbers(A, 1).await, [1]);
+    b.transport.versions().raise(next);
+    a.transport.send(&[B], &small(2));
+    let error = *within(a.transport.versions().error().wait_for(Option::is_some)).await.unwrap();
+    assert_eq!(error, Some(VersionError::TooOld { supported: old.supported, version: next }));
+    assert!(b.received.try_recv().is_err() && b.transport.versions().error().borrow().is_none());
 }
 
 #[tokio::test]

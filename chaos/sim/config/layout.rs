@@ -3,7 +3,7 @@
 use super::run_config::RunConfig;
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
 use dunlin_core::membership::Identity;
-use dunlin_model::base::{ClusterId, NodeId, Random};
+use dunlin_model::base::{ClusterId, NodeId, Random, VersionRange};
 use dunlin_model::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,5 +96,6 @@ pub fn identity_of(layout: &Layout, node: usize) -> Identity {
         actor: 0,
         layout_version: layout.version,
         layout_hash: layout.hash(),
+        cluster_versions: VersionRange::SUPPORTED,
     }
 }

@@ -5,6 +5,7 @@ use super::{CompactionStatus, EncryptionMode, StoreHarness};
 use crate::SimDisk;
 use crate::disk::CrashOutcome;
 use dunlin_core::store::{Body, Disk, FileName, Opened};
+use dunlin_model::base::{ClusterVersion, NodeVersions};
 use dunlin_model::causal::{Dot, DotSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -20,11 +21,13 @@ const SEGMENT_HEADER_BYTES: usize = 64;
 /// Offset of the format byte in a frame.
 const FRAME_FORMAT_AT: usize = 8;
 
-/// Deterministically builds an encrypted store in the current format, with sealed segments, a compaction output, a
+/// Deterministically builds an encrypted store in the formats of `version`, with sealed segments, a compaction output, a
 /// checkpoint and a tail. Returns its files and a description of their contents.
-pub fn make() -> (BTreeMap<String, Vec<u8>>, String) {
+pub fn make(version: ClusterVersion) -> (BTreeMap<String, Vec<u8>>, String) {
     let disk = Arc::new(SimDisk::default());
-    let mut harness = StoreHarness::open(&disk, EncryptionMode::Encrypted.options(model::ACTOR)).unwrap();
+    let mut options = EncryptionMode::Encrypted.options(model::ACTOR);
+    options.codec.versions = NodeVersions::at(version);
+    let mut harness = StoreHarness::open(&disk, options).unwrap();
     for batch in model::workload() {
         harness.append(&batch).unwrap();
         harness.step_jobs().unwrap();

@@ -15,7 +15,7 @@ use dunlin_core::store::{
     Reserve, RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
-use dunlin_model::base::{Key, NodeId, Now, Random, Time};
+use dunlin_model::base::{Key, NodeId, NodeVersions, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet, Outline};
 use dunlin_model::filter::{IndexDefinition, Pointer};
 use dunlin_model::ring::PartitionId;
@@ -159,6 +159,7 @@ impl DunlinMachine {
             codec: CodecOptions {
                 compression: Arc::new(if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }),
                 encryption: self.encryption(boot),
+                versions: NodeVersions::at(boot.view.layouts.newest().cluster_version),
             },
         }
     }

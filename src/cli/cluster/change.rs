@@ -4,7 +4,7 @@ use super::show_plan::{plan_table, staged_table};
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use anyhow::Result;
-use dunlin_api::{ChangeRequest, LayoutReport, NodeProgress, Staged, Transfers};
+use dunlin_api::{ChangeRequest, LayoutReport, NodeProgress, Staged, Transfers, Upgraded};
 use dunlin_client::Method;
 use dunlin_core::control::TransferMode;
 use dunlin_model::ring::ChangePlan;
@@ -116,6 +116,29 @@ pub(crate) struct Resume {
 pub(crate) struct ShowLayout {
     #[command(flatten)]
     admin: AdminArgs,
+}
+
+/// Finish a rolling upgrade by raising the cluster version
+///
+/// Run it once all nodes have the new binary and you no longer want to return to the old one. It enables the new
+/// message and file formats, and cannot be undone. It changes nothing while a node is down or has an older binary.
+#[derive(clap::Args)]
+pub(crate) struct Upgrade {
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+impl Upgrade {
+    pub(super) fn run(self) -> Result<()> {
+        let upgraded @ Upgraded { previous, cluster_version } =
+            self.admin.request(Method::POST, "/admin/upgrade", None)?;
+        let text = if previous == cluster_version {
+            format!("the cluster version is already {cluster_version}, and no node supports a higher one\n")
+        } else {
+            format!("raised the cluster version from {previous} to {cluster_version}\n")
+        };
+        self.admin.show(&upgraded, &text)
+    }
 }
 
 impl Join {

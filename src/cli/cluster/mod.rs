@@ -53,6 +53,7 @@ pub(super) enum ClusterCommand {
     Resume(change::Resume),
     Layout(change::ShowLayout),
     Recover(recover::Recover),
+    Upgrade(change::Upgrade),
     #[command(flatten)]
     Admission(admission::AdmissionCommand),
 }
@@ -79,6 +80,7 @@ impl ClusterCommand {
             Self::Resume(resume) => resume.run(),
             Self::Layout(layout) => layout.run(),
             Self::Recover(recover) => recover.run(),
+            Self::Upgrade(upgrade) => upgrade.run(),
             Self::Admission(command) => command.run(),
         }
     }

@@ -5,7 +5,7 @@ use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use anyhow::Result;
 use dunlin_api::{
-    self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, NodeReport, NodeReports, Ready,
+    self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, MemberState, NodeReport, NodeReports, Ready,
     TransferStatus, Unavailable,
 };
 use dunlin_client::{Method, key_path};
@@ -84,6 +84,7 @@ fn status_table(status: &ClusterStatus) -> String {
     let ready = if status.ready { "ready" } else { "not ready" };
     let _ =
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
+    out.push_str(&versions(status));
     for reason in &status.reasons {
         let _ = writeln!(out, "not ready: {reason}");
     }
@@ -99,6 +100,33 @@ fn status_table(status: &ClusterStatus) -> String {
         let _ = writeln!(out, "in-memory mode: this node has {data} of data, and refuses puts at {limit}");
     }
     status.hints.iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
+    out
+}
+
+/// Formats the cluster version and the next step of an upgrade.
+fn versions(status: &ClusterStatus) -> String {
+    let mut binaries = BTreeMap::<_, Vec<&str>>::new();
+    for member in
+        status.members.iter().filter(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect))
+    {
+        let Some(range) = member.cluster_versions else { continue };
+        binaries.entry((range.newest, &member.version)).or_default().push(&member.name);
+    }
+    let mut out = format!("cluster version: {}\n", status.cluster_version);
+    for ((newest, version), names) in &binaries {
+        if binaries.len() > 1 {
+            let _ = writeln!(
+                out,
+                "mixed versions: {version}, which supports up to cluster version {newest}, on {}",
+                names.join(", ")
+            );
+        } else if *newest > status.cluster_version {
+            let _ = writeln!(
+                out,
+                "all running nodes support cluster version {newest}; `dunlin cluster upgrade` enables it"
+            );
+        }
+    }
     out
 }
 
@@ -186,11 +214,11 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    #[test]
-    fn status_shows_members_hints_transfers_and_readiness() {
+    fn status() -> ClusterStatus {
         let id = "0000000000000001";
         let status = json!({
             "node": {"id": id, "name": "a"}, "layout_version": 1, "partitions": 8, "replicas": 3, "ready": false,
+            "cluster_version": 1,
             "reasons": ["1 of 3 nodes can be reached"], "partitions_bootstrapping": [1, 2],
             "hints": [{"target": id, "name": "b", "count": 4, "bytes": 99, "drained_per_second": 2, "seconds_left": 2},
                       {"target": id, "name": "c", "count": 1, "bytes": 9, "drained_per_second": 0, "seconds_left": null}],
@@ -202,7 +230,32 @@ mod tests {
                          "clock_skew_ms": -3_600_000, "capacity": 1,
                          "addresses": {"http": "h:1", "peer": "p:2", "membership": "p:3"}}],
         });
-        let table = status_table(&serde_json::from_value(status).unwrap());
+
+        serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn status_shows_each_step_of_an_upgrade() {
+        let text = |cluster_version, binaries: [u8; 2]| {
+            let member = |(name, newest): (&str, u8)| api::MemberStatus {
+                name: name.into(),
+                cluster_versions: Some(api::ClusterVersions { oldest: 1, newest }),
+                ..status().members.remove(0)
+            };
+            versions(&ClusterStatus {
+                cluster_version,
+                members: ["a", "b"].into_iter().zip(binaries).map(member).collect(),
+                ..status()
+            })
+        };
+        assert!(text(1, [2, 1]).contains("mixed versions: 0.1.0, which supports up to cluster version 1, on b"));
+        assert!(!text(1, [2, 1]).contains("cluster upgrade") && text(1, [2, 2]).contains("cluster upgrade"));
+        assert_eq!(text(2, [2, 2]), "cluster version: 2\n");
+    }
+
+    #[test]
+    fn status_shows_members_hints_transfers_and_readiness() {
+        let table = status_table(&status());
         let copied = "from b: 3 transfers, 5 objects, 70 bytes; 2 retries, last error: it is down";
         let stalled = "no progress for 75 s";
         let parts = [

@@ -14,7 +14,7 @@ use dunlin_host::process::wall_clock::WallClock;
 use dunlin_host::settings::{Settings, Sources};
 #[cfg(feature = "otlp")]
 use dunlin_http::Traces;
-use dunlin_runtime::storage::backend::make_space_to_start;
+use dunlin_runtime::storage::backend::prepare_to_start;
 use dunlin_runtime::storage::disk::RealDisk;
 use overrides::Overrides;
 use pid_file::PidFile;
@@ -79,7 +79,7 @@ impl Serve {
 }
 
 fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Parent) -> Result<()> {
-    make_space_to_start(settings);
+    prepare_to_start(settings)?;
     // If a node already runs in this data directory, leave its PID file alone. This process will fail on the lock.
     let pid_file = settings.node.pid_file.clone().filter(|_| !RealDisk::is_locked(&settings.node.data_dir));
     let _pid_file = pid_file.as_deref().map(PidFile::write).transpose().map_err(|error| {

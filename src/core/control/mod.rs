@@ -23,6 +23,7 @@ mod policies;
 mod round_trips;
 mod runs;
 mod time_sync;
+mod upgrade;
 mod view;
 
 #[cfg(test)]
@@ -37,4 +38,5 @@ pub use layouts::{
 pub use plane::{Control, ControlEffect, ControlInput};
 pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
 pub use runs::{ModeConflict, RunHistory, RunInput, StoreCheck};
+pub use upgrade::{UpgradeError, upgrade_target};
 pub use view::{PeerState, View};

@@ -1,12 +1,12 @@
 //! Tests of two control planes connected by a network without delay.
 
 use crate::control::{
-    Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, PeerState, PolicyInput,
-    PolicyReplicator, RunHistory, RunInput,
+    Control, ControlEffect, ControlInput, LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState,
+    PolicyInput, PolicyReplicator, RunHistory, RunInput, UpgradeError, upgrade_target,
 };
-use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, MemberEvent};
+use crate::membership::{Detector, DetectorConfig, DetectorInput, Identity, Member, MemberEvent, MemberState};
 use crate::replication::{Run, RunReport};
-use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
+use dunlin_model::base::{ClusterId, ClusterVersion, NodeId, Now, Random, Time, VersionRange, WallTime};
 use dunlin_model::policy::Policies;
 use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::{BTreeMap, VecDeque};
@@ -39,6 +39,7 @@ fn control(layout: &Arc<Layout>, node: u64) -> Control {
         actor: node,
         layout_version: 1,
         layout_hash: layout.hash(),
+        cluster_versions: VersionRange::SUPPORTED,
     };
     let seeds = vec![address(1), address(2)];
     let detector = Detector::new(DetectorConfig::default(), identity, seeds, Random::from_seed(node)).unwrap();
@@ -181,4 +182,40 @@ fn only_namespace_changes_publish_a_view_and_only_once_durable() {
         assert_eq!(pair.views, before + new_views, "{name}");
     }
     assert_eq!(pair.one().view().namespaces.longest_match(b"logs/a").unwrap().ttl_ms, Some(5));
+}
+
+#[test]
+fn upgrade_needs_all_nodes_of_the_layout_and_all_reachable_gateways() {
+    let layout =
+        Layout::first(CLUSTER, Partitioning::new(1).unwrap(), 2, [1, 2].map(LayoutNode::numbered).into()).unwrap();
+    let layout = Arc::new(Layout { cluster_version: ClusterVersion::V1, ..layout });
+    let target = |binaries: [u8; 3], down: u64| {
+        let member = |(node, newest)| {
+            let mut identity = Identity::clone(&control(&layout, node).members().get(&NodeId(node)).unwrap().identity);
+            identity.cluster_versions.newest = ClusterVersion(newest);
+            Member {
+                identity: identity.into(),
+                incarnation: 1,
+                state: if node == down { MemberState::Down } else { MemberState::Alive },
+            }
+        };
+        upgrade_target(&LiveLayouts::single(layout.clone()), &(1..).zip(binaries).map(member).collect(), |node| {
+            node.0 != down
+        })
+    };
+    assert_eq!(target([1, 1, 1], 0), Ok(None));
+    assert_eq!(target([3, 2, 3], 0), Ok(Some(ClusterVersion(2))));
+    assert_eq!(target([2, 1, 1], 0), Err(UpgradeError::OldBinaries("n2, n3".into())));
+    assert_eq!(target([2, 2, 2], 2), Err(UpgradeError::NodesDown("n2".into())));
+    assert_eq!(target([2, 2, 1], 3), Ok(Some(ClusterVersion(2))));
+}
+
+#[test]
+fn later_layouts_keep_the_cluster_version() {
+    let first = Layout::first(CLUSTER, Partitioning::new(1).unwrap(), 1, vec![LayoutNode::numbered(1)]).unwrap();
+    let upgraded = first.upgraded(ClusterVersion(9)).unwrap();
+    for next in [upgraded.returning_to(&first), upgraded.change(first.nodes.clone(), 2)] {
+        let decoded: Layout = rmp_serde::from_slice(&rmp_serde::to_vec(&next.unwrap()).unwrap()).unwrap();
+        assert_eq!(decoded.cluster_version, ClusterVersion(9));
+    }
 }

@@ -5,7 +5,7 @@ use super::gossip::message::{FORMAT, Header, MessageKind, MessageWriter, tests::
 use super::members::Record;
 use super::*;
 use bytes::Bytes;
-use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
+use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, VersionRange, WallTime};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,6 +27,7 @@ pub(super) fn identity(node: u64) -> Identity {
         actor: node,
         layout_version: 1,
         layout_hash: 1,
+        cluster_versions: VersionRange::SUPPORTED,
     }
 }
 

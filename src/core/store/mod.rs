@@ -74,7 +74,7 @@ pub use log::jobs::Job;
 pub(crate) use memory::tests::FaultyDisk;
 pub use memory::{MemoryDisk, MemoryFile};
 pub use merged::{MergeError, MergeOptions, MergedFiles};
-pub use recovery::open::{OpenOptions, Opened, open};
+pub use recovery::open::{OpenOptions, Opened, check_format, open};
 pub use recovery::recovered::{OpenOutcome, Recovered, RecoveredHint, RotationReason};
 pub use scrub::segment_scrub::{CorruptRecords, ScrubProgress, SegmentScrub};
 pub use segment::reader::{DEFAULT_OPEN_SEGMENTS, Reader};

@@ -9,7 +9,7 @@ use crate::process::error::ServeError;
 use crate::settings::Settings;
 use dunlin_core::control::LayoutState;
 use dunlin_core::store::{FileName, is_store_file};
-use dunlin_model::base::{ClusterId, NodeId, WallTime};
+use dunlin_model::base::{ClusterId, NodeId, VersionRange, WallTime};
 use dunlin_model::policy::Policies;
 use dunlin_model::ring::Layout;
 use rand::Rng;
@@ -126,6 +126,18 @@ impl NodeIdentity {
             incarnation,
         })
     }
+}
+
+/// Checks that this binary supports the cluster version of the node's layouts, without changing a file.
+pub fn check_cluster_version(settings: &Settings) -> Result<(), ServeError> {
+    let (directory, supported) = (&settings.node.data_dir, VersionRange::SUPPORTED);
+    // A node that creates or joins a cluster has no layout yet. `NodeIdentity::load` reports the other errors.
+    let Ok((initial, first)) = layout(settings, directory) else { return Ok(()) };
+    let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
+    let version = layouts.newest().cluster_version;
+    let may_be_outdated = layouts.is_recovering() || (first.is_some() && !directory.join(GENESIS_FILE).exists());
+    let checked = if may_be_outdated { supported.check_at_least(version) } else { supported.check(version) };
+    checked.map_err(|error| ServeError::Refused(format!("{}: {error}", directory.display())))
 }
 
 /// Returns the node and cluster that own the directory, or `None` if it is not initialized.

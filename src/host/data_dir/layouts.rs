@@ -121,8 +121,7 @@ enum ParseError {
     #[error("invalid layouts file: {0}")]
     Json(#[from] serde_json::Error),
     #[error(
-        "unsupported format {0}; this version reads format {FORMAT}. Export the data with the version of \
-         Dunlin that wrote this directory, and import it into a new cluster"
+        "unsupported format {0}; this version reads format {FORMAT}. Use the release of Dunlin that wrote this directory"
     )]
     Format(u32),
     #[error("the checksum does not match")]

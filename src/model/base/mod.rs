@@ -11,6 +11,7 @@ mod random;
 mod tenant;
 mod time;
 pub mod varint;
+mod version;
 
 pub use id::{ClusterId, IdError, NodeId};
 pub use key::{Key, KeyError, Keyspace};
@@ -19,3 +20,4 @@ pub use prefix::{KeyPrefix, PrefixError, PrefixMap};
 pub use random::Random;
 pub use tenant::{Shares, Tenant};
 pub use time::{HybridTime, Now, Time, WallTime};
+pub use version::{ClusterVersion, NodeVersions, VersionError, VersionRange};

@@ -5,7 +5,7 @@ use super::record::LayoutRecord;
 use super::spread::Spread;
 use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
 use crate::base::limits::{MAX_EPOCH, MAX_STRONG_PREFIXES};
-use crate::base::{ClusterId, KeyPrefix, NodeId, Nodes};
+use crate::base::{ClusterId, ClusterVersion, KeyPrefix, NodeId, Nodes, VersionRange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -50,6 +50,8 @@ pub struct Layout {
     pub strong: StrongKeys,
     /// The static shards, sorted by index. Empty if the planner places each copy by itself.
     pub groups: Vec<ReplicaGroup>,
+    /// The formats that the nodes write. A new cluster starts with the newest that its binary supports.
+    pub cluster_version: ClusterVersion,
 }
 
 /// A node's entry in a layout.
@@ -225,7 +227,8 @@ impl Layout {
         let earlier = self.departed.iter().copied().chain(self.nodes.iter().map(|node| node.id));
         let mut departed: Vec<NodeId> = earlier.filter(|id| next.node(*id).is_none()).collect();
         departed.drain(..departed.len().saturating_sub(MAX_NODES));
-        Self { epoch: self.epoch, departed, fenced: self.fenced.clone(), strong: self.strong.clone(), ..next }
+        let (fenced, strong) = (self.fenced.clone(), self.strong.clone());
+        Self { epoch: self.epoch, cluster_version: self.cluster_version, departed, fenced, strong, ..next }
     }
 
     /// Returns the next version, with the nodes and the placement of `earlier`.
@@ -276,6 +279,11 @@ impl Layout {
         let next = Self { version, strong, actors: Vec::new(), dead: Vec::new(), ..self.clone() };
         next.validate()?;
         Ok(next)
+    }
+
+    /// Returns the next version, which only raises the cluster version.
+    pub fn upgraded(&self, cluster_version: ClusterVersion) -> Result<Self, LayoutError> {
+        Ok(Self { cluster_version, ..self.returning_to(self)? })
     }
 
     /// Returns whether all keys that start with `bytes` are strong.
@@ -330,6 +338,7 @@ impl Layout {
             actors,
             strong,
             groups,
+            cluster_version: VersionRange::SUPPORTED.newest,
         };
         layout.validate()?;
         Ok(layout)
@@ -420,6 +429,9 @@ impl Layout {
             hash.update(&(group.name.len() as u64).to_le_bytes());
             hash.update(group.name.as_bytes());
             group.nodes.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
+        }
+        if self.cluster_version > ClusterVersion::V1 {
+            hash.update(&[self.cluster_version.0]);
         }
         hash.digest()
     }

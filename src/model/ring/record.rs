@@ -2,7 +2,7 @@
 
 use super::layout::{Layout, LayoutError, LayoutNode};
 use super::{Partitioning, Placement, ReplicaGroup, StrongKeys};
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, ClusterVersion, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -32,9 +32,13 @@ pub struct LayoutRecord {
     /// Omitted if empty, unless `fenced` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     groups: Option<Vec<ReplicaGroup>>,
-    /// Omitted if empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    fenced: Vec<NodeId>,
+    /// Omitted if empty, unless `cluster_version` follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fenced: Option<Vec<NodeId>>,
+    /// Omitted in the first cluster version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u8>)]
+    cluster_version: Option<ClusterVersion>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -42,7 +46,9 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
-        let groups = Some(layout.groups.clone()).filter(|groups| !groups.is_empty() || !layout.fenced.is_empty());
+        let cluster_version = Some(layout.cluster_version).filter(|version| *version != ClusterVersion::V1);
+        let fenced = Some(layout.fenced.clone()).filter(|fenced| !fenced.is_empty() || cluster_version.is_some());
+        let groups = Some(layout.groups.clone()).filter(|groups| !groups.is_empty() || fenced.is_some());
         let strong = Some(layout.strong.clone()).filter(|strong| *strong != StrongKeys::default() || groups.is_some());
         let departed = Some(layout.departed.clone()).filter(|departed| !departed.is_empty() || strong.is_some());
         let actor_gc = (layout.epoch > 0 || departed.is_some()).then(|| (layout.epoch, layout.actors.clone()));
@@ -58,7 +64,8 @@ impl From<Layout> for LayoutRecord {
             departed,
             strong,
             groups,
-            fenced: layout.fenced,
+            fenced,
+            cluster_version,
         }
     }
 }
@@ -79,6 +86,7 @@ impl TryFrom<LayoutRecord> for Layout {
             strong,
             groups,
             fenced,
+            cluster_version,
         } = record;
         let (departed, strong) = (departed.unwrap_or_default(), strong.unwrap_or_default());
         let (dead, (epoch, actors)) = (dead.unwrap_or_default(), actor_gc.unwrap_or_default());
@@ -96,7 +104,8 @@ impl TryFrom<LayoutRecord> for Layout {
             actors,
             strong,
             groups: groups.unwrap_or_default(),
-            fenced,
+            fenced: fenced.unwrap_or_default(),
+            cluster_version: cluster_version.unwrap_or_default(),
         };
         layout.validate()?;
         Ok(layout)

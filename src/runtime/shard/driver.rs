@@ -553,6 +553,7 @@ mod tests {
         let authority = Authority::generate(CLUSTER).unwrap();
         let issued = authority.issue(ME).unwrap();
         let config = TransportConfig {
+            versions: Default::default(),
             node: ME,
             cluster: CLUSTER,
             address: ([127, 0, 0, 1], 0).into(),

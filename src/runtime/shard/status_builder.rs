@@ -5,8 +5,8 @@ use crate::cluster::availability::unavailable;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
 use dunlin_api::{
-    BootstrapStatus, ClusterStatus, Consistency, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
-    PartitionStatus, TransferStatus,
+    BootstrapStatus, ClusterStatus, ClusterVersions, Consistency, MemberAddresses, MemberState, MemberStatus,
+    NodeStatus, PartitionRow, PartitionStatus, TransferStatus,
 };
 use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
 use dunlin_core::membership::Member;
@@ -87,6 +87,7 @@ impl StatusBuilder {
             transfer_idle_seconds: node.transfer_idle.as_secs(),
             members: members.into_iter().chain(self.unseen_members(view)).collect(),
             layout_version: view.layout().version,
+            cluster_version: view.layouts.newest().cluster_version.0,
             live_layouts: view.layouts.versions.len(),
             partitions: view.layout().partitioning.count(),
             replicas: view.layout().copies(),
@@ -123,6 +124,7 @@ impl StatusBuilder {
             capacity: u64::from(node.capacity),
             incarnation: 0,
             version: String::new(),
+            cluster_versions: None,
             clock_skew_ms: None,
         })
     }
@@ -257,6 +259,10 @@ fn member_status(member: &Member, view: &View) -> MemberStatus {
         zone: placed.map_or(&identity.zone, |node| &node.zone).clone(),
         capacity: u64::from(placed.map_or(identity.capacity, |node| node.capacity)),
         version: identity.version.clone(),
+        cluster_versions: Some(ClusterVersions {
+            oldest: identity.cluster_versions.oldest.0,
+            newest: identity.cluster_versions.newest.0,
+        }),
         clock_skew_ms: view.time.skews_ms.get(&identity.node).copied(),
     }
 }

@@ -6,22 +6,28 @@ use dunlin_core::store::{
     self, CodecOptions, CompressionChoice, Disk, DiskErrorKind, InitialState, OpenOptions, OpenOutcome, Opened,
     Recovered, Reserve,
 };
-use dunlin_host::data_dir::identity::NodeIdentity;
+use dunlin_host::data_dir::identity::{NodeIdentity, check_cluster_version};
 use dunlin_host::data_dir::storage_mode::{check_durable, claim_for_memory};
 use dunlin_host::platform::platform;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_host::settings::{Durability, Settings};
+use dunlin_model::base::NodeVersions;
 use dunlin_model::causal::Actor;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::sync::Arc;
 
-/// Deletes the ballast file if the disk is full. A starting node must call this before it writes any file.
-pub fn make_space_to_start(settings: &Settings) {
+/// Checks that this binary can use the data directory, and then deletes the ballast file if the disk is full. A starting
+/// node must call this before it writes any file.
+pub fn prepare_to_start(settings: &Settings) -> Result<(), ServeError> {
+    check_cluster_version(settings)?;
+    let directory = &settings.node.data_dir;
     // `open_disk` reports a missing or unusable directory.
-    if let Ok(disk) = NodeDisk::open(&settings.node.data_dir) {
+    if let Ok(disk) = NodeDisk::open(directory) {
+        store::check_format(&disk).map_err(|error| ServeError::from_store(directory, &error))?;
         disk.update_ballast(Reserve::default(), 0);
     }
+    Ok(())
 }
 
 pub(crate) fn reserve_of(settings: &Settings) -> Reserve {
@@ -74,7 +80,7 @@ pub fn open_store(
         reserve: reserve_of(settings),
         boot: platform().boot_id(),
         initial_state,
-        codec: CodecOptions { compression, encryption },
+        codec: CodecOptions { compression, encryption, versions: NodeVersions::at(identity.layout.cluster_version) },
     };
     let opened = store::open(disk, options).and_then(|opened| opened.renew_actor(fresh_actor));
     let opened = opened.map_err(|error| ServeError::from_store(directory, &error))?;

@@ -3,9 +3,7 @@
 use super::quic::limits::{READ_BYTES, RETAINED_BUFFER_BYTES};
 use bytes::{Buf, Bytes, BytesMut};
 use dunlin_core::replication::Message;
-
-/// The wire protocol version. Peers with another version are disconnected.
-pub const PROTOCOL_VERSION: u16 = 12;
+use dunlin_model::base::{ClusterVersion, NodeVersions, VersionRange};
 
 /// The size of a preamble in bytes.
 pub const PREAMBLE_BYTES: usize = 16;
@@ -16,12 +14,15 @@ pub const FRAME_HEADER_BYTES: usize = 4;
 const MAGIC: [u8; 4] = *b"DNLN";
 
 /// The first bytes of every stream, which identify the protocol, the kind of stream and the sending process.
+/// Its encoding is the same in all cluster versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Preamble {
     /// The kind of stream.
     pub kind: StreamKind,
     /// The sender's boot id, a random number that changes at every start.
     pub boot_id: u64,
+    /// The sender's cluster versions.
+    pub versions: NodeVersions,
 }
 
 /// The purpose of a stream.
@@ -43,9 +44,9 @@ pub enum FrameError {
     /// The preamble is missing or invalid.
     #[error("not a Dunlin stream")]
     BadPreamble,
-    /// The peer uses another protocol version.
-    #[error("unsupported protocol version {0}; this node uses version {PROTOCOL_VERSION}")]
-    Version(u16),
+    /// The preamble has no valid version range.
+    #[error("the peer runs a development build without cluster versions")]
+    NoVersions,
     /// A frame is empty or exceeds the size limit.
     #[error("invalid frame length {length}; expected 1 to {limit} bytes")]
     Length {
@@ -79,9 +80,8 @@ impl Preamble {
         let (head, boot_id) = bytes.split_at_mut(8);
         let (magic, rest) = head.split_at_mut(4);
         magic.copy_from_slice(&MAGIC);
-        let (version, kind) = rest.split_at_mut(2);
-        version.copy_from_slice(&PROTOCOL_VERSION.to_le_bytes());
-        kind.copy_from_slice(&[self.kind.code(), 0]);
+        let NodeVersions { supported, current } = self.versions;
+        rest.copy_from_slice(&[supported.oldest.0, supported.newest.0, self.kind.code(), current.0]);
         boot_id.copy_from_slice(&self.boot_id.to_le_bytes());
         bytes
     }
@@ -93,13 +93,13 @@ impl Preamble {
             return Err(FrameError::BadPreamble);
         }
         rest.advance(4);
-        let version = rest.get_u16_le();
-        if version != PROTOCOL_VERSION {
-            return Err(FrameError::Version(version));
-        }
+        let supported = VersionRange { oldest: ClusterVersion(rest.get_u8()), newest: ClusterVersion(rest.get_u8()) };
         let kind = StreamKind::from_code(rest.get_u8()).ok_or(FrameError::BadPreamble)?;
-        rest.advance(1);
-        Ok(Self { kind, boot_id: rest.get_u64_le() })
+        let versions = NodeVersions { supported, current: ClusterVersion(rest.get_u8()) };
+        if supported.oldest > supported.newest {
+            return Err(FrameError::NoVersions);
+        }
+        Ok(Self { kind, versions, boot_id: rest.get_u64_le() })
     }
 }
 

@@ -19,15 +19,15 @@ mod queue;
 mod quic;
 mod reader;
 mod received;
+mod versions;
 
-pub use frame::{
-    Decoder, Encoder, FRAME_HEADER_BYTES, FrameError, PREAMBLE_BYTES, PROTOCOL_VERSION, Preamble, StreamKind,
-};
+pub use frame::{Decoder, Encoder, FRAME_HEADER_BYTES, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 pub use peers::{Transport, TransportConfig};
 pub use quic::counters::TransportCounters;
 pub use quic::endpoint::{DialError, JOIN_PROTOCOL, TransportError, dial, join_transport_config};
 pub use quic::limits;
 pub use received::Received;
+pub use versions::Versions;
 
 pub use peer::Duplicate;
 pub use quic::accept::JoinHandler;

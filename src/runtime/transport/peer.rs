@@ -14,6 +14,7 @@ use super::quic::limits::{
     KEEP_ALIVE, LARGE_QUEUE_BYTES, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
     WRITES_PER_SHARED_WRITE,
 };
+use super::versions::Versions;
 use bytes::{Bytes, BytesMut};
 use dunlin_host::process::aligned_timer::next_tick;
 use dunlin_host::process::log_throttle::LogThrottle;
@@ -57,6 +58,7 @@ pub(crate) struct Dialler {
     pub(crate) names: PeerNames,
     pub(crate) admission: PeerAdmission,
     pub(crate) boot_id: u64,
+    pub(crate) versions: Arc<Versions>,
     pub(crate) counters: Arc<Counters>,
     /// The strongest evidence that another process has this node's identity.
     pub(crate) duplicate: watch::Sender<Option<Duplicate>>,
@@ -279,6 +281,10 @@ impl Dialler {
         let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection));
         let hello = while_admitted(&self.admission, &connection, hello).await.ok_or(DialError::RejectedPeer)?;
         let hello = hello.map_err(|_| DialError::Timeout(connection.remote_address()))??;
+        if !self.versions.accept(hello.versions) {
+            Close::Incompatible.close(&connection);
+            return Err(DialError::Incompatible { own: self.versions.get(), peer: hello.versions });
+        }
         Ok((connection, hello.boot_id))
     }
 
@@ -305,7 +311,7 @@ impl Dialler {
             Priority::Bulk => StreamKind::Bulk,
         };
         stream.set_priority(class as i32)?;
-        stream.write_all(&Preamble { kind, boot_id: self.boot_id }.encode()).await?;
+        stream.write_all(&Preamble { kind, boot_id: self.boot_id, versions: self.versions.get() }.encode()).await?;
         Ok(stream)
     }
 }

@@ -14,13 +14,14 @@ use super::quic::endpoint::{EndpointKeys, Purpose, TransportError, configs, open
 use super::quic::limits::{CLOSE_TIMEOUT, LARGE_QUEUE_BYTES, RECEIVED_BATCHES, WRITE_BYTES};
 use super::reader::StreamReader;
 use super::received::Received;
+use super::versions::Versions;
 use bytes::Bytes;
 use dunlin_core::node::Sharding;
 use dunlin_core::replication::{Message, ReadReply};
 use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles, node_name};
 use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_VERSION_OVERHEAD_BYTES};
-use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::base::{ClusterId, NodeId, NodeVersions};
 use dunlin_model::causal::bytes_of_all;
 use quinn::ClientConfig;
 use std::collections::BTreeMap;
@@ -46,6 +47,8 @@ pub struct TransportConfig {
     pub connection_key: u64,
     /// The boot id, a random number that must change at every start.
     pub boot_id: u64,
+    /// The node's cluster versions at startup.
+    pub versions: NodeVersions,
     /// The maximum encoded size of a message (see [`super::limits::max_frame_bytes`]). It must be the same on all
     /// nodes, or the largest objects will not reach every replica.
     pub max_frame_bytes: usize,
@@ -61,6 +64,7 @@ pub struct Transport {
     counters: Arc<Counters>,
     client: Arc<Mutex<ClientConfig>>,
     encoder: Mutex<Encoder>,
+    versions: Arc<Versions>,
     peers: Peers,
     names: PeerNames,
     links: Arc<watch::Sender<Links>>,
@@ -107,8 +111,10 @@ impl Transport {
         let (peers, names) = (Peers::default(), PeerNames::default());
         let known = Arc::clone(&peers);
         let find_peer = move |node| lock(&known).get(&node).map(|known| Arc::clone(&known.peer));
+        let versions = Arc::new(Versions::new(config.versions));
         let stream_reader = StreamReader::new(
             boot_id,
+            Arc::clone(&versions),
             max_frame_bytes,
             Arc::clone(&counters),
             inboxes,
@@ -129,6 +135,7 @@ impl Transport {
             counters,
             client: Arc::new(Mutex::new(opened.client)),
             encoder: Mutex::default(),
+            versions,
             peers,
             names,
             links: Arc::new(watch::Sender::default()),
@@ -219,6 +226,11 @@ impl Transport {
         self.duplicate.subscribe()
     }
 
+    /// Returns this node's cluster versions.
+    pub fn versions(&self) -> &Versions {
+        &self.versions
+    }
+
     /// Checks in the background whether another process has this node's identity and listens on `address`. This finds
     /// a duplicate even while no peer is running.
     pub fn look_for_duplicate(&self, address: String) {
@@ -282,6 +294,7 @@ impl Transport {
             name: node_name(node, self.cluster),
             names: self.names.clone(),
             boot_id: self.boot_id,
+            versions: Arc::clone(&self.versions),
             counters: Arc::clone(&self.counters),
             duplicate: self.duplicate.clone(),
             admission: self.admission.clone(),

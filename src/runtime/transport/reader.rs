@@ -10,6 +10,7 @@ use super::quic::counters::Counters;
 use super::quic::limits::{
     BULK_PROGRESS_INTERVAL, BULK_RECEIVED_BYTES, FOREGROUND_RECEIVED_BYTES, HANDSHAKE_TIMEOUT, MAX_RESERVED_MESSAGES,
 };
+use super::versions::Versions;
 use dunlin_core::replication::Message;
 use dunlin_model::base::NodeId;
 use quinn::{Connection, RecvStream};
@@ -26,6 +27,7 @@ type FindPeer = Box<dyn Fn(NodeId) -> Option<Arc<Peer>> + Send + Sync>;
 /// State shared by all incoming connections of an endpoint.
 pub(crate) struct StreamReader {
     boot_id: u64,
+    versions: Arc<Versions>,
     max_frame_bytes: usize,
     counters: Arc<Counters>,
     inboxes: Inboxes,
@@ -42,11 +44,14 @@ enum End {
     Closed,
     /// The peer sent invalid data.
     Malformed(FrameError),
+    /// The peer's binary does not support the cluster version.
+    Incompatible,
 }
 
 impl StreamReader {
     pub(crate) fn new(
         boot_id: u64,
+        versions: Arc<Versions>,
         max_frame_bytes: usize,
         counters: Arc<Counters>,
         inboxes: Inboxes,
@@ -56,7 +61,7 @@ impl StreamReader {
         let foreground = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let large = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let bulk = Arc::new(Semaphore::new(BULK_RECEIVED_BYTES));
-        Self { boot_id, max_frame_bytes, counters, inboxes, find_peer, names, foreground, large, bulk }
+        Self { boot_id, versions, max_frame_bytes, counters, inboxes, find_peer, names, foreground, large, bulk }
     }
 
     /// Sends the hello that the peer is waiting for, then reads its streams until the connection closes.
@@ -71,11 +76,14 @@ impl StreamReader {
                     Ok(stream) => drop(streams.spawn(Arc::clone(&self).read(from, stream))),
                     Err(_) => break,
                 },
-                Some(ended) = streams.join_next() => if let Ok(End::Malformed(error)) = ended {
-                    self.counters.malformed.add(1);
-                    tracing::warn!(peer = %from, name = self.names.get(from), %error, "disconnecting a peer that sent malformed data");
-                    Close::Malformed.close(&connection);
-                    return;
+                Some(ended) = streams.join_next() => match ended {
+                    Ok(End::Malformed(error)) => {
+                        self.counters.malformed.add(1);
+                        tracing::warn!(peer = %from, name = self.names.get(from), %error, "disconnecting a peer that sent malformed data");
+                        return Close::Malformed.close(&connection);
+                    }
+                    Ok(End::Incompatible) => return Close::Incompatible.close(&connection),
+                    Ok(End::Closed) | Err(_) => {}
                 },
             }
         }
@@ -85,7 +93,8 @@ impl StreamReader {
 
     async fn send_hello(&self, connection: &Connection) -> Result<(), quinn::WriteError> {
         let mut stream = connection.open_uni().await?;
-        stream.write_all(&Preamble { kind: StreamKind::Hello, boot_id: self.boot_id }.encode()).await?;
+        let hello = Preamble { kind: StreamKind::Hello, boot_id: self.boot_id, versions: self.versions.get() };
+        stream.write_all(&hello.encode()).await?;
         // Fails only if the stream, and with it the connection, was already reset.
         let _ = stream.finish();
         Ok(())
@@ -111,6 +120,10 @@ impl StreamReader {
             match stream.read_buf(&mut decoder.read_buffer()).await {
                 Ok(0) | Err(_) => return End::Closed,
                 Ok(_) => {}
+            }
+            // The version can rise while the stream is open. The peer then redials, and learns it from the hello.
+            if !self.versions.accept(preamble.versions) {
+                return End::Incompatible;
             }
             let (mut messages, bytes, malformed) = drain(&mut decoder);
             if preamble.kind == StreamKind::Foreground || decoder.is_empty() {

@@ -5,7 +5,7 @@ use super::member_log::{MemberLog, name_of};
 use super::skew_log::SkewLog;
 use dunlin_core::control::{
     ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, ModeConflict, PolicyInput, RunInput,
-    StoreCheck,
+    StoreCheck, View,
 };
 use dunlin_core::membership::{DetectorInput, MemberEvent, MemberTable};
 use dunlin_core::replication::Message;
@@ -16,7 +16,7 @@ use dunlin_host::data_dir::storage_mode::release_from_memory;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::process::log_throttle::LogThrottle;
 use dunlin_host::settings::{Durability, Settings};
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, Time, VersionError, VersionRange};
 use dunlin_model::policy::{Policies, PolicyError};
 use dunlin_runtime::auth::Authenticator;
 use dunlin_runtime::cluster::clock::ClusterClock;
@@ -132,6 +132,8 @@ impl ControlTask {
         self.begin(&mut effects);
         let mut duplicate = self.context.transport.duplicate();
         duplicate.mark_changed();
+        let mut version_error = self.context.transport.versions().error();
+        version_error.mark_changed();
         loop {
             let due = started + Duration::from_micros(self.control.deadline().0);
             let next = tokio::select! {
@@ -153,6 +155,7 @@ impl ControlTask {
                 next = saved(&mut self.saving_policies, ControlInput::Policies) => next,
                 next = saved(&mut self.saving_runs, |()| ControlInput::Runs(RunInput::Persisted)) => next,
                 Ok(()) = duplicate.changed() => Next::Duplicate(duplicate.borrow_and_update().clone()),
+                Ok(()) = version_error.changed() => Next::WrongBinary(*version_error.borrow_and_update()),
                 Ok(()) = persist_stall.changed() => Next::Publish,
                 () = tokio::time::sleep_until(saved_policies_due), if self.may_use_saved_policies => Next::UseSavedPolicies,
                 // Use a new timer each time. Most deadlines belong to pings that get a response, and a stale timer
@@ -170,6 +173,7 @@ impl ControlTask {
                     self.handle(input, &mut effects);
                 }
                 Next::Publish => self.publish(),
+                Next::WrongBinary(error) => error.into_iter().for_each(|error| self.on_wrong_binary(error)),
                 Next::Duplicate(evidence) => self.on_duplicate(evidence),
                 Next::Failed(why) => {
                     // Stop handling input, because any message sent now could depend on state that was not saved.
@@ -200,6 +204,20 @@ impl ControlTask {
         }
         self.halted = Some(ServeError::IdentityTaken(format!("{evidence}; {DUPLICATE_ADVICE}")));
         self.publish();
+    }
+
+    fn on_wrong_binary(&mut self, error: VersionError) {
+        self.halted = Some(ServeError::Refused(error.to_string()));
+        self.publish();
+    }
+
+    fn on_view(&mut self, now: Time, view: &View) {
+        self.context.clock.set_estimate(view.time.clone());
+        self.skew_log.log(now, view, self.control.members());
+        match view.layouts.check_binary(VersionRange::SUPPORTED) {
+            Ok(()) => self.context.transport.versions().raise(view.layouts.newest().cluster_version),
+            Err(error) => self.on_wrong_binary(error),
+        }
     }
 
     fn on_mode_conflict(&mut self, peer: NodeId, conflict: ModeConflict) {
@@ -324,8 +342,7 @@ impl ControlTask {
                     tracing::error!(%error, "cannot gossip this node's identity")
                 }
                 ControlEffect::View(view) => {
-                    self.context.clock.set_estimate(view.time.clone());
-                    self.skew_log.log(now.time, &view, self.control.members());
+                    self.on_view(now.time, &view);
                     needs_publish = true;
                 }
                 ControlEffect::SendTime { to, message } => self.context.transport.send(&to, &Message::Time(message)),
@@ -413,6 +430,8 @@ enum Next {
     UseSavedPolicies,
     /// The transport has found another process with this node's identity, if there is evidence.
     Duplicate(Option<Duplicate>),
+    /// A peer has shown that this binary does not support the cluster version, if there is an error.
+    WrongBinary(Option<VersionError>),
     /// The layouts, policies or runs could not be saved.
     Failed(String),
 }

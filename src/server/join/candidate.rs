@@ -13,7 +13,7 @@ use dunlin_host::data_dir::policies::save_policies;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{HostPort, Settings, file_with};
 use dunlin_host::tls::certificates::TlsFiles;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, VersionRange};
 use dunlin_model::ring::Layout;
 use rcgen::{CertificateParams, KeyPair};
 use serde_bytes::ByteBuf;
@@ -222,6 +222,7 @@ impl Candidate {
         let signing = signing
             .map_err(|error| ServeError::Failed(format!("cannot create a certificate signing request: {error}")))?;
         Ok(JoinRequest {
+            cluster_versions: VersionRange::SUPPORTED,
             invitation: self.ticket.invitation.clone(),
             secret: self.ticket.secret(),
             node: self.node,

@@ -2,7 +2,7 @@
 
 use super::ticket::Invitation;
 use dunlin_core::store::Durability;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, VersionRange};
 use dunlin_model::policy::Policies;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The format version, which is the first byte of each message. Other versions are rejected.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// Maximum request size. A real request is below 1 KiB.
 pub(super) const MAX_REQUEST_BYTES: usize = 8 << 10;
@@ -38,6 +38,8 @@ pub(super) struct JoinRequest {
     pub(super) name: String,
     /// A PKCS #10 request in DER, which proves that the node has the private key.
     pub(super) signing_request: ByteBuf,
+    /// The cluster versions that the joining node's binary supports.
+    pub(super) cluster_versions: VersionRange,
 }
 
 /// The issuer's response.
@@ -116,11 +118,19 @@ pub(super) enum ExchangeError {
 mod tests {
     use super::*;
     use crate::join::ticket::tests::invitation;
+    use dunlin_model::base::ClusterVersion;
     use proptest::prelude::*;
 
     fn request() -> JoinRequest {
         let signing_request = ByteBuf::from(vec![1; 400]);
-        JoinRequest { invitation: invitation(1), secret: [7; 32], node: NodeId(9), name: "d".into(), signing_request }
+        JoinRequest {
+            invitation: invitation(1),
+            secret: [7; 32],
+            node: NodeId(9),
+            name: "d".into(),
+            signing_request,
+            cluster_versions: VersionRange::SUPPORTED,
+        }
     }
 
     #[test]
@@ -131,6 +141,20 @@ mod tests {
         let refusal = JoinResponse::Refused("no".into());
         assert_eq!(decode::<JoinResponse>(&encode(&refusal)), Some(refusal));
         assert_eq!(JoinResponse::sanitize("a\u{1b}[2Jb\n"), "a[2Jb");
+    }
+
+    /// A binary of any version must be able to ask, and to read the refusal.
+    #[test]
+    fn encodings_are_unchanged() {
+        let cluster_versions = VersionRange { oldest: ClusterVersion(3), newest: ClusterVersion(4) };
+        let bytes = encode(&JoinRequest { signing_request: ByteBuf::from([1]), cluster_versions, ..request() });
+        assert!(
+            bytes.starts_with(b"\x02\x96") && bytes.ends_with(b"\x07\x09\xa1d\xc4\x01\x01\x92\x03\x04"),
+            "{bytes:x?}"
+        );
+        assert_eq!(encode(&JoinResponse::Refused("no".into())), b"\x02\x81\xa1r\xa2no");
+        let admitted = b"\x02\x81\xa1a\x99\xa1n\xc0\xa1c\xa1a\x91\xc4\x01t\xa1l\x91\xa1s\x92\x00\x80\xa5Fsync";
+        assert_eq!(encode(&decode::<JoinResponse>(admitted).unwrap()), admitted);
     }
 
     proptest! {

@@ -200,6 +200,8 @@ impl JoinServer {
         let authority =
             self.authority().map_err(|error| Denial::Later(format!("the issuer cannot load its CA: {error}")))?;
         self.check_ticket(request, &authority, now)?;
+        let version = self.service.snapshot().view.layouts.newest().cluster_version;
+        request.cluster_versions.check(version).map_err(|error| Denial::Refused(error.to_string()))?;
         let unsigned = |error| Denial::Refused(format!("invalid certificate signing request: {error}"));
         let signed = authority.sign(request.node, &request.signing_request).map_err(unsigned)?;
         let mut tickets = self.used_tickets.lock().unwrap_or_else(PoisonError::into_inner);
@@ -379,6 +381,7 @@ mod tests {
     use crate::join::ticket::Invitation;
     use crate::join::ticket::tests::{CLUSTER, invitation};
     use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, View};
+    use dunlin_model::base::{ClusterVersion, VersionRange};
     use dunlin_model::policy::Policies;
     use dunlin_model::ring::{LayoutNode, Partitioning};
     use dunlin_runtime::auth::{AnonymousAccess, Authenticator};
@@ -452,6 +455,7 @@ mod tests {
     fn request(server: &JoinServer, invitation: Invitation, key: &KeyPair) -> JoinRequest {
         let signing_request = CertificateParams::default().serialize_request(key).unwrap();
         JoinRequest {
+            cluster_versions: VersionRange::SUPPORTED,
             secret: invitation.secret(&server.authority().unwrap()),
             node: NodeId(9),
             name: invitation.name.clone(),
@@ -483,6 +487,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (server, key, now) = (server(directory.path()), KeyPair::generate().unwrap(), unix_seconds());
         let good = || request(&server, invitation(1), &key);
+        let supporting = |version| {
+            let (oldest, newest) = (ClusterVersion(version), ClusterVersion(version));
+            JoinRequest { cluster_versions: VersionRange { oldest, newest }, ..good() }
+        };
         let altered = |invitation: Invitation| JoinRequest { name: invitation.name.clone(), invitation, ..good() };
         let renewed = |invitation: Invitation| request(&server, invitation, &key);
         let late = invitation(1).expires + 1;
@@ -497,6 +505,8 @@ mod tests {
                 now,
                 "not issued with this cluster's authority",
             ),
+            (supporting(0), now, "this binary is too old"),
+            (supporting(u8::MAX), now, "this binary is too new"),
             (JoinRequest { secret: [0; 32], ..good() }, now, "not issued with this cluster's authority"),
             (good(), late, "this ticket expired 1 s ago; get a new one"),
             (renewed(Invitation { cluster: ClusterId(2), ..invitation(1) }), now, "this ticket is for cluster"),

@@ -3,8 +3,8 @@
 use super::checks::{Force, Obstacle, check_majority, check_space};
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
-use dunlin_api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest};
-use dunlin_core::control::{ApplyError, TransferMode};
+use dunlin_api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest, Upgraded};
+use dunlin_core::control::{ApplyError, TransferMode, UpgradeError, upgrade_target};
 use dunlin_core::membership::Identity;
 use dunlin_core::replication::{LayoutTracker, Quorum};
 use dunlin_host::process::error::ServeError;
@@ -29,6 +29,8 @@ const ACTOR_GC_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The replacement takes well under a second if all nodes are up. If one is down, the change would have to wait too.
 const MAX_ACTOR_GC_RETRIES: u32 = 20;
+/// How long an upgrade waits for all nodes to save the new cluster version.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Handles layout changes requested at this node.
 ///
@@ -72,6 +74,15 @@ pub(crate) enum LayoutServiceError {
     /// The change could not finish.
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
+    /// The cluster version cannot be raised.
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeError),
+    /// The cluster version was raised, but not all nodes have confirmed it.
+    #[error(
+        "the cluster version was raised, but some nodes have not confirmed it yet. They adopt it when they are up with \
+         the new binary; `dunlin cluster layout` shows them"
+    )]
+    UpgradeUnconfirmed,
     /// The change could not be committed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
@@ -235,6 +246,37 @@ impl LayoutService {
         self.propose(self.members().view.layouts.reverted(|node| reports.of(node).is_none())?, force).await
     }
 
+    /// Raises the cluster version as far as all nodes support, and waits until they have saved it.
+    pub(crate) async fn upgrade(&self) -> Result<Upgraded, LayoutServiceError> {
+        let previous = self.members().view.layouts.newest().cluster_version.0;
+        let mut retries = 0;
+        while let Err(error) = self.propose_upgrade().await {
+            // The restarts before an upgrade start a round of actor GC.
+            if !matches!(&error, LayoutServiceError::Apply(error) if is_contention(error))
+                || retries == MAX_ACTOR_GC_RETRIES
+            {
+                return Err(error);
+            }
+            retries += 1;
+            tokio::time::sleep(ACTOR_GC_RETRY_INTERVAL).await;
+        }
+        Ok(Upgraded { previous, cluster_version: self.members().view.layouts.newest().cluster_version.0 })
+    }
+
+    async fn propose_upgrade(&self) -> Result<(), LayoutServiceError> {
+        // The failure detector needs seconds to notice a node that has just stopped.
+        let (reports, snapshot) = (self.reports.collect_fresh().await, self.members());
+        let layouts = &snapshot.view.layouts;
+        let Some(target) = upgrade_target(layouts, &snapshot.members, |node| reports.of(node).is_some())? else {
+            return Ok(());
+        };
+        let version = self.propose(layouts.newest().upgraded(target).map_err(ApplyError::from)?, Force::No).await?;
+        let mut members = self.members.clone();
+        let settled = members.wait_for(|members| members.view.layouts.settled >= version);
+        let is_settled = tokio::time::timeout(UPGRADE_TIMEOUT, settled).await.is_ok_and(|settled| settled.is_ok());
+        if is_settled { Ok(()) } else { Err(LayoutServiceError::UpgradeUnconfirmed) }
+    }
+
     async fn propose(&self, next: Layout, force: Force) -> Result<u64, LayoutServiceError> {
         let (view, version) = (Arc::clone(&self.members().view), next.version);
         let mut next = view.layouts.with_needed_recovery(next, revision_at(system_wall_clock()));
@@ -250,8 +292,7 @@ impl LayoutService {
 
     /// Returns whether a round of actor GC caused `error`, after giving that round time to advance.
     async fn wait_for_actor_gc(&self, error: &ApplyError) -> bool {
-        use ApplyError::{Busy, Ending, Lost, Stale, TooManyLive};
-        if !matches!(error, Busy | Ending | Lost { .. } | Stale { .. } | TooManyLive) {
+        if !is_contention(error) {
             return false;
         }
         tokio::time::sleep(ACTOR_GC_RETRY_INTERVAL).await;
@@ -303,6 +344,12 @@ impl LayoutService {
         let updated = tokio::task::spawn_blocking(move || file.update(&layout, |staged| change(&layout, staged)));
         updated.await.map_err(|_| LayoutServiceError::ShuttingDown)?
     }
+}
+
+/// Returns whether another layout change was in the way.
+fn is_contention(error: &ApplyError) -> bool {
+    use ApplyError::{Busy, Ending, Lost, Stale, TooManyLive};
+    matches!(error, Busy | Ending | Lost { .. } | Stale { .. } | TooManyLive)
 }
 
 /// Waits for the control thread's response, but fails as soon as the disk is full. The response comes only once the

@@ -84,6 +84,30 @@ fn sole_founding_node_does_not_start_without_its_data() {
 }
 
 #[test]
+fn binary_outside_the_cluster_version_is_refused_and_changes_nothing() {
+    let node = Node::new();
+    let running = node.0.serve("a", &[]);
+    running.wait_ready();
+    running.stop();
+    let path = node.data().join("layout.json");
+    let files = || -> BTreeMap<_, _> {
+        let paths = fs::read_dir(node.data()).unwrap().map(|entry| entry.unwrap().path());
+        paths.map(|path| (path.clone(), fs::metadata(path).unwrap().modified().unwrap())).collect()
+    };
+    for (version, remedy) in
+        [(200, "Install a release that supports cluster version 200"), (0, "`dunlin cluster upgrade`")]
+    {
+        let mut layout: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        layout["cluster_version"] = version.into();
+        fs::write(&path, layout.to_string()).unwrap();
+        let before = files();
+        let (status, message) = run_to_exit(node.serve());
+        assert!(status == Some(2) && message.contains(remedy), "{status:?} {message}");
+        assert_eq!(files(), before);
+    }
+}
+
+#[test]
 fn permission_error_names_the_path_and_the_remedy() {
     let node = Node::new();
     let needed = "the node's user must own the data directory and its files, and the file system must be writable";

@@ -49,7 +49,7 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     let directory = tempfile::tempdir().unwrap();
     unpack(golden, &saved["lengths"], directory.path());
     let node = serve(dunlin(), directory.path());
-    assert_eq!(get_json(&node, "/cluster")["cluster_version"].as_u64().unwrap_or(1), version);
+    assert_eq!(get_json(&node, "/cluster")["cluster_version"], version);
     check_contents(&node, saved);
     assert_eq!(get_json(&node, "/admin/layout")["staged"]["changes"][0]["zone"]["zone"], "east");
     let [before, after] = [golden, directory.path()].map(|path| read_json(&path.join("runs.json"))["history"].take());

@@ -8,7 +8,7 @@ use super::wire::{delay, handshake, stream_delay};
 use dunlin_core::membership::{
     Detector, DetectorConfig, DetectorEffect, DetectorInput, Identity, Member, MemberEvent, MemberState, MemberTable,
 };
-use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, WallTime};
+use dunlin_model::base::{ClusterId, NodeId, Now, Random, Time, VersionRange, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -356,6 +356,7 @@ fn member(node: u32) -> Member {
         actor: id(node).0 ^ 0xffff_ffff,
         layout_version: 1,
         layout_hash: 0x1234_5678_9abc_def0,
+        cluster_versions: VersionRange::SUPPORTED,
     };
     Member { identity: identity.into(), incarnation: FIRST_INCARNATION, state: MemberState::Alive }
 }

@@ -1,7 +1,7 @@
 //! The live layout versions, as published to the shards.
 
 use super::state::LayoutFreshness;
-use dunlin_model::base::{NodeId, Nodes};
+use dunlin_model::base::{NodeId, Nodes, VersionError, VersionRange};
 pub use dunlin_model::ring::TransferMode;
 use dunlin_model::ring::{ChangeError, Layout, PartitionId};
 use std::collections::BTreeSet;
@@ -63,6 +63,14 @@ impl LiveLayouts {
     /// Returns the newest version, whose nodes vote on the next one.
     pub fn newest(&self) -> &Arc<Layout> {
         self.versions.last().expect("there is always a live version")
+    }
+
+    /// Checks that a binary can run under these layouts.
+    pub fn check_binary(&self, supported: VersionRange) -> Result<(), VersionError> {
+        match self.freshness {
+            LayoutFreshness::Current => supported.check(self.newest().cluster_version),
+            LayoutFreshness::Unknown => supported.check_at_least(self.newest().cluster_version),
+        }
     }
 
     /// Returns the oldest live version. Requests routed by an older version are rejected.

@@ -302,6 +302,7 @@ pub(super) fn follows(before: &Layout, after: &Layout) -> bool {
     before.version.checked_add(1) == Some(after.version)
         && before.cluster == after.cluster
         && before.partitioning == after.partitioning
+        && before.cluster_version <= after.cluster_version
         && after.epoch == before.epoch + u64::from(!after.actors.is_empty())
 }
 

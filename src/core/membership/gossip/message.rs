@@ -21,7 +21,7 @@ pub const MAX_FULL_SYNC_BYTES: usize = MAX_MEMBERS / BUCKETS * MAX_RECORD_BYTES 
 const TYPICAL_MESSAGE_BYTES: usize = 256;
 
 /// The format version. Messages with another one are rejected.
-pub(crate) const FORMAT: u8 = 3;
+pub(crate) const FORMAT: u8 = 4;
 
 /// The type of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The description of itself that a node gossips.
 
-use dunlin_model::base::{ClusterId, NodeId};
+use dunlin_model::base::{ClusterId, NodeId, VersionRange};
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a node name, in bytes. These limits ensure that two full records fit in one datagram.
@@ -36,6 +36,8 @@ pub struct Identity {
     pub capacity: u32,
     /// The version of the Dunlin binary.
     pub version: String,
+    /// The cluster versions that the binary supports.
+    pub cluster_versions: VersionRange,
     /// The current actor of the node's store (unique-dot rule).
     pub actor: u64,
     /// The node's newest layout version.

@@ -19,7 +19,7 @@ pub use rules::{CompressionChoice, CompressionRules};
 use crate::store::cipher::{CipherPosition, DataKeys, SegmentKey};
 use crate::store::format::limits::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES, TAG_BYTES};
 use crate::store::{Encryption, Record};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, NodeVersions};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -39,12 +39,14 @@ pub struct CodecOptions {
     pub compression: Arc<dyn CompressionChoice>,
     /// The encryption keys, or `None` for no encryption. An encrypted directory cannot be opened without keys.
     pub encryption: Option<Encryption>,
+    /// Selects the formats of new records and files. A store never returns to the formats of a lower version.
+    pub versions: NodeVersions,
 }
 
 impl Default for CodecOptions {
-    /// No compression and no encryption.
+    /// The newest formats, without compression or encryption.
     fn default() -> Self {
-        CodecOptions { compression: Arc::new(Compression::None), encryption: None }
+        CodecOptions { compression: Arc::new(Compression::None), encryption: None, versions: NodeVersions::default() }
     }
 }
 

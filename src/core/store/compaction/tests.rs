@@ -142,7 +142,7 @@ fn copies_use_the_current_compression_setting() {
         |disk: &Arc<FaultyDisk>| inspect(disk, InspectDepth::Frames).unwrap().sealed.iter().map(|s| s.bytes).sum();
     let mut lengths: Vec<u64> = vec![bytes(&disk)];
     for (session, compression) in [(8, Compression::Lz4), (9, Compression::Lz4), (10, Compression::None)] {
-        let codec = CodecOptions { compression: Arc::new(compression), encryption: None };
+        let codec = CodecOptions { versions: Default::default(), compression: Arc::new(compression), encryption: None };
         let mut store = open(disk.clone(), OpenOptions { codec, segment_bytes: 1 << 20, ..options(session) }).unwrap();
         let compaction = copied(&mut store, &mut |_| Vec::new());
         store.log.install(&compaction).unwrap();

@@ -6,12 +6,13 @@ use super::names::{manifest_name, new_manifest_name};
 use super::sealed::SealedLog;
 use crate::store::disk::files::remove_if_exists;
 use crate::store::{Disk, DiskError, DiskErrorKind};
+use dunlin_model::base::{ClusterVersion, VersionRange};
 use dunlin_model::causal::{Actor, Intervals};
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINMF";
-/// The current format version.
-const FORMAT: u32 = 2;
+/// The format version of a manifest exceeds the cluster version of its store by this much.
+const FORMAT_OFFSET: u32 = 1;
 
 /// Size limit for a manifest. Enough for 250,000 sealed segments or a million ranges of lost records.
 const MAX_MANIFEST_BYTES: usize = 16 << 20;
@@ -65,6 +66,9 @@ pub(crate) enum Shutdown {
 /// The contents of the manifest file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
+    /// No file of the store has a newer format. It is stored as the format version, so that older binaries refuse the store.
+    #[serde(skip)]
+    pub(crate) version: ClusterVersion,
     pub(crate) actor: Actor,
     pub(crate) kind: DirectoryKind,
     /// Hash of the kernel boot id when the store was last opened.
@@ -124,16 +128,18 @@ impl Manifest {
 
     fn encode(&self) -> Vec<u8> {
         let payload = rmp_serde::to_vec(self).expect("a manifest is always serializable");
-        envelope::encode(MAGIC, FORMAT, &payload)
+        envelope::encode(MAGIC, u32::from(self.version.0) + FORMAT_OFFSET, &payload)
     }
 
     fn decode(bytes: &[u8]) -> ManifestState {
         let Some(envelope) = envelope::decode(MAGIC, bytes) else { return ManifestState::Corrupt };
-        match envelope.format {
-            FORMAT => rmp_serde::from_slice(envelope.payload)
-                .map_or(ManifestState::Corrupt, |manifest| ManifestState::Known(Box::new(manifest))),
-            format => ManifestState::UnknownFormat(format),
-        }
+        let readable = VersionRange { oldest: ClusterVersion::V1, ..VersionRange::SUPPORTED };
+        let Some(version) = readable.iter().find(|version| u32::from(version.0) + FORMAT_OFFSET == envelope.format)
+        else {
+            return ManifestState::UnknownFormat(envelope.format);
+        };
+        rmp_serde::from_slice(envelope.payload)
+            .map_or(ManifestState::Corrupt, |manifest| ManifestState::Known(Box::new(Manifest { version, ..manifest })))
     }
 }
 
@@ -145,6 +151,7 @@ mod tests {
 
     fn manifest() -> Manifest {
         Manifest {
+            version: ClusterVersion::V1,
             actor: Actor(1 << 63),
             kind: DirectoryKind::Live,
             boot: 6,
@@ -194,7 +201,7 @@ mod tests {
 
     #[test]
     fn unknown_format_is_not_reported_as_corruption() {
-        let bytes = envelope::encode(MAGIC, FORMAT + 1, &[]);
-        assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(3)));
+        let bytes = envelope::encode(MAGIC, 99, &[]);
+        assert!(matches!(Manifest::decode(&bytes), ManifestState::UnknownFormat(99)));
     }
 }

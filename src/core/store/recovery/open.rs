@@ -9,6 +9,7 @@ use crate::store::cipher::DataKeys;
 use crate::store::codec::Codec;
 use crate::store::disk::reserve::Reserve;
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
+use crate::store::format::names::manifest_name;
 use crate::store::{AppendError, CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
 use dunlin_model::causal::Actor;
 use std::sync::Arc;
@@ -77,6 +78,14 @@ impl<D: Disk> Opened<D> {
     }
 }
 
+/// Fails if the store has formats that this binary does not know. Changes nothing, and leaves other errors to [`open`].
+pub fn check_format<D: Disk>(disk: &D) -> Result<(), OpenError> {
+    match Manifest::read(disk) {
+        Ok(ManifestState::UnknownFormat(format)) => Err(OpenError::UnknownFormat { file: manifest_name().0, format }),
+        _ => Ok(()),
+    }
+}
+
 /// Locks the directory and recovers its state. Everything returned is durable.
 pub fn open<D: Disk>(disk: Arc<D>, options: OpenOptions) -> Result<Opened<D>, OpenError> {
     disk.lock().map_err(|error| match error.kind {
@@ -104,7 +113,7 @@ impl<D: Disk> Attempts<D> {
     /// Runs one attempt. An abandoned attempt leaves the directory in a state that a crash could also have left.
     fn attempt(&self, level: VerifyLevel) -> Result<Opened<D>, RecoveryError> {
         let dir_scan = DirectoryScan::take(&*self.disk)?;
-        let CodecOptions { compression, encryption } = &self.options.codec;
+        let CodecOptions { compression, encryption, .. } = &self.options.codec;
         let keys = DataKeys::open(&*self.disk, encryption.as_ref(), &dir_scan.data_keys())?;
         let codec = Arc::new(Codec::new(compression.clone(), keys));
         let plan = RecoveryPlan::new(&dir_scan, self.options.boot, level);
@@ -140,6 +149,7 @@ fn next_manifest(options: &OpenOptions, dir_scan: &DirectoryScan, plan: &Recover
         _ => options.fresh_actor.provisional(),
     };
     Manifest {
+        version: options.codec.versions.written().max(known.map(|manifest| manifest.version).unwrap_or_default()),
         actor,
         kind: DirectoryKind::Live,
         boot: options.boot,

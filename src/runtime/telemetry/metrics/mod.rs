@@ -85,6 +85,7 @@ pub struct Metrics {
     flush_latency: ThreadFamily<(), Latencies>,
     flushed_records: Counter,
     layout_version: Gauge,
+    cluster_version: Gauge,
     live_layouts: Gauge,
     ready: Gauge,
     disk_free_bytes: Gauge,
@@ -180,6 +181,7 @@ impl Metrics {
             flush_latency: ThreadFamily::default(),
             flushed_records: Counter::default(),
             layout_version: Gauge::default(),
+            cluster_version: Gauge::default(),
             live_layouts: Gauge::default(),
             ready: Gauge::default(),
             disk_free_bytes: Gauge::default(),
@@ -243,6 +245,7 @@ impl Metrics {
         registry.register("flush_duration_seconds", "Time to make a batch of records durable", self.flushes.clone());
         registry.register("flushed_records", "Records made durable", self.flushed_records.clone());
         registry.register("layout_version", "Version of the current layout", self.layout_version.clone());
+        registry.register("cluster_version", "Version of the message and file formats", self.cluster_version.clone());
         registry.register(
             "live_layouts",
             "Layout versions that receive writes; above 1 during a layout change",
@@ -446,6 +449,7 @@ impl Metrics {
         self.clocks.observe(status);
         self.memory.observe(status.memory.unwrap_or_default());
         self.layout_version.set(gauge(status.layout_version));
+        self.cluster_version.set(status.cluster_version.into());
         self.live_layouts.set(gauge(status.live_layouts as u64));
         self.ready.set(i64::from(status.ready));
     }

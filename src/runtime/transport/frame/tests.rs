@@ -91,8 +91,11 @@ fn garbage_and_deep_nesting_are_rejected() {
 
 #[test]
 fn preamble_round_trips_and_invalid_ones_are_rejected() {
-    let preamble = Preamble { kind: StreamKind::Bulk, boot_id: 0x0102_0304_0506_0708 };
+    let supported = VersionRange { oldest: ClusterVersion(5), newest: ClusterVersion(7) };
+    let versions = NodeVersions { supported, current: ClusterVersion(6) };
+    let preamble = Preamble { kind: StreamKind::Bulk, versions, boot_id: 0x0102_0304_0506_0708 };
     let bytes = preamble.encode();
+    assert_eq!(&bytes, b"DNLN\x05\x07\x02\x06\x08\x07\x06\x05\x04\x03\x02\x01", "the preamble must never change");
     assert_eq!(Preamble::decode(bytes), Ok(preamble));
     let with = |at: usize, value: u8| {
         let mut other = bytes;
@@ -100,6 +103,6 @@ fn preamble_round_trips_and_invalid_ones_are_rejected() {
         Preamble::decode(other)
     };
     assert_eq!(with(0, b'X'), Err(FrameError::BadPreamble));
-    assert_eq!(with(4, 1), Err(FrameError::Version(1)));
+    assert_eq!(with(5, 0), Err(FrameError::NoVersions));
     assert_eq!(with(6, 9), Err(FrameError::BadPreamble));
 }

@@ -25,6 +25,8 @@ pub enum Close {
     Duplicate,
     /// The dialing side has the identity of the accepting side.
     OwnIdentity,
+    /// The two nodes have no cluster version in common.
+    Incompatible,
 }
 
 impl Close {
@@ -41,6 +43,7 @@ impl Close {
             Close::Duplicate => 7,
             Close::OwnIdentity => 8,
             Close::ReplacedAuthority => 9,
+            Close::Incompatible => 10,
         })
     }
 
@@ -57,6 +60,7 @@ impl Close {
             Close::ReplacedAuthority => b"replaced authority",
             Close::Duplicate => b"duplicate",
             Close::OwnIdentity => b"own identity",
+            Close::Incompatible => b"incompatible version",
         }
     }
 

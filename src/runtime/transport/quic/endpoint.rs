@@ -8,6 +8,7 @@ use super::limits::{
 };
 use super::trickle::TrickleConfig;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles};
+use dunlin_model::base::NodeVersions;
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{ClientConfig, Connection, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
@@ -92,6 +93,17 @@ pub enum DialError {
     /// The peer's hello stream is invalid.
     #[error("invalid hello from the peer: {0}")]
     Hello(String),
+    /// The two nodes have no cluster version in common.
+    #[error(
+        "the cluster version is {}; the peer's binary supports {} and this node's {}",
+        own.current.max(peer.current), peer.supported, own.supported
+    )]
+    Incompatible {
+        /// The versions of this node.
+        own: NodeVersions,
+        /// The versions of the peer.
+        peer: NodeVersions,
+    },
 }
 
 impl Purpose {

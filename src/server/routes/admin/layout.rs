@@ -3,7 +3,9 @@
 use crate::join::{InviteError, JoinServer};
 use crate::layouts::checks::{Force, Obstacle};
 use crate::layouts::service::{LayoutService, LayoutServiceError};
-use dunlin_api::{Applied, ChangeRequest, Code, LayoutReport, NewTicket, Role, Staged, TicketRequest, Transfers};
+use dunlin_api::{
+    Applied, ChangeRequest, Code, LayoutReport, NewTicket, Role, Staged, TicketRequest, Transfers, Upgraded,
+};
 use dunlin_core::control::{ApplyError, TransferMode};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
@@ -142,6 +144,18 @@ pub(super) async fn revert_change(request: ApiRequest) -> Result<Response, Probl
     Ok(with_change(response::json(StatusCode::OK, &applied), json!(applied)))
 }
 
+/// Raise the cluster version
+///
+/// Enables the newest message and file formats that all nodes support. All nodes must be up and run the new binary.
+/// Older binaries are refused from then on.
+#[utoipa::path(post, path = "/admin/upgrade", tag = "layout", responses(
+    (status = 200, description = "All nodes use this cluster version", body = Upgraded),
+))]
+pub(super) async fn upgrade_cluster(request: ApiRequest) -> Result<Response, Problem> {
+    let upgraded = layouts(&request)?.upgrade().await?;
+    Ok(with_change(response::json(StatusCode::OK, &upgraded), json!(upgraded)))
+}
+
 fn force(request: &ApiRequest) -> Result<Force, Problem> {
     Ok(options(request, &FORCEABLE)?.0)
 }
@@ -202,11 +216,12 @@ impl From<LayoutServiceError> for Problem {
         use LayoutServiceError as Error;
         let code = match &error {
             Error::Revoked(_)
+            | Error::Upgrade(_)
             | Error::Change(ChangeError::Outdated { .. } | ChangeError::NothingToRevert)
             | Error::Obstacle(Obstacle::NoMajority { .. }) => Code::PreconditionFailed,
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
             Error::DiskFull(_) | Error::Obstacle(Obstacle::NoSpace(_)) => Code::DiskFull,
-            Error::Stalled => Code::OutcomeUnknown,
+            Error::Stalled | Error::UpgradeUnconfirmed => Code::OutcomeUnknown,
             Error::ShuttingDown | Error::Staging(_) => Code::NotReady,
             Error::Apply(error) => match error {
                 ApplyError::Stale { .. } | ApplyError::Lost { .. } | ApplyError::Unrelated { .. } => {

@@ -50,6 +50,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(layout::FORCEABLE, routes!(layout::revert_change)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::pause_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::resume_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
+        Route::new(ADMIN, routes!(layout::upgrade_cluster)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(strong::force_recovery)).errors(&[BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS]),
         Route::new(ADMIN, routes!(access::list_namespaces)),
         Route::new(ADMIN, routes!(access::set_namespace)).errors(&[

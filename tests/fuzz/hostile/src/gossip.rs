@@ -9,7 +9,7 @@ use dunlin_core::membership::{
     Detector, DetectorConfig, DetectorEffect, DetectorInput, Identity, MAX_DATAGRAM_BYTES, MAX_FULL_SYNC_BYTES,
     MemberTable,
 };
-use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
+use dunlin_model::base::{ClusterVersion, NodeId, Now, Random, Time, VersionRange, WallTime};
 use dunlin_sim::identity_of;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -111,7 +111,8 @@ fn address(node: u64) -> String {
 }
 
 fn identity(node: u64) -> Identity {
-    identity_of(&layouts()[1], node as usize - 1)
+    let cluster_versions = VersionRange { oldest: ClusterVersion(1), newest: ClusterVersion(2) };
+    Identity { cluster_versions, ..identity_of(&layouts()[1], node as usize - 1) }
 }
 
 /// Records the messages that node 1 receives while four detectors discover each other and node 4 then fails.

@@ -27,7 +27,7 @@ pub use key_path::KEY_PATH;
 pub use layouts::LAYOUTS;
 pub use peer::PEER;
 pub use policies::POLICIES;
-pub use records::RECORDS;
+pub use records::{RECORDS, segments};
 pub use recovery::RECOVERY;
 pub use requests::REQUESTS;
 pub use settings::SETTINGS;

@@ -4,6 +4,7 @@ use super::Target;
 use crate::support::memory::within;
 use crate::support::messages::{chunk_list, vote};
 use dunlin_core::store::{Body, Disk, FileName, InspectDepth, Opened, Record, Recovered, inspect, open};
+use dunlin_model::base::{ClusterVersion, NodeVersions, VersionRange};
 use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::model::{self, Model};
@@ -98,8 +99,15 @@ fn checksum(offset: usize, frame: &[u8]) -> u32 {
 
 /// Returns the segments of a real store, with every kind of record, compressed and uncompressed.
 fn seeds() -> Vec<(String, Vec<u8>)> {
+    VersionRange::SUPPORTED.iter().flat_map(segments).collect()
+}
+
+/// Returns the frames of each segment, as a store of the given version writes them.
+pub fn segments(version: ClusterVersion) -> Vec<(String, Vec<u8>)> {
+    let mut options = model::options(model::ACTOR);
+    options.codec.versions = NodeVersions::at(version);
     let disk = Arc::new(SimDisk::default());
-    let mut log = open(disk.clone(), model::options(model::ACTOR)).map_err(|error| error.to_string()).unwrap().log;
+    let mut log = open(disk.clone(), options).map_err(|error| error.to_string()).unwrap().log;
     let mut chunked = model::put(0, "large", model::dot(44, 1), 0);
     if let Body::Object { object, .. } = &mut chunked.body {
         let content = Arc::make_mut(&mut object.versions[0].content);
@@ -115,5 +123,5 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
         bytes[HEADER_BYTES..end.next_multiple_of(ALIGNMENT).min(bytes.len())].to_vec()
     };
-    files.map(|name| (name.trim_end_matches(".log").to_owned(), frames(&name))).collect()
+    files.map(|name| (format!("v{version}-{name}"), frames(&name))).collect()
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests may panic")]
 
 use bytes::BufMut;
+use dunlin_model::base::{ClusterVersion, VersionRange};
 use dunlin_runtime::transport::{Decoder, Encoder};
 use hostile::Target;
 use proptest::prelude::*;
@@ -154,42 +155,39 @@ fn values_target_passes() {
     assert_passes(&hostile::VALUES, 1000);
 }
 
-/// Pins the wire encoding. Each golden file is the body of one frame.
-#[test]
-fn messages_encode_to_and_decode_from_the_golden_frames() {
-    const REMEDY: &str = "if the change is intended, raise the protocol version and rerun with DUNLIN_BLESS=1";
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../golden/frames");
-    let messages = hostile::messages();
-    for (number, message) in messages.iter().enumerate() {
-        let path = folder.join(format!("message-{number:02}"));
-        let encoded = Encoder::default().encode(message, usize::MAX).unwrap();
-        if std::env::var_os("DUNLIN_BLESS").is_some() {
-            fs::write(&path, &encoded[size_of::<u32>()..]).unwrap();
-        }
-        let body = fs::read(&path).expect(REMEDY);
-        let golden = [&(body.len() as u32).to_le_bytes(), &body[..]].concat();
-        assert_eq!(encoded, golden, "{message:?}: {REMEDY}");
-        let mut decoder = Decoder::new(golden.len());
-        decoder.read_buffer().put_slice(&golden);
-        assert_eq!(&decoder.next_message().unwrap().unwrap().0, message);
+/// Compares encodings with `tests/golden/vN/NAME.txt`. `DUNLIN_BLESS=1` creates a missing file, but never changes one.
+fn assert_golden(version: ClusterVersion, name: &str, encodings: impl IntoIterator<Item = (String, Vec<u8>)>) {
+    const REMEDY: &str = "see \"Changing a format\" in CONTRIBUTING.md";
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../golden/v{version}/{name}.txt"));
+    let text: String =
+        encodings.into_iter().map(|(name, bytes)| format!("{name} {}\n", bytes.escape_ascii())).collect();
+    if std::env::var_os("DUNLIN_BLESS").is_some() && !path.exists() {
+        fs::write(&path, &text).unwrap();
     }
-    assert_eq!(files(&folder).len(), messages.len(), "a golden frame has no message");
+    let golden = fs::read_to_string(&path).expect(REMEDY);
+    for (found, expected) in text.split('\n').zip(golden.split('\n')) {
+        assert_eq!(found, expected, "{name} of cluster version {version}: {REMEDY}");
+    }
 }
 
-/// The seeds of these targets are encoded by Dunlin, so their checksums reveal an accidental format change.
 #[test]
-fn encodings_of_the_seeds_are_unchanged() {
-    let checksums = [
-        (hostile::GOSSIP, 0x22e6_fce2),
-        (hostile::LAYOUTS, 0x271b_37e3),
-        (hostile::POLICIES, 0x33ce_b767),
-        (hostile::RECORDS, 0xfe76_62f6),
-        (hostile::TOKEN, 0x6858_cb98),
-        (hostile::VALUES, 0xe244_0a8e),
-    ];
-    for (target, expected) in checksums {
-        let bytes: Vec<u8> = BTreeMap::from_iter((target.seeds)()).into_values().flatten().collect();
-        let checksum = crc32c::crc32c(&bytes);
-        assert_eq!(checksum, expected, "{}: if the change is intended, expect {checksum:#x}", target.name);
+fn messages_and_records_of_every_version_match_their_golden_files() {
+    for version in VersionRange::SUPPORTED.iter() {
+        let frame = |(number, message)| {
+            let frame = Encoder::default().encode(&message, usize::MAX).unwrap();
+            let mut decoder = Decoder::new(frame.len());
+            decoder.read_buffer().put_slice(&frame);
+            assert_eq!(decoder.next_message().unwrap().unwrap().0, message);
+            (format!("message-{number:02}"), frame.to_vec())
+        };
+        assert_golden(version, "frames", hostile::messages().into_iter().enumerate().map(frame));
+        assert_golden(version, "records", hostile::segments(version));
+    }
+}
+
+#[test]
+fn formats_that_all_versions_share_match_their_golden_files() {
+    for target in [hostile::GOSSIP, hostile::LAYOUTS, hostile::POLICIES, hostile::TOKEN, hostile::VALUES] {
+        assert_golden(ClusterVersion::V1, target.name, (target.seeds)());
     }
 }

@@ -80,6 +80,7 @@ impl Api {
 
 pub(crate) fn status() -> ClusterStatus {
     let member = |id: u64, state| MemberStatus {
+        cluster_versions: None,
         name: format!("n{id}"),
         id: NodeId(id),
         state,
@@ -95,6 +96,7 @@ pub(crate) fn status() -> ClusterStatus {
         PartitionRow { primaries: order[..3].to_vec(), fallbacks: order[3..].to_vec(), group: None }
     });
     ClusterStatus {
+        cluster_version: 1,
         unavailable: Vec::new(),
         full_nodes: Default::default(),
         node: NodeStatus { id: NodeId(1), name: "n1".into() },

@@ -13,7 +13,7 @@ use dunlin_core::replication::{
     VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
-use dunlin_model::base::{ClusterId, HybridTime, Key, KeyPrefix, NodeId, WallTime};
+use dunlin_model::base::{ClusterId, ClusterVersion, HybridTime, Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
 use dunlin_model::filter::{Filter, Operator, ValueCondition};
 use dunlin_model::policy::Policies;
@@ -71,6 +71,7 @@ fn node(id: u64) -> LayoutNode {
 pub(crate) fn layouts() -> Vec<Arc<Layout>> {
     let nodes = |ids: std::ops::RangeInclusive<u64>| ids.map(node).collect();
     let first = Layout::first(CLUSTER, Partitioning::new(4).unwrap(), 2, nodes(1..=3)).unwrap();
+    let first = Layout { cluster_version: ClusterVersion::V1, ..first };
     let second = first.change(nodes(1..=4), 2).unwrap();
     let third = second.change(nodes(2..=4), 2).unwrap();
     let fourth = third.next_for_actor_gc(vec![12, 13, 14]).unwrap();
