@@ -42,7 +42,7 @@ fn log_refuses_appends_without_descriptors_and_recovers() {
     let mut written = 0;
     let mut append = |store: &mut dunlin_core::store::Opened<RealDisk>| {
         let dots = DotSet::from(Dot { actor: Actor(7), counter: written + 1 });
-        let record = Record { partition: PartitionId(0), body: Body::Abort { dots, allocated: written + 1 } };
+        let record = Record { partition: PartitionId(0), body: Body::Abort { dots } };
         let appended = store.log.append(&[record]);
         written += u64::from(appended.is_ok());
         appended.map(|_| written)

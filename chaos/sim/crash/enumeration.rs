@@ -174,7 +174,7 @@ fn check_further_writes(disk: &Arc<SimDisk>, history: &History) -> Result<(), St
     let mut harness = StoreHarness::open(disk, history.options()).map_err(|error| error.to_string())?;
     history.restart_from(&harness.store, Model::read(&harness.store));
     let failed = |error: &dyn std::fmt::Display| format!("write after recovery failed: {error}");
-    let next = harness.tables.get(&dunlin_model::ring::PartitionId(0)).map_or(1, |table| table.allocated + 1);
+    let next = harness.store.log.last_sequence().0 + 1;
     for n in 0..3 {
         let batch = [super::model::put_by(history.actor, 0, &format!("key-{n}"), next + n, 700)];
         history.submit(0, &batch);

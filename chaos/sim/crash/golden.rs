@@ -84,7 +84,7 @@ fn describe(opened: &Opened<SimDisk>) -> String {
     for (id, partition) in &model.partitions {
         let clock: DotSet = partition.clock.iter().copied().collect();
         let state = if partition.bootstrapping { "bootstrapping" } else { "complete" };
-        let _ = writeln!(text, "partition {}: {state}, counter {}, clock {}", id.0, partition.allocated, dots(&clock));
+        let _ = writeln!(text, "partition {}: {state}, clock {}", id.0, dots(&clock));
         for (key, object) in &partition.objects {
             let _ = writeln!(text, "  {key}: residual {}", dots(&object.residual));
             for version in &object.versions {

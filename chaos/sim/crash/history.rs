@@ -108,11 +108,11 @@ impl History {
     pub(super) fn acknowledge(&mut self) -> Result<(), String> {
         for submitted in self.submitted.get(self.acknowledged..).unwrap_or_default() {
             let dots = match &submitted.record.body {
-                Body::Object { dots, allocated: Some(_), .. } | Body::Abort { dots, .. } => dots,
+                Body::Object { dots, .. } | Body::Abort { dots, .. } => dots,
                 Body::Hint(hint) => &hint.dots,
                 _ => continue,
             };
-            for dot in dots.dots() {
+            for dot in dots.dots().filter(|dot| dot.actor.0 == self.actor) {
                 if !self.allocated.insert((dot.actor.0, submitted.record.partition.0, dot.counter)) {
                     return Err(format!("{dot} was allocated twice in {:?}", submitted.record.partition));
                 }
@@ -152,7 +152,7 @@ impl History {
         }
         let plain = self.reset_expectation != ResetExpectation::Certain && !reset;
         let spared = self.reset_expectation == ResetExpectation::None;
-        if self.some_prefix(recovered.actor.0, interruption, |expected| {
+        if self.some_prefix(interruption, |expected| {
             (plain && expected == model) || (!spared && is_reset_of(model, expected) && recovered.actor.0 != self.actor)
         }) {
             return Ok(());
@@ -162,7 +162,7 @@ impl History {
             "state recovered as {:?} matches no prefix of {lowest}..={highest} records: {model:#?}\nfull \
              history: {:#?}\n{:?}",
             recovered.outcome,
-            self.expected(highest, recovered.actor.0),
+            self.expected(highest),
             recovered.findings
         ))
     }
@@ -173,32 +173,22 @@ impl History {
         if self.durability == Durability::Os && unsynced { 0 } else { self.acknowledged }
     }
 
-    fn some_prefix(&self, actor: u64, interruption: Interruption, fits: impl Fn(&Model) -> bool) -> bool {
+    fn some_prefix(&self, interruption: Interruption, fits: impl Fn(&Model) -> bool) -> bool {
         let lowest = self.lowest(interruption);
-        let mut expected = self.expected(lowest, actor);
+        let mut expected = self.expected(lowest);
         fits(&expected)
             || self.submitted.iter().skip(lowest).any(|submitted| {
-                self.play(&mut expected, submitted, actor);
+                expected.play(submitted.sequence, &submitted.record);
                 fits(&expected)
             })
     }
 
-    /// Returns the base state plus the first `records` records. Counters of other actors are zero (unique-dot rule).
-    fn expected(&self, records: usize, actor: u64) -> Model {
+    /// Returns the base state plus the first `records` records.
+    fn expected(&self, records: usize) -> Model {
         let mut expected = self.base.clone();
-        if actor != self.actor {
-            expected.partitions.values_mut().for_each(|partition| partition.allocated = 0);
-        }
-        self.submitted.iter().take(records).for_each(|submitted| self.play(&mut expected, submitted, actor));
-        expected
-    }
 
-    fn play(&self, expected: &mut Model, submitted: &Submitted, actor: u64) {
-        expected.play(submitted.sequence, &submitted.record);
-        if actor != self.actor {
-            let partition = expected.partitions.get_mut(&submitted.record.partition);
-            partition.into_iter().for_each(|partition| partition.allocated = 0);
-        }
+        self.submitted.iter().take(records).for_each(|submitted| expected.play(submitted.sequence, &submitted.record));
+        expected
     }
 }
 

@@ -51,8 +51,7 @@ pub fn put(partition: u32, key: &str, dot: Dot, bytes: usize) -> Record {
     let versions = [Version { dot, content: content(dot, bytes).into() }].into();
     let object = Object { versions, residual: DotSet::EMPTY };
     let key = Key::new(key).unwrap();
-    let allocated = (dot.actor.0 == ACTOR).then_some(dot.counter);
-    Record { partition: PartitionId(partition), body: Body::Object { key, object, dots: dot.into(), allocated } }
+    Record { partition: PartitionId(partition), body: Body::Object { key, object, dots: dot.into() } }
 }
 
 /// Builds a put with a residual context.
@@ -75,11 +74,7 @@ pub fn delete_with_residual(partition: u32, key: &str, own: Dot, residual: Dot) 
 
 /// Builds a put whose dot `actor` allocated locally.
 pub fn put_by(actor: u64, partition: u32, key: &str, counter: u64, bytes: usize) -> Record {
-    let mut record = put(partition, key, dot(actor, counter), bytes);
-    if let Body::Object { allocated, .. } = &mut record.body {
-        *allocated = Some(counter);
-    }
-    record
+    put(partition, key, dot(actor, counter), bytes)
 }
 
 /// Builds a tombstone whose dot `actor` allocated locally.
@@ -90,7 +85,7 @@ pub fn delete_by(actor: u64, partition: u32, key: &str, counter: u64) -> Record 
 /// Builds a tombstone with a locally allocated dot.
 pub fn delete(partition: u32, key: &str, dot: Dot) -> Record {
     let key = Key::new(key).unwrap();
-    let body = Body::Object { key, object: Object::default(), dots: dot.into(), allocated: Some(dot.counter) };
+    let body = Body::Object { key, object: Object::default(), dots: dot.into() };
     Record { partition: PartitionId(partition), body }
 }
 
@@ -102,7 +97,6 @@ pub fn hint(partition: u32, key: &str, dot: Dot, targets: &[u64]) -> Record {
         key: Key::new(key).unwrap(),
         state,
         dots: dot.into(),
-        allocated: Some(dot.counter),
     };
     Record { partition: PartitionId(partition), body: Body::Hint(body) }
 }
@@ -139,7 +133,7 @@ pub fn workload() -> Vec<Vec<Record>> {
             10 => batch.push(hint(2, "held too", allocate(2), &[3])),
             11 => {
                 let aborted = allocate(1);
-                batch.push(plain(1, Body::Abort { dots: aborted.into(), allocated: aborted.counter }));
+                batch.push(plain(1, Body::Abort { dots: aborted.into() }));
             }
             _ => {}
         }
@@ -153,8 +147,6 @@ pub fn workload() -> Vec<Vec<Record>> {
 pub struct Partition {
     /// The dots of all applied writes.
     pub clock: BTreeSet<Dot>,
-    /// The local counter.
-    pub allocated: u64,
     /// The keys that have a live version or a residual context.
     pub objects: BTreeMap<Key, Object>,
     /// Whether the partition is incomplete.
@@ -182,35 +174,18 @@ impl Model {
         model
     }
 
-    /// Like [`Model::of`], but ignores the counters in objects of other actors.
-    pub fn of_actor<'a>(actor: Actor, records: impl IntoIterator<Item = &'a Record>) -> Model {
-        let own = |record: &Record| {
-            let mut record = record.clone();
-            if let Body::Object { dots, allocated, .. } = &mut record.body {
-                *allocated = allocated.filter(|_| dots.of(actor).is_some());
-            }
-            record
-        };
-        Model::of(records.into_iter().map(own).collect::<Vec<_>>().iter())
-    }
-
     /// Applies one record.
     pub fn play(&mut self, sequence: u64, record: &Record) {
         let initial = Partition { bootstrapping: self.bootstrapping_by_default, ..Partition::default() };
         let partition = self.partitions.entry(record.partition).or_insert(initial);
         match &record.body {
-            Body::Object { key, object, dots, allocated } => {
+            Body::Object { key, object, dots } => {
                 partition.clock.extend(dots.dots());
-                partition.allocated = partition.allocated.max(allocated.unwrap_or(0));
                 partition.objects.insert(key.clone(), object.clone());
             }
-            Body::Join { dots } => partition.clock.extend(dots.dots()),
-            Body::Abort { dots, allocated } => {
-                partition.clock.extend(dots.dots());
-                partition.allocated = partition.allocated.max(*allocated);
-            }
+            Body::Join { dots } | Body::Abort { dots } => partition.clock.extend(dots.dots()),
+
             Body::Hint(hint) => {
-                partition.allocated = partition.allocated.max(hint.allocated.unwrap_or(0));
                 self.hints.insert(sequence, hint.targets.iter().copied().collect());
             }
             Body::HintDone { hint, target } => {
@@ -239,7 +214,7 @@ impl Model {
             partition.objects.retain(|_, object| !object.versions.is_empty());
             let live = partition.objects.values().flat_map(|object| object.versions.iter().map(|version| version.dot));
             partition.clock = live.collect();
-            (partition.allocated, partition.bootstrapping) = (0, true);
+            partition.bootstrapping = true;
         }
         self
     }
@@ -258,7 +233,6 @@ impl Model {
         for (id, table) in &store.recovered.tables {
             let partition = model.partitions.entry(*id).or_default();
             partition.clock = table.clock.dots().collect();
-            partition.allocated = table.allocated;
             partition.bootstrapping = !table.complete;
             let (mut hash, mut corrupt) = (0, 0);
             for (_, location) in table.index.from(0) {
@@ -296,11 +270,11 @@ impl Model {
 }
 
 /// A table's state without the recent dots, which depend on the records that recovery scanned.
-type DurableState<'a> = (BTreeSet<Dot>, u64, bool, u64, Vec<(u64, RecordLocation)>, &'a BTreeMap<Key, ResidualContext>);
+type DurableState<'a> = (BTreeSet<Dot>, bool, u64, Vec<(u64, RecordLocation)>, &'a BTreeMap<Key, ResidualContext>);
 
 fn durable_state(table: &PartitionTable) -> DurableState<'_> {
-    let PartitionTable { clock, allocated, complete, hash, index, residuals, .. } = table;
-    (clock.dots().collect(), *allocated, *complete, *hash, index.from(0).collect(), residuals)
+    let PartitionTable { clock, complete, hash, index, residuals, .. } = table;
+    (clock.dots().collect(), *complete, *hash, index.from(0).collect(), residuals)
 }
 
 /// Asserts that two recoveries produced the same tables and hints.

@@ -8,7 +8,6 @@ use crate::disk::Operation;
 use dunlin_core::store::{AppendError, Body, CompactionError, Durability, OpenOptions, Record, Sequence};
 use dunlin_model::base::{NodeId, Random};
 use dunlin_model::causal::Dot;
-use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -241,8 +240,8 @@ impl ScriptRunner {
     }
 
     fn counters(&self, harness: &StoreHarness) -> BTreeMap<u32, u64> {
-        let with_counter = |id| harness.tables.get(&PartitionId(id)).map_or(0, |table| table.allocated);
-        (0..PARTITIONS as u32).map(|id| (id, with_counter(id))).collect()
+        // Each record has at most one new dot.
+        (0..PARTITIONS as u32).map(|id| (id, harness.store.log.last_sequence().0)).collect()
     }
 
     fn random_batch(&mut self, harness: &StoreHarness, counters: &mut BTreeMap<u32, u64>) -> Vec<Record> {
@@ -285,10 +284,7 @@ impl ScriptRunner {
             },
             9 => {
                 let residual = [self.remote_dot(), self.remote_dot()];
-                (
-                    "put with residual context",
-                    with_counter(model::put_with_residual(partition, &key, allocate(), residual)),
-                )
+                ("put with residual context", model::put_with_residual(partition, &key, allocate(), residual))
             }
             10 => {
                 let residual = self.remote_dot();
@@ -297,10 +293,7 @@ impl ScriptRunner {
             11 if self.random.chance(0.4) => ("drop", model::plain(partition, Body::Drop)),
             _ => {
                 let is_indexed = harness.is_indexed(partition, &key);
-                (
-                    if is_indexed { "overwrite" } else { "put" },
-                    with_counter(model::put(partition, &key, allocate(), bytes)),
-                )
+                (if is_indexed { "overwrite" } else { "put" }, model::put(partition, &key, allocate(), bytes))
             }
         }
     }
@@ -320,14 +313,6 @@ impl ScriptRunner {
     }
 }
 
-/// Marks the record's dot as locally allocated, whichever actor it belongs to.
-fn with_counter(mut record: Record) -> Record {
-    if let Body::Object { dots, allocated: with_counter, .. } = &mut record.body {
-        *with_counter = dots.dots().next().map(|dot| dot.counter);
-    }
-    record
-}
-
 fn abort(partition: u32, aborted: Dot) -> Record {
-    model::plain(partition, Body::Abort { dots: aborted.into(), allocated: aborted.counter })
+    model::plain(partition, Body::Abort { dots: aborted.into() })
 }

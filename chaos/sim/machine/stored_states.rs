@@ -65,10 +65,10 @@ mod tests {
             states.into_iter().map(|state| state.context).collect()
         };
         let object = Object { versions: Default::default(), residual: dots(&[2]) };
-        append(Body::Object { key: key.clone(), object, dots: dots(&[1]), allocated: None });
+        append(Body::Object { key: key.clone(), object, dots: dots(&[1]) });
         let state = Filled { versions: Default::default(), context: dots(&[3]) };
         let targets = vec![NodeId(2)];
-        append(Body::Hint(HintBody { targets, key: key.clone(), state, dots: dots(&[3]), allocated: None }));
+        append(Body::Hint(HintBody { targets, key: key.clone(), state, dots: dots(&[3]) }));
         assert_eq!(contexts(&key), [dots(&[1, 2]), dots(&[3])]);
         let other = Key::new("b").unwrap();
         assert_eq!(contexts(&other), [dots(&[1])], "the context of an absent key is the clock");

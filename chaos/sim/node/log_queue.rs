@@ -2,7 +2,7 @@
 
 use crate::engine::StoreResponses;
 use crate::machine::{AppendResult, Process, RotationResult};
-use dunlin_core::node::StoreResponse;
+use dunlin_core::node::{Effect, StoreResponse};
 use dunlin_core::store::{Body, Record};
 use dunlin_model::base::Random;
 use dunlin_model::causal::Actor;
@@ -19,8 +19,8 @@ pub(crate) struct LogQueue {
     rejected: Vec<(usize, u64)>,
     /// Whether a flush is scheduled or in progress.
     flushing: bool,
-    /// The number of coordinated writes whose record is queued or has failed.
-    unstored_writes: usize,
+    /// The coordinated writes whose object record is queued or has failed, as (shard, id).
+    unstored_writes: BTreeSet<(usize, u64)>,
 }
 
 enum Entry {
@@ -43,7 +43,6 @@ pub(crate) enum FlushResult {
 impl LogQueue {
     /// Queues an append. Returns `false` if it is rejected because an earlier append of the shard has failed.
     pub(super) fn push_append(&mut self, shard: usize, id: u64, record: Record) -> bool {
-        self.unstored_writes += usize::from(is_coordinated_write(&record));
         let accepted = !self.failed_shards.contains(&shard);
         if accepted {
             self.entries.push_back(Entry::Append { shard, id, record: Box::new(record) });
@@ -54,7 +53,13 @@ impl LogQueue {
     }
 
     pub(super) fn has_unstored_writes(&self) -> bool {
-        self.unstored_writes > 0
+        !self.unstored_writes.is_empty()
+    }
+
+    pub(crate) fn note_coordinated(&mut self, append: &Effect) {
+        if let Effect::Append { shard, id, record: Record { body: Body::Object { .. }, .. } } = append {
+            self.unstored_writes.insert((*shard, *id));
+        }
     }
 
     pub(super) fn push_rotation(&mut self, actor: Actor) {
@@ -102,7 +107,7 @@ impl LogQueue {
         let (ids, records): (Vec<_>, Vec<_>) = self.entries.drain(..length).filter_map(Entry::into_append).unzip();
         match process.append(&records) {
             AppendResult::Durable(locations) => {
-                self.unstored_writes -= records.iter().filter(|record| is_coordinated_write(record)).count();
+                self.unstored_writes.retain(|write| !ids.contains(write));
                 let responses = ids.into_iter().zip(locations).map(|((shard, id), (location, sequence))| {
                     (shard, id, StoreResponse::Appended { location, sequence })
                 });
@@ -122,10 +127,6 @@ impl LogQueue {
         batch.extend(failed.into_iter().filter_map(Entry::into_append).map(|(id, _)| id));
         batch.into_iter().map(|(shard, id)| (shard, id, StoreResponse::AppendFailed)).collect()
     }
-}
-
-fn is_coordinated_write(record: &Record) -> bool {
-    matches!(record.body, Body::Object { allocated: Some(_), .. })
 }
 
 impl Entry {

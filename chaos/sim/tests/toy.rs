@@ -317,7 +317,7 @@ impl Toy {
         self.appends.insert(id, then);
         let state_context = state.context.clone();
         let object = Object { versions: state.versions, residual: state.context };
-        let body = Body::Object { key: key.clone(), object, dots: state_context, allocated: Some(0) };
+        let body = Body::Object { key: key.clone(), object, dots: state_context };
         effects.push(Effect::Append { shard: 0, id, record: Record { partition: self.partition(key), body } });
     }
 

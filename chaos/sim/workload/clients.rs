@@ -207,8 +207,9 @@ impl Clients {
         self.executions.on_input(now, node, input, write);
     }
 
-    pub(crate) fn observe_effect(&mut self, now: Time, node: NodeId, effect: &Effect) {
-        self.executions.on_effect(now, node, effect, self.workload.oracle_mut());
+    /// Returns whether the effect appends a write that `node` coordinates.
+    pub(crate) fn observe_effect(&mut self, now: Time, node: NodeId, effect: &Effect) -> bool {
+        self.executions.on_effect(now, node, effect, self.workload.oracle_mut())
     }
 
     /// Must be called after `node` has handled a tick.

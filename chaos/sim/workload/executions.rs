@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use dunlin_core::node::{Effect, Input};
 use dunlin_core::replication::{Command, Message, Operation};
-use dunlin_core::store::Body;
+use dunlin_core::store::{Body, HintBody};
 use dunlin_model::base::{Key, NodeId, Time};
+use dunlin_model::causal::{Actor, Dot};
+use dunlin_model::ring::PartitionId;
 
 use crate::oracle::{Oracle, WriteId, write_of};
 
@@ -16,6 +18,8 @@ pub(super) struct Executions {
     open: Vec<OpenDelete>,
     /// The deletes that a forwarded request may carry, by its sender and id.
     forwarded: BTreeMap<(NodeId, u64), Vec<WriteId>>,
+    /// The highest dot counter in any record so far. Only the coordinator of a write appends a higher one.
+    counters: BTreeMap<(PartitionId, Actor), u64>,
 }
 
 /// A plain delete that a node has received and may still execute.
@@ -51,29 +55,37 @@ impl Executions {
         self.open.retain(|open| open.node != node || open.deadline > now);
     }
 
-    pub(super) fn on_effect(&mut self, now: Time, node: NodeId, effect: &Effect, oracle: &mut Oracle) {
-        let body = match effect {
-            Effect::Send { message: Message::Forward { request, command, .. }, .. } if is_plain_delete(command) => {
-                let writes = self.deletes_of(node, &command.key);
-                return self.forwarded.entry((node, *request)).or_default().extend(writes);
-            }
-            Effect::Append { record, .. } => &record.body,
-            _ => return,
+    /// Returns whether the effect appends a write that `node` coordinates.
+    pub(super) fn on_effect(&mut self, now: Time, node: NodeId, effect: &Effect, oracle: &mut Oracle) -> bool {
+        if let Effect::Send { message: Message::Forward { request, command, .. }, .. } = effect
+            && is_plain_delete(command)
+        {
+            let writes = self.deletes_of(node, &command.key);
+            self.forwarded.entry((node, *request)).or_default().extend(writes);
+        }
+        let Effect::Append { record, .. } = effect else { return false };
+        let (Body::Object { key, dots, .. } | Body::Hint(HintBody { key, dots, .. })) = &record.body else {
+            return false;
         };
-        let (key, versions, dots, allocated) = match body {
-            Body::Object { key, object, dots, allocated } => (key, &object.versions, dots, *allocated),
-            Body::Hint(hint) => (&hint.key, &hint.state.versions, &hint.dots, hint.allocated),
-            _ => return,
+        let is_new = |dot: &Dot| {
+            ![Actor::STRONG, Actor::GC_WATERMARK].contains(&dot.actor)
+                && self.counters.get(&(record.partition, dot.actor)) < Some(&dot.counter)
         };
-        let Some(counter) = allocated else { return };
+        let Some(dot) = dots.iter().map(|(actor, counters)| Dot { actor, counter: counters.highest() }).find(is_new)
+        else {
+            return false;
+        };
+        self.counters.insert((record.partition, dot.actor), dot.counter);
+        let versions = record.body.versions();
         for put in versions.iter().filter_map(|version| write_of(&version.content.value)) {
             if oracle.executed_at(put).is_none() {
                 oracle.record_execution(put, now);
             }
         }
-        if !versions.iter().any(|version| version.dot.counter == counter && dots.contains(version.dot)) {
+        if versions.iter().all(|version| version.dot != dot) {
             self.deletes_of(node, key).into_iter().for_each(|delete| oracle.record_execution(delete, now));
         }
+        true
     }
 
     fn deletes_of(&self, node: NodeId, key: &Key) -> Vec<WriteId> {

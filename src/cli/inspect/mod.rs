@@ -221,7 +221,7 @@ mod tests {
         assert!(text().contains("a new store is created"));
         let mut log = open(Arc::new(RealDisk::open(directory.path()).unwrap()), options).unwrap().log;
         let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
-        log.append(&[Record { partition: PartitionId(3), body: Body::Abort { dots, allocated: 1 } }]).unwrap();
+        log.append(&[Record { partition: PartitionId(3), body: Body::Abort { dots } }]).unwrap();
         assert!(text().contains("in use, or not closed cleanly") && text().contains("abort: 1"), "{}", text());
         let json = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap().0);
         assert_eq!((&json["contents"]["kinds"]["abort"], &json["records"]["last"]), (&1.into(), &1.into()));

@@ -365,7 +365,7 @@ mod tests {
         let key = Key::new(format!("key {}", counter % 40)).unwrap();
         let dots =
             (1..=counter).filter(|other| other % 40 == counter % 40).map(|counter| Dot { counter, ..dot }).collect();
-        Record { partition: PARTITION, body: Body::Object { key, object, dots, allocated: Some(counter) } }
+        Record { partition: PARTITION, body: Body::Object { key, object, dots } }
     }
 
     fn write_all(log: &mut Log<MemoryDisk>, counters: std::ops::Range<u64>) {
@@ -413,7 +413,7 @@ mod tests {
             assert_eq!((restored.recovered.actor, &restored.recovered.findings), (Actor(9).provisional(), &vec![]));
             let (now, then) = (table(&restored), table(&crashed));
             assert_eq!((&now.clock, now.hash, now.index.len()), (&then.clock, then.hash, then.index.len()));
-            assert_eq!((now.allocated, now.complete, then.complete), (0, false, true));
+            assert_eq!((now.complete, then.complete), (false, true));
             assert!(!restored.recovered.complete_by_default);
             // The first open turns the backup into a normal data directory, even without a clean shutdown.
             let again = opened(&Arc::new(target.copied()), 10);

@@ -10,6 +10,8 @@ pub struct ClusterVersion(pub u8);
 impl ClusterVersion {
     /// The first version.
     pub const V1: Self = Self(1);
+    /// Records and checkpoints have no dot counters.
+    pub const V2: Self = Self(2);
 }
 
 impl Default for ClusterVersion {
@@ -29,7 +31,7 @@ pub struct VersionRange {
 
 impl VersionRange {
     /// The range of this binary.
-    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V1, newest: ClusterVersion::V1 };
+    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V1, newest: ClusterVersion::V2 };
 
     /// Returns the versions in ascending order.
     pub fn iter(self) -> impl Iterator<Item = ClusterVersion> {

@@ -70,7 +70,7 @@ mod tests {
             chunks: None,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
-        let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), allocated: Some(id) };
+        let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot) };
         Append { shard: 0, id, record: Record { partition: PartitionId(0), body } }
     }
 

@@ -249,7 +249,7 @@ mod tests {
 
     fn record(counter: u64) -> Record {
         let dots = DotSet::from(Dot { actor: Actor(7), counter });
-        Record { partition: PartitionId(counter as u32 % 4), body: Body::Abort { dots, allocated: counter } }
+        Record { partition: PartitionId(counter as u32 % 4), body: Body::Abort { dots } }
     }
 
     fn disk(path: &Path) -> Arc<RealDisk> {

@@ -372,7 +372,7 @@ mod tests {
         };
         let key = Key::new(format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))).unwrap();
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
-        let body = Body::Object { key, object, dots: DotSet::from(dot), allocated: Some(dot.counter) };
+        let body = Body::Object { key, object, dots: DotSet::from(dot) };
         Record { partition: PartitionId((number % PARTITIONS) as u32), body }
     }
 

@@ -89,8 +89,7 @@ mod tests {
         let mut log = open(Arc::new(NodeDisk::open(directory.path()).unwrap()), options).unwrap().log;
         for counter in 1..=100 {
             let dots = DotSet::from(Dot { actor: Actor(7), counter });
-            log.append(&[Record { partition: PartitionId(3), body: Body::Abort { dots, allocated: counter } }])
-                .unwrap();
+            log.append(&[Record { partition: PartitionId(3), body: Body::Abort { dots } }]).unwrap();
         }
         log
     }

@@ -223,8 +223,7 @@ mod tests {
             chunks: None,
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
-        let body =
-            Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot), allocated: Some(counter) };
+        let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot) };
         Record { partition: PartitionId(0), body }
     }
 

@@ -244,7 +244,7 @@ mod tests {
             };
             let dot = Dot { actor: Actor(1), counter: 1 };
             let object = Object { versions: [Version { dot, content: content.into() }].into(), ..Object::default() };
-            let body = Body::Object { key: Key::new("k").unwrap(), object, dots: dot.into(), allocated: None };
+            let body = Body::Object { key: Key::new("k").unwrap(), object, dots: dot.into() };
             let record = Arc::new(Record { partition: PartitionId(0), body });
             let mut cache = RecordCache::new(1 << 20, Arc::default());
             cache.admit(location(0), &record);

@@ -56,7 +56,7 @@ fn interrupted_backup_is_refused_or_complete_and_leaves_the_source_unchanged() {
                         partitions.map(|(id, found)| (*id, found.clock.clone(), found.objects.clone())).collect()
                     };
                     assert_eq!((keys(&model), &model.hints), (keys(&whole), &whole.hints), "{calls}");
-                    assert!(model.partitions.values().all(|found| found.bootstrapping && found.allocated == 0));
+                    assert!(model.partitions.values().all(|found| found.bootstrapping));
                     opened += 1;
                 }
             }

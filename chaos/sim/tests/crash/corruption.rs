@@ -1,6 +1,6 @@
 //! Recovery from flipped bits, lost files and failed disk calls.
 
-use crate::crash::model::{ACTOR, Model, Partition, assert_same, dot, options, put, workload};
+use crate::crash::model::{ACTOR, Model, assert_same, dot, options, put, workload};
 use crate::sweep;
 use dunlin_core::store::{
     AppendError, Body, Durability, FindingKind, InspectDepth, OpenError, OpenOptions, OpenOutcome, Opened, Record,
@@ -70,11 +70,8 @@ fn check_corrupt(disk: &Arc<SimDisk>, records: &[Record], what: &str) -> Opened<
             )
         }
         OpenOutcome::NewActor { reason: RotationReason::TornTail } => {
-            let prefix = (records.len() - 3..=records.len()).any(|length| {
-                let mut expected = Model::of(records.iter().take(length));
-                expected.partitions.values_mut().for_each(|partition| partition.allocated = 0);
-                expected == model
-            });
+            let prefix =
+                (records.len() - 3..=records.len()).any(|length| Model::of(records.iter().take(length)) == model);
             assert!(prefix, "{what}: a torn tail discarded more than the last batch");
         }
         OpenOutcome::NewActor { .. } => {
@@ -83,14 +80,13 @@ fn check_corrupt(disk: &Arc<SimDisk>, records: &[Record], what: &str) -> Opened<
             assert!(!keeps_others || model.partitions.keys().eq(full.partitions.keys()), "{what}");
             for (id, partition) in &model.partitions {
                 if keeps_others && !partition.bootstrapping {
-                    let intact = Partition { allocated: 0, ..full.partitions[id].clone() };
-                    assert_eq!(*partition, intact, "{what}: a partition lost data but is complete");
+                    assert_eq!(*partition, full.partitions[id], "{what}: a partition lost data but is complete");
                     continue;
                 }
                 let live: BTreeSet<_> =
                     partition.objects.values().flat_map(|object| object.versions.iter().map(|v| v.dot)).collect();
                 assert_eq!(partition.clock, live, "{what}: the clock does not match the live versions");
-                assert!(!store.recovered.tables[id].complete && partition.allocated == 0, "{what}");
+                assert!(!store.recovered.tables[id].complete, "{what}");
             }
         }
         OpenOutcome::New => panic!("{what}: mistaken for a new directory"),
@@ -381,7 +377,7 @@ fn interrupted_corruption_repair_is_repeated() {
             if store.recovered.outcome == OpenOutcome::SameActor {
                 // The interrupted recovery had already written the new manifest.
                 assert_eq!(store.recovered.actor, Actor(69));
-                assert!(store.recovered.tables.values().all(|table| !table.complete && table.allocated == 0));
+                assert!(store.recovered.tables.values().all(|table| !table.complete));
                 continue;
             }
             // Even if the sectors become readable again, the old clocks must not return.
@@ -507,7 +503,7 @@ fn sealing_an_original_between_copies_loses_no_record() {
         disk.crash_with(|_| CrashOutcome::Dropped);
         let after = open(disk, options(10)).unwrap();
         let found = (after.recovered.outcome, Model::read(&after));
-        let all = Model::of_actor(after.recovered.actor, &records);
+        let all = Model::of(&records);
         assert_eq!(found, (OpenOutcome::SameActor, all), "copy {corrupt}, {jobs} jobs");
     }
 }
@@ -521,7 +517,7 @@ fn original_between_copies_is_replayed_in_sequence_order() {
         let disk = with_corrupt_copy(&records, corrupt);
         assert_eq!(inspect(&disk, InspectDepth::Records).unwrap().inconsistencies, [], "copy {corrupt}");
         let store = open(disk, options(9)).unwrap();
-        assert_eq!(Model::read(&store), Model::of_actor(store.recovered.actor, &records), "copy {corrupt}");
+        assert_eq!(Model::read(&store), Model::of(&records), "copy {corrupt}");
     }
 }
 

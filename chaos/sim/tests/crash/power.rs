@@ -70,19 +70,12 @@ pub(crate) fn crashes(unsynced: usize) -> Vec<Box<dyn Fn(usize) -> CrashOutcome>
 /// store and the prefix length.
 pub(crate) fn check(disk: &Arc<SimDisk>, records: &[Record], run: &Run, actor: u64) -> (Opened<SimDisk>, usize) {
     let store = open(disk.clone(), options(actor)).unwrap();
-    let counters_proven = match store.recovered.outcome {
-        OpenOutcome::New | OpenOutcome::SameActor => true,
-        OpenOutcome::NewActor { reason: RotationReason::TornTail } => false,
+    match store.recovered.outcome {
+        OpenOutcome::New | OpenOutcome::SameActor | OpenOutcome::NewActor { reason: RotationReason::TornTail } => {}
         renewed => panic!("a plain crash was reported as {renewed:?}: {:?}", store.recovered.findings),
-    };
+    }
     let model = Model::read(&store);
-    let prefix = (run.acknowledged..=run.tried).find(|length| {
-        let mut expected = Model::of(records.iter().take(*length));
-        if !counters_proven || store.recovered.actor != Actor(ACTOR) {
-            expected.partitions.values_mut().for_each(|partition| partition.allocated = 0);
-        }
-        expected == model
-    });
+    let prefix = (run.acknowledged..=run.tried).find(|length| Model::of(records.iter().take(*length)) == model);
     let prefix = prefix.unwrap_or_else(|| {
         panic!(
             "no prefix of {}..={} records matches {model:#?}; {:?}",

@@ -50,11 +50,7 @@ fn run_session(disk: &Arc<SimDisk>, random: &mut Random, history: &mut History, 
         StoreHarness::open(disk, fresh).unwrap_or_else(|error| panic!("seed {seed}, session {session}: {error}"));
     compare(&harness.store, history, seed, session);
     let actor = harness.store.recovered.actor.0;
-    let mut next = [0u64; 2];
-    for (partition, next) in next.iter_mut().enumerate() {
-        let table = harness.tables.get(&dunlin_model::ring::PartitionId(partition as u32));
-        *next = table.map_or(0, |table| table.allocated);
-    }
+    let mut next = [harness.store.log.last_sequence().0; 2];
     disk.cut_power_after(random.below(200));
     harness.jobs = JobRunner::new(*random.pick(&JobSchedule::ALL).unwrap());
     for _ in 0..random.below(12) {
@@ -105,8 +101,8 @@ fn compare(store: &Opened<SimDisk>, history: &mut History, seed: u64, session: u
         }
         _ => history.acknowledged,
     };
-    let prefix = (lowest..=history.records.len())
-        .find(|length| Model::of_actor(store.recovered.actor, history.records.iter().take(*length)) == model);
+    let prefix =
+        (lowest..=history.records.len()).find(|length| Model::of(history.records.iter().take(*length)) == model);
     let prefix = prefix.unwrap_or_else(|| panic!("seed {seed}, session {session}: {:?}", store.recovered.findings));
     history.records.truncate(prefix);
     history.acknowledged = prefix;
@@ -127,10 +123,7 @@ fn compare_restored(backup: &Arc<SimDisk>, history: &History, seed: u64, session
         model.partitions.into_iter().map(|(id, found)| (id, found.clock, found.objects)).collect()
     };
     let model = Model::read(&store);
-    assert!(
-        model.partitions.values().all(|found| found.bootstrapping && found.allocated == 0),
-        "seed {seed}, session {session}"
-    );
+    assert!(model.partitions.values().all(|found| found.bootstrapping), "seed {seed}, session {session}");
     let found = kept(model);
     let mut prefixes = (history.acknowledged..=history.records.len()).map(|length| history.records.iter().take(length));
     assert!(prefixes.any(|records| kept(Model::of(records)) == found), "seed {seed}, session {session}");

@@ -218,8 +218,7 @@ impl Copies {
         *hint = HintState::Stored;
         if store.hints().has_capacity() && store.has_space_for_hint(&version.state) {
             let (key, state) = (version.key.clone(), version.state.clone());
-            let body =
-                Body::Hint(HintBody { targets: vec![primary], key, state, dots: version.dot.into(), allocated: None });
+            let body = Body::Hint(HintBody { targets: vec![primary], key, state, dots: version.dot.into() });
             store.append(cx, self.partition, body, Completion::None);
         }
     }

@@ -287,14 +287,13 @@ impl Write {
         dot: Dot,
         previous: PreviousEntry,
     ) {
-        let (partition, allocated, completion) = (self.partition, Some(dot.counter), Completion::Write(self.id));
+        let (partition, completion) = (self.partition, Completion::Write(self.id));
         if self.copies.role() == CopyKind::Primary {
-            let body = store.replica(partition).object_body(self.key.clone(), state, dot.into(), allocated);
+            let body = store.replica(partition).object_body(self.key.clone(), state, dot.into());
             return store.append_over(cx, partition, body, previous, completion);
         }
         cx.emit(NodeEvent::FallbackCoordinated);
-        let hint =
-            HintBody { targets: self.copies.missing(), key: self.key.clone(), state, dots: dot.into(), allocated };
+        let hint = HintBody { targets: self.copies.missing(), key: self.key.clone(), state, dots: dot.into() };
         store.append(cx, partition, Body::Hint(hint), completion);
     }
 

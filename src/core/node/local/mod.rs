@@ -73,8 +73,6 @@ struct Append {
     id: u64,
     record: Record,
     completion: Completion,
-    /// The node's actor at the time of the append.
-    actor: Actor,
 }
 
 impl LocalStore {
@@ -349,7 +347,7 @@ impl LocalStore {
         }
         // `before` shares the pending clock's memory. Dropping it first saves a copy when the clock is updated.
         drop(before);
-        let body = replica.object_body(key, merged, new_dots, None);
+        let body = replica.object_body(key, merged, new_dots);
         self.append_over(cx, partition, body, previous, origin.completion());
         Ok(Merged::Appended)
     }
@@ -391,12 +389,11 @@ impl LocalStore {
 
     /// Allocates the next dot. Dots of failed appends are first recorded as aborted (failed-append rule).
     pub(crate) fn allocate_dot(&mut self, cx: &mut Context, partition: PartitionId) -> Dot {
-        let replica = self.replicas.get_or_create(partition);
-        if let Some(aborted) = replica.take_aborted() {
-            // A non-owner persists only its counter, leaving the clock unchanged.
-            let dots = if cx.is_replica(partition) { aborted } else { DotSet::EMPTY };
-            let body = Body::Abort { dots, allocated: replica.allocated() };
-            self.append(cx, partition, body, Completion::None);
+        // Only an owner has a clock.
+        if let Some(dots) = self.replicas.get_or_create(partition).take_aborted()
+            && cx.is_replica(partition)
+        {
+            self.append(cx, partition, Body::Abort { dots }, Completion::None);
         }
         self.replicas.get_or_create(partition).allocate(cx.me.actor)
     }
@@ -426,7 +423,7 @@ impl LocalStore {
             self.hints.append(id, hint);
         }
         let record = Record { partition, body };
-        self.appends.push_back(Append { id, record: record.clone(), completion, actor: cx.me.actor });
+        self.appends.push_back(Append { id, record: record.clone(), completion });
         cx.push(Effect::Append { shard: cx.me.shard, id, record });
     }
 
@@ -442,11 +439,11 @@ impl LocalStore {
         if self.appends.front()?.id != id {
             return None;
         }
-        let Append { record, completion, actor, .. } = self.appends.pop_front()?;
+        let Append { record, completion, .. } = self.appends.pop_front()?;
         let partition = record.partition;
         let replica = self.replicas.get_or_create(partition);
         let data_hash = replica.table().hash;
-        replica.commit(cx, &record, location, actor);
+        replica.commit(cx, &record, location);
         let changes_data = replica.table().hash != data_hash;
         // A strong value is readable before it is stored, so watches need its delete even if both arrive as one record.
         let skips_value = matches!(&record.body, Body::Object { key, object, dots, .. }

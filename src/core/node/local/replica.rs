@@ -5,7 +5,7 @@ use super::pending_keys::PendingKeys;
 use super::readable::ReadableFlag;
 use super::version_cache::{CachedVersion, VersionCache, VersionMeta};
 use crate::node::context::Context;
-use crate::store::{Body, PartitionTable, PreviousEntry, Record, RecordLocation, apply_to_vote};
+use crate::store::{Body, HintBody, PartitionTable, PreviousEntry, Record, RecordLocation, apply_to_vote};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outline, Version, Versions, entry_hash};
 use dunlin_model::register::RegisterVote;
@@ -26,8 +26,8 @@ pub(crate) struct Replica {
     appends: usize,
     /// The highest dot counter allocated, durable or not.
     allocated: u64,
-    /// The value of `allocated` when pending state was last sent to a peer. Only higher dots can be aborted.
-    sent: u64,
+    /// The highest dot counter that is durable or may have reached a peer. Only higher dots can be aborted.
+    kept: u64,
     /// Dots of failed appends that are not yet recorded as aborted (failed-append rule).
     aborted: DotSet,
     versions: VersionCache,
@@ -58,8 +58,8 @@ pub(super) type Candidates = SmallVec<[RecordLocation; 1]>;
 
 impl Replica {
     pub(super) fn new(table: PartitionTable, readable: ReadableFlag) -> Self {
-        let (pending_clock, pending_vote, allocated) = (table.clock.clone(), table.vote.clone(), table.allocated);
-        let replica = Self { table, pending_clock, pending_vote, allocated, readable, ..Self::default() };
+        let (pending_clock, pending_vote) = (table.clock.clone(), table.vote.clone());
+        let replica = Self { table, pending_clock, pending_vote, readable, ..Self::default() };
         replica.update_readable();
         replica
     }
@@ -220,7 +220,7 @@ impl Replica {
     }
 
     /// Builds the record for a key's new state, stripped against the pending clock and `dots`.
-    pub(crate) fn object_body(&self, key: Key, state: Filled, dots: DotSet, allocated: Option<u64>) -> Body {
+    pub(crate) fn object_body(&self, key: Key, state: Filled, dots: DotSet) -> Body {
         let object = if state.context.is_subset_of_union(&self.pending_clock, &dots) {
             // The common case, which avoids copying the clock.
             Object { versions: state.versions, residual: DotSet::EMPTY }
@@ -229,7 +229,7 @@ impl Replica {
             clock.union(&dots);
             state.strip(&clock)
         };
-        Body::Object { key, object, dots, allocated }
+        Body::Object { key, object, dots }
     }
 
     /// Allocates the next dot. It may reach a peer without becoming durable here, which is safe because the node takes
@@ -240,7 +240,7 @@ impl Replica {
     }
 
     pub(super) fn mark_sent(&mut self) {
-        self.sent = self.allocated;
+        self.kept = self.allocated;
     }
 
     /// Returns whether `dot` belongs to the appends that have just failed, and cannot have reached a peer.
@@ -255,8 +255,7 @@ impl Replica {
 
     /// Restarts the dot counter for a new actor. The old actor's aborted dots remain gaps in the clock.
     pub(super) fn reset_counter(&mut self) {
-        self.table.allocated = 0;
-        (self.allocated, self.sent) = (0, 0);
+        (self.allocated, self.kept) = (0, 0);
         self.aborted = DotSet::EMPTY;
     }
 
@@ -286,10 +285,10 @@ impl Replica {
         }
     }
 
-    /// Applies the oldest record in flight to the durable state. `actor` is the actor under which it was appended.
-    pub(super) fn commit(&mut self, cx: &Context, record: &Record, location: RecordLocation, actor: Actor) {
+    /// Applies the oldest record in flight to the durable state.
+    pub(super) fn commit(&mut self, cx: &Context, record: &Record, location: RecordLocation) {
         self.appends = self.appends.saturating_sub(1);
-        let allocated = self.table.allocated;
+
         match &record.body {
             Body::Object { key, object, .. } => {
                 let previous = self.pending_keys.get(key).map(|pending| pending.previous.clone()).unwrap_or_default();
@@ -302,9 +301,10 @@ impl Replica {
             }
             _ => self.commit_metadata(record, location),
         }
-        if actor != cx.me.actor {
-            // The record's counter belongs to the previous actor.
-            self.table.allocated = allocated;
+        if let Body::Object { dots, .. } | Body::Abort { dots } | Body::Hint(HintBody { dots, .. }) = &record.body
+            && self.kept < self.allocated
+        {
+            self.kept = self.kept.max(dots.of(cx.me.actor).map_or(0, Intervals::highest));
         }
         self.table.forget_recent(cx.config.recent_dots);
         self.versions.truncate(cx.config.cached_versions);
@@ -338,7 +338,7 @@ impl Replica {
         self.pending_clock = self.table.clock.clone();
         self.pending_vote = self.table.vote.clone();
         let mut lost = Intervals::default();
-        lost.insert_range(self.table.allocated.max(self.sent) + 1, self.allocated);
+        lost.insert_range(self.kept + 1, self.allocated);
         self.aborted = DotSet::default();
         self.aborted.insert_all(actor, &lost);
     }

@@ -30,8 +30,7 @@ pub(crate) fn discard_lost_records(cx: &mut Context, store: &mut LocalStore, los
                     continue;
                 }
                 // An empty object keeps recovery from treating an older record of the key as the newest.
-                let body =
-                    Body::Object { key: key.clone(), object: Object::default(), dots: DotSet::EMPTY, allocated: None };
+                let body = Body::Object { key: key.clone(), object: Object::default(), dots: DotSet::EMPTY };
                 store.append_over(
                     cx,
                     partition,

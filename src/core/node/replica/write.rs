@@ -68,7 +68,7 @@ impl ReplicaService {
         } else if !store.has_space_for_hint(&state) {
             refuse(cx, ack, Refusal::DiskFull);
         } else if store.hints().has_capacity() {
-            let body = Body::Hint(HintBody { targets: hint_for, key, state, dots, allocated: None });
+            let body = Body::Hint(HintBody { targets: hint_for, key, state, dots });
             store.append(cx, partition, body, Completion::Acknowledge(ack));
         } else {
             cx.emit(NodeEvent::HintRefused);

@@ -72,10 +72,9 @@ fn aborted_dots_are_recorded_before_the_next_dot_is_allocated() {
     [b, c].into_iter().for_each(|peer| scene.up(a, peer));
     let next = scene.command(a, sibling("4"));
     let bodies: Vec<Body> = scene.appended(a).into_iter().map(|record| record.body).collect();
-    let [Body::Abort { dots, allocated: 3 }, Body::Object { allocated: Some(4), .. }] = &bodies[..] else {
-        panic!("{bodies:?}")
-    };
+    let [Body::Abort { dots }, Body::Object { dots: next_dots, .. }] = &bodies[..] else { panic!("{bodies:?}") };
     assert_eq!(dots.of(actor).map(|own| own.ranges().collect::<Vec<_>>()), Some(vec![(2, 3)]));
+    assert_eq!(next_dots.of(actor).unwrap().highest(), 4);
     scene.settle();
     written(scene.outcome(next).unwrap());
     assert_eq!(values(&scene.run(b, get("k"))), ["1", "4"]);

@@ -753,7 +753,7 @@ impl Scene {
     }
 }
 
-/// Replays a log into partition tables. Dot counters are zeroed, because they belong to the previous actor.
+/// Replays a log into partition tables.
 fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTable> {
     let mut tables: BTreeMap<PartitionId, PartitionTable> = BTreeMap::new();
     let mut slots: BTreeMap<(PartitionId, Key), PreviousEntry> = BTreeMap::new();
@@ -769,7 +769,7 @@ fn replay(log: &[Record], complete: bool) -> BTreeMap<PartitionId, PartitionTabl
         }
     }
     for table in tables.values_mut() {
-        (table.allocated, table.complete) = (0, complete);
+        table.complete = complete;
     }
     tables
 }

@@ -52,13 +52,13 @@ fn version(counter: u64) -> Version {
 /// Builds a put, or a hint for every tenth counter.
 fn record(counter: u64) -> Record {
     let (key, version) = (key(counter % KEYS), version(counter));
-    let (dots, allocated) = (DotSet::from(version.dot), Some(counter));
+    let dots = DotSet::from(version.dot);
     let body = if counter.is_multiple_of(10) {
         let state = Filled { versions: [version].into(), context: dots.clone() };
-        Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots, allocated })
+        Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots })
     } else {
         let object = Object { versions: [version].into(), residual: DotSet::EMPTY };
-        Body::Object { key, object, dots, allocated }
+        Body::Object { key, object, dots }
     };
     Record { partition: PartitionId(0), body }
 }

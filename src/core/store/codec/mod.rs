@@ -5,6 +5,7 @@
 
 mod block;
 mod compression;
+mod general;
 mod packed;
 mod rules;
 #[cfg(test)]
@@ -20,11 +21,8 @@ use crate::store::cipher::{CipherPosition, DataKeys, SegmentKey};
 use crate::store::format::limits::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES, TAG_BYTES};
 use crate::store::{Encryption, Record};
 use dunlin_model::base::{Key, NodeVersions};
-use serde::Deserialize;
-use std::sync::Arc;
 
-/// Maximum nesting depth when decoding. The deepest valid record has nine levels.
-const MAX_DEPTH: usize = 32;
+use std::sync::Arc;
 
 /// Smaller payloads are not compressed. They consist mostly of a key, a dot and a timestamp, which compress poorly.
 const MIN_COMPRESSED_BYTES: usize = 128;
@@ -55,6 +53,7 @@ impl Default for CodecOptions {
 pub(crate) struct Codec {
     compression: Arc<dyn CompressionChoice>,
     keys: DataKeys,
+    versions: NodeVersions,
 }
 
 /// A serialized and possibly compressed payload. It is encrypted later, once its position is known.
@@ -87,7 +86,11 @@ impl Undecodable {
 
 impl Codec {
     pub(crate) fn new(compression: Arc<dyn CompressionChoice>, keys: DataKeys) -> Codec {
-        Codec { compression, keys }
+        Codec { compression, keys, versions: NodeVersions::default() }
+    }
+
+    pub(crate) fn with_versions(self, versions: NodeVersions) -> Codec {
+        Codec { versions, ..self }
     }
 
     pub(crate) fn keys(&self) -> &DataKeys {
@@ -101,7 +104,7 @@ impl Codec {
 
     /// Serializes and compresses a record.
     pub(crate) fn encode(&self, record: &Record) -> Stored {
-        let general = || rmp_serde::to_vec(record).expect("a record is always serializable");
+        let general = || general::encode(record, self.versions.written()).expect("a record is always serializable");
         let plain = packed::pack(record).unwrap_or_else(general);
         self.stored(self.compression.of(record.body.key()), plain)
     }
@@ -130,8 +133,8 @@ impl Codec {
     /// Decompresses and deserializes a decrypted payload.
     pub(crate) fn decode(&self, encoding: Encoding, payload: &[u8]) -> Result<Record, Undecodable> {
         match encoding.compression {
-            Compression::None => record_in(payload),
-            compression => record_in(&decompressed(compression, payload)?),
+            Compression::None => self.record_in(payload),
+            compression => self.record_in(&decompressed(compression, payload)?),
         }
     }
 
@@ -148,6 +151,12 @@ impl Codec {
             found => decompressed(found, &payload)?,
         };
         Ok(self.stored(wanted, plain))
+    }
+
+    fn record_in(&self, plain: &[u8]) -> Result<Record, Undecodable> {
+        let newest = self.versions.supported.newest;
+        let record = if packed::is_packed(plain) { packed::unpack(plain) } else { general::decode(plain, newest) };
+        record.ok_or(Undecodable::NotARecord)
     }
 
     fn stored(&self, compression: Compression, plain: Vec<u8>) -> Stored {
@@ -176,13 +185,4 @@ fn compressed(compression: Compression, plain: Vec<u8>) -> (Compression, Vec<u8>
 
 fn decompressed(compression: Compression, payload: &[u8]) -> Result<Vec<u8>, Undecodable> {
     block::decompress(compression, payload, MAX_PAYLOAD_BYTES).ok_or(Undecodable::NotCompressed)
-}
-
-fn record_in(plain: &[u8]) -> Result<Record, Undecodable> {
-    if packed::is_packed(plain) {
-        return packed::unpack(plain).ok_or(Undecodable::NotARecord);
-    }
-    let mut decoder = rmp_serde::Deserializer::from_read_ref(plain);
-    decoder.set_max_depth(MAX_DEPTH);
-    Record::deserialize(&mut decoder).map_err(|_| Undecodable::NotARecord)
 }

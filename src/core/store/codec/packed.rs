@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The first byte of a packed record. MessagePack never uses this value.
 const MARK: u8 = 0xc1;
 
-/// Flag: the write allocated its dot on this node.
+/// Flag: the write allocated its dot on this node. Only binaries of cluster version 1 set it, and it is ignored.
 const ALLOCATED: u8 = 1;
 /// Flag: a content type is present. Otherwise the type is [`DEFAULT_TYPE`].
 const TYPED: u8 = 2;
@@ -52,18 +52,16 @@ impl PackedRecord {
 
 /// Returns the packed encoding, or `None` if the record does not have one.
 pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
-    let Body::Object { key, object: Object { versions, residual }, dots, allocated } = &record.body else {
+    let Body::Object { key, object: Object { versions, residual }, dots } = &record.body else {
         return None;
     };
     let [Version { dot, content }] = versions.as_slice() else { return None };
     let Content { value, content_type, metadata, written_at, expires_at, mode, chunks } = &**content;
-    let is_one_write = *dots == DotSet::from(*dot) && allocated.is_none_or(|allocated| allocated == dot.counter);
-    if !is_one_write || !residual.is_empty() || !metadata.is_empty() || chunks.is_some() {
+    if *dots != DotSet::from(*dot) || !residual.is_empty() || !metadata.is_empty() || chunks.is_some() {
         return None;
     }
     let content_type = Some(content_type).filter(|content_type| *content_type != DEFAULT_TYPE);
-    let flags = allocated.map_or(0, |_| ALLOCATED)
-        | content_type.map_or(0, |_| TYPED)
+    let flags = content_type.map_or(0, |_| TYPED)
         | expires_at.map_or(0, |_| EXPIRES)
         | match mode {
             WriteMode::Plain => PLAIN,
@@ -113,8 +111,8 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let content =
         Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at, mode, chunks: None });
     let object = Object { versions: [Version { dot, content }].into(), residual: DotSet::EMPTY };
-    let allocated = (flags & ALLOCATED != 0).then_some(dot.counter);
-    Some(Record { partition, body: Body::Object { key, object, dots: dot.into(), allocated } })
+
+    Some(Record { partition, body: Body::Object { key, object, dots: dot.into() } })
 }
 
 fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -138,7 +136,7 @@ mod tests {
     /// Partition 3, key `k`, value `v`, timestamp 9.
     const USUAL: &[u8] = b"\xc1\x01\x03\x01k\x07\0\0\0\0\0\0\0\xac\x02\x09\0\0\0\0\0\0\0v";
 
-    fn record(change: impl FnOnce(&mut Object, &mut DotSet, &mut Option<u64>)) -> Record {
+    fn record(change: impl FnOnce(&mut Object, &mut DotSet)) -> Record {
         let (value, content_type) = (Bytes::from("v"), DEFAULT_TYPE.into());
         let content = Content {
             value,
@@ -151,12 +149,9 @@ mod tests {
         };
         let mut object =
             Object { versions: [Version { dot: DOT, content: content.into() }].into(), ..Object::default() };
-        let (mut dots, mut allocated) = (DOT.into(), Some(DOT.counter));
-        change(&mut object, &mut dots, &mut allocated);
-        Record {
-            partition: PartitionId(3),
-            body: Body::Object { key: Key::new("k").unwrap(), object, dots, allocated },
-        }
+        let mut dots = DOT.into();
+        change(&mut object, &mut dots);
+        Record { partition: PartitionId(3), body: Body::Object { key: Key::new("k").unwrap(), object, dots } }
     }
 
     fn content(object: &mut Object) -> &mut Content {
@@ -165,21 +160,21 @@ mod tests {
 
     #[test]
     fn encoding_matches_the_documented_bytes() {
-        let usual = record(|_, _, _| {});
-        assert_eq!((pack(&usual).as_deref(), unpack(USUAL)), (Some(USUAL), Some(usual)));
+        let usual = record(|_, _| {});
+        assert_eq!(pack(&usual), Some([&[MARK, USUAL[1] & !ALLOCATED], &USUAL[2..]].concat()));
+        assert_eq!(unpack(USUAL), Some(usual));
     }
 
     #[test]
     fn unusual_records_are_not_packed() {
         let other = Dot { counter: 302, ..DOT };
         for unusual in [
-            record(|object, _, _| object.versions.clear()),
-            record(|object, _, _| object.versions.push(Version { dot: other, ..object.versions[0].clone() })),
-            record(|object, _, _| object.residual.insert(other)),
-            record(|object, _, _| content(object).metadata.push(("a".into(), "b".into()))),
-            record(|_, dots, _| dots.insert(other)),
-            record(|_, dots, _| *dots = DotSet::EMPTY),
-            record(|_, _, allocated| *allocated = Some(other.counter)),
+            record(|object, _| object.versions.clear()),
+            record(|object, _| object.versions.push(Version { dot: other, ..object.versions[0].clone() })),
+            record(|object, _| object.residual.insert(other)),
+            record(|object, _| content(object).metadata.push(("a".into(), "b".into()))),
+            record(|_, dots| dots.insert(other)),
+            record(|_, dots| *dots = DotSet::EMPTY),
         ] {
             assert_eq!(pack(&unusual), None, "{unusual:?}");
         }
@@ -207,12 +202,11 @@ mod tests {
             content_type in ".{0,200}|application/octet-stream",
             expires_at: Option<u64>,
             mode in proptest::sample::select(vec![WriteMode::Plain, WriteMode::WithContext, WriteMode::Conditional]),
-            own in proptest::option::of(Just(DOT.counter)),
-        ) {
-            let record = record(|object, _, allocated| {
+            ) {
+            let record = record(|object, _| {
                 let content = content(object);
                 (content.value, content.content_type, content.mode) = (value.into(), content_type, mode);
-                (content.expires_at, *allocated) = (expires_at.map(WallTime), own);
+                content.expires_at = expires_at.map(WallTime);
             });
             prop_assert_eq!(PackedRecord::of(&record).unwrap().record(), record);
         }

@@ -25,7 +25,7 @@ fn put(key: &str, value: Vec<u8>) -> Record {
     };
     let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
     let key = Key::new(key).unwrap();
-    Record { partition: PartitionId(3), body: Body::Object { key, object, dots: dot.into(), allocated: Some(1) } }
+    Record { partition: PartitionId(3), body: Body::Object { key, object, dots: dot.into() } }
 }
 
 /// Returns incompressible bytes.

@@ -199,7 +199,7 @@ impl<D: Disk> Copying<D> {
 /// Rebuilds a corrupt tombstone from its key file entry. Its dots are not needed, because the checkpoint has them.
 fn rewritten_delete(codec: &Codec, entry: &KeyEntry) -> CopiedFrame {
     let (key, object, dots) = (entry.key.clone(), Object::default(), DotSet::EMPTY);
-    let record = Record { partition: entry.partition, body: Body::Object { key, object, dots, allocated: None } };
+    let record = Record { partition: entry.partition, body: Body::Object { key, object, dots } };
     let position = FramePosition { segment: 0, generation: 0, offset: 0 };
     let mut bytes = Vec::new();
     let before = Sequence(entry.sequence.0.saturating_sub(1));

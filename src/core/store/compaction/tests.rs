@@ -37,7 +37,7 @@ fn version(counter: u64) -> Version {
 fn put(key: &str, counter: u64) -> Record {
     let object = Object { versions: [version(counter)].into(), residual: DotSet::EMPTY };
     let (key, dots) = (Key::new(key).unwrap(), dot(counter).into());
-    Record { partition: PartitionId(0), body: Body::Object { key, object, dots, allocated: Some(counter) } }
+    Record { partition: PartitionId(0), body: Body::Object { key, object, dots } }
 }
 
 fn hint(counter: u64) -> Record {
@@ -46,7 +46,6 @@ fn hint(counter: u64) -> Record {
         key: Key::new("held").unwrap(),
         state: Filled { versions: [version(counter)].into(), context: dot(counter).into() },
         dots: dot(counter).into(),
-        allocated: Some(counter),
     };
     Record { partition: PartitionId(0), body: Body::Hint(body) }
 }

@@ -10,13 +10,15 @@ use super::partition_meta::PartitionMeta;
 use super::sealed::CheckpointStamp;
 use crate::store::disk::files::remove_if_exists;
 use crate::store::{Disk, DiskError, DiskErrorKind};
-use dunlin_model::base::NodeId;
-use dunlin_model::causal::Actor;
+use dunlin_model::base::{ClusterVersion, NodeId};
+use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINCP";
-const FORMAT: u32 = 1;
+/// The format of cluster version 1, which is [`CheckpointV1`].
+const FORMAT_V1: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// Size limit for a checkpoint. Enough for about 16 million pending hints.
 const MAX_CHECKPOINT_BYTES: usize = 1 << 30;
@@ -26,14 +28,37 @@ const MAX_CHECKPOINT_BYTES: usize = 1 << 30;
 pub(crate) struct Checkpoint {
     /// The last record that the checkpoint covers.
     sequence: Sequence,
-    /// The actor that the counters belong to.
-    actor: Actor,
+
     /// Partitions that have at least one record, in ascending order.
     partitions: Vec<(PartitionId, PartitionMeta)>,
     /// Pending hints in ascending order, each with the targets that have not acknowledged it.
     hints: Vec<(Sequence, Vec<NodeId>)>,
+    votes: StoredVotes,
+}
+
+/// A checkpoint with an actor, and that actor's dot counter after each clock. Both are ignored, and written as zero.
+#[derive(Serialize, Deserialize)]
+struct CheckpointV1 {
+    sequence: Sequence,
+    actor: Actor,
+    partitions: Vec<(PartitionId, (DotSet, u64, bool, Sequence))>,
+    hints: Vec<(Sequence, Vec<NodeId>)>,
     #[serde(default)]
     votes: StoredVotes,
+}
+
+impl From<Checkpoint> for CheckpointV1 {
+    fn from(Checkpoint { sequence, partitions, hints, votes }: Checkpoint) -> Self {
+        let convert = |(id, PartitionMeta { clock, complete, dropped })| (id, (clock, 0, complete, dropped));
+        Self { sequence, actor: Actor(0), partitions: partitions.into_iter().map(convert).collect(), hints, votes }
+    }
+}
+
+impl From<CheckpointV1> for Checkpoint {
+    fn from(CheckpointV1 { sequence, partitions, hints, votes, .. }: CheckpointV1) -> Self {
+        let convert = |(id, (clock, _, complete, dropped))| (id, PartitionMeta { clock, complete, dropped });
+        Self { sequence, partitions: partitions.into_iter().map(convert).collect(), hints, votes }
+    }
 }
 
 /// The latest vote of each partition that has strong keys, serialized and possibly encrypted.
@@ -52,7 +77,7 @@ impl Checkpoint {
         Checkpoint {
             votes,
             sequence,
-            actor: meta_state.actor,
+
             partitions: meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.clone())).collect(),
             hints: meta_state.hints.iter().map(|(hint, targets)| (*hint, targets.clone())).collect(),
         }
@@ -63,28 +88,30 @@ impl Checkpoint {
         (&self.votes, self.sequence)
     }
 
-    /// Returns the stored state without the votes. Counters restart at zero if `actor` has changed (unique-dot rule).
-    pub(crate) fn meta_state(&self, actor: Actor, initial_state: InitialState) -> MetaState {
-        let mut meta_state = MetaState::new(actor, initial_state);
+    /// Returns the stored state without the votes.
+    pub(crate) fn meta_state(&self, initial_state: InitialState) -> MetaState {
+        let mut meta_state = MetaState::new(initial_state);
         meta_state.partitions.extend(self.partitions.iter().cloned());
-        if actor != self.actor {
-            meta_state.partitions.values_mut().for_each(|meta| meta.allocated = 0);
-        }
+
         meta_state.hints.extend(self.hints.iter().cloned());
         meta_state
     }
 
     /// Writes and syncs the file. The caller must sync the directory.
-    pub(crate) fn write<D: Disk>(&self, disk: &D) -> Result<CheckpointStamp, DiskError> {
-        let payload = rmp_serde::to_vec(self).expect("a checkpoint is always serializable");
-        let bytes = envelope::encode(MAGIC, FORMAT, &payload);
-        let name = checkpoint_name(self.sequence);
+    pub(crate) fn write<D: Disk>(self, disk: &D, version: ClusterVersion) -> Result<CheckpointStamp, DiskError> {
+        let (sequence, data_key) = (self.sequence, self.votes.data_key);
+        let (format, payload) = match version {
+            ClusterVersion::V1 => (FORMAT_V1, rmp_serde::to_vec(&CheckpointV1::from(self))),
+            _ => (FORMAT, rmp_serde::to_vec(&self)),
+        };
+        let bytes = envelope::encode(MAGIC, format, &payload.expect("a checkpoint is always serializable"));
+        let name = checkpoint_name(sequence);
         remove_if_exists(disk, &name)?;
         let file = disk.create(&name)?;
         disk.write_at(&file, 0, &bytes)?;
         disk.sync(&file)?;
         let checksum = envelope::decode(MAGIC, &bytes).map_or(0, |envelope| envelope.checksum);
-        Ok(CheckpointStamp { sequence: self.sequence, checksum, data_key: self.votes.data_key })
+        Ok(CheckpointStamp { sequence, checksum, data_key })
     }
 
     /// Reads the checkpoint identified by `stamp`. Returns `None` if the file is missing, corrupt or does not match.
@@ -96,11 +123,12 @@ impl Checkpoint {
             Err(error) => return Err(error.into()),
         };
         let Some(envelope) = envelope::decode(MAGIC, &bytes) else { return Ok(None) };
-        if envelope.format != FORMAT {
-            return Err(OpenError::UnknownFormat { file: name.0, format: envelope.format });
-        }
-        let checkpoint: Option<Checkpoint> = rmp_serde::from_slice(envelope.payload).ok();
-        Ok(checkpoint.filter(|found| envelope.checksum == stamp.checksum && found.sequence == stamp.sequence))
+        let checkpoint = match envelope.format {
+            FORMAT_V1 => rmp_serde::from_slice::<CheckpointV1>(envelope.payload).map(Checkpoint::from),
+            FORMAT => rmp_serde::from_slice(envelope.payload),
+            format => return Err(OpenError::UnknownFormat { file: name.0, format }),
+        };
+        Ok(checkpoint.ok().filter(|found| envelope.checksum == stamp.checksum && found.sequence == stamp.sequence))
     }
 }
 
@@ -108,14 +136,12 @@ impl Checkpoint {
 mod tests {
     use super::*;
     use crate::store::MemoryDisk;
-    use dunlin_model::causal::{Dot, DotSet};
+    use dunlin_model::causal::Dot;
 
     fn checkpoint() -> Checkpoint {
-        let mut meta_state = MetaState::new(Actor(7), InitialState::Complete);
+        let mut meta_state = MetaState::new(InitialState::Complete);
         let clock = DotSet::from(Dot { actor: Actor(7), counter: 3 });
-        meta_state
-            .partitions
-            .insert(PartitionId(5), PartitionMeta { clock, allocated: 3, complete: true, dropped: Sequence(2) });
+        meta_state.partitions.insert(PartitionId(5), PartitionMeta { clock, complete: true, dropped: Sequence(2) });
         meta_state.hints.insert(Sequence(9), vec![NodeId(1), NodeId(2)]);
         Checkpoint::of(&meta_state, Sequence(12), StoredVotes::default())
     }
@@ -123,7 +149,9 @@ mod tests {
     #[test]
     fn checkpoint_round_trips_and_detects_every_bit_flip() {
         let disk = MemoryDisk::default();
-        let stamp = checkpoint().write(&disk).unwrap();
+        let stamp = checkpoint().write(&disk, ClusterVersion::V1).unwrap();
+        assert_eq!(Checkpoint::read(&disk, stamp), Ok(Some(checkpoint())));
+        let stamp = checkpoint().write(&disk, ClusterVersion::V2).unwrap();
         assert_eq!(Checkpoint::read(&disk, stamp), Ok(Some(checkpoint())));
         assert_eq!(Checkpoint::read(&disk, CheckpointStamp { checksum: stamp.checksum + 1, ..stamp }), Ok(None));
         let file = disk.open(&checkpoint_name(Sequence(12))).unwrap();
@@ -134,12 +162,5 @@ mod tests {
             disk.write_at(&file, 0, &flipped).unwrap();
             assert_eq!(Checkpoint::read(&disk, stamp), Ok(None), "bit {bit}");
         }
-    }
-
-    #[test]
-    fn counters_restart_for_a_different_actor() {
-        let allocated =
-            |actor| checkpoint().meta_state(Actor(actor), InitialState::Complete).partitions[&PartitionId(5)].allocated;
-        assert_eq!((allocated(7), allocated(8)), (3, 0));
     }
 }

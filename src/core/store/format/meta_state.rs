@@ -2,10 +2,10 @@
 
 use super::location::Sequence;
 use super::manifest::InitialState;
-use super::partition_meta::{PartitionMeta, apply_to_vote};
+use super::partition_meta::{PartitionMeta, apply_record, apply_to_vote};
 use super::record::{Body, Record};
 use dunlin_model::base::NodeId;
-use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::causal::DotSet;
 use dunlin_model::register::RegisterVote;
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 /// Partition metadata and pending hints as of one sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MetaState {
-    /// The actor that the counters belong to.
-    pub(crate) actor: Actor,
     /// The state of a partition before its first record.
     pub(crate) initial_state: InitialState,
     /// The partitions that have at least one record.
@@ -29,8 +27,6 @@ pub(crate) struct MetaState {
 /// by one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct MetaDelta {
-    /// The store's actor at the last record. The counters belong to it.
-    owner: Option<Actor>,
     partitions: BTreeMap<PartitionId, PartitionDelta>,
     /// Hints created by these records that are still pending.
     new_hints: BTreeMap<Sequence, Vec<NodeId>>,
@@ -57,14 +53,8 @@ enum Base {
 }
 
 impl MetaState {
-    pub(crate) fn new(actor: Actor, initial_state: InitialState) -> Self {
-        MetaState { actor, initial_state, partitions: BTreeMap::new(), hints: BTreeMap::new(), votes: BTreeMap::new() }
-    }
-
-    /// Switches to a new actor and restarts all counters at zero (unique-dot rule).
-    pub(crate) fn rotate_actor(&mut self, actor: Actor) {
-        self.actor = actor;
-        self.partitions.values_mut().for_each(|meta| meta.allocated = 0);
+    pub(crate) fn new(initial_state: InitialState) -> Self {
+        MetaState { initial_state, partitions: BTreeMap::new(), hints: BTreeMap::new(), votes: BTreeMap::new() }
     }
 
     /// Returns whether an object record is newer than the last `Drop` of its partition.
@@ -88,9 +78,7 @@ impl MetaState {
                 None => {}
             }
             now.clock.union(&meta.clock);
-            // Counters of a previous actor do not apply to the current one (unique-dot rule).
-            let allocated = if delta.owner == Some(self.actor) { meta.allocated } else { 0 };
-            now.allocated = now.allocated.max(allocated);
+
             now.complete |= meta.complete;
             now.dropped = now.dropped.max(meta.dropped);
         }
@@ -106,13 +94,10 @@ impl MetaDelta {
         all.filter(|(_, dropped)| *dropped > Sequence(0))
     }
 
-    /// Adds a record. Records must arrive in sequence order, and `actor` is the store's current actor.
-    pub(crate) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record) {
-        if self.owner.replace(actor).is_some_and(|before| before != actor) {
-            self.partitions.values_mut().for_each(|delta| delta.meta.allocated = 0);
-        }
+    /// Adds a record. Records must arrive in sequence order.
+    pub(crate) fn add_record(&mut self, sequence: Sequence, record: &Record) {
         let delta = self.partitions.entry(record.partition).or_default();
-        delta.meta.apply(actor, &record.body);
+        apply_record(&mut delta.meta.clock, &mut delta.meta.complete, &record.body);
         if matches!(record.body, Body::Vote(_) | Body::Drop) || delta.vote.is_some() {
             apply_to_vote(delta.vote.get_or_insert_default(), &record.body);
         }
@@ -145,7 +130,7 @@ mod tests {
     use super::*;
     use crate::store::HintBody;
     use dunlin_model::base::{Key, Random};
-    use dunlin_model::causal::{Dot, Filled, Object};
+    use dunlin_model::causal::{Actor, Dot, Filled, Object};
 
     const OWN: Actor = Actor(7);
 
@@ -155,12 +140,12 @@ mod tests {
         let dots = DotSet::from(Dot { actor, counter });
         let key = Key::new("k").unwrap();
         let body = match random.below(9) {
-            0 | 1 => Body::Object { key, object: Object::default(), dots, allocated: Some(counter) },
+            0 | 1 => Body::Object { key, object: Object::default(), dots },
             2 => Body::Join { dots },
-            3 => Body::Abort { dots, allocated: counter },
+            3 => Body::Abort { dots },
             4 => {
                 let targets = (0..random.below(3)).map(NodeId).collect();
-                Body::Hint(HintBody { targets, key, state: Filled::default(), dots, allocated: Some(counter) })
+                Body::Hint(HintBody { targets, key, state: Filled::default(), dots })
             }
             5 => Body::HintDone { hint: Sequence(random.below(sequence) + 1), target: NodeId(random.below(2)) },
             6 => Body::Complete,
@@ -175,15 +160,15 @@ mod tests {
         for seed in 0..300 {
             let random = &mut Random::from_seed(seed);
             let initial_state = if random.chance(0.5) { InitialState::Complete } else { InitialState::Bootstrapping };
-            let mut one_by_one = MetaState::new(OWN, initial_state);
+            let mut one_by_one = MetaState::new(initial_state);
             let mut batched = one_by_one.clone();
             let mut pending = MetaDelta::default();
             for sequence in 1..60 {
                 let record = record(random, sequence);
                 let mut one = MetaDelta::default();
-                one.add_record(OWN, Sequence(sequence), &record);
+                one.add_record(Sequence(sequence), &record);
                 one_by_one.apply(&one);
-                pending.add_record(OWN, Sequence(sequence), &record);
+                pending.add_record(Sequence(sequence), &record);
                 if random.chance(0.2) {
                     batched.apply(&std::mem::take(&mut pending));
                 }
@@ -194,20 +179,20 @@ mod tests {
     }
 
     #[test]
-    fn reset_replaces_the_clock_and_keeps_the_counter() {
+    fn reset_replaces_the_clock() {
         let dots = |counter| DotSet::from(Dot { actor: OWN, counter });
         let note = |delta: &mut MetaDelta, at, body| {
-            delta.add_record(OWN, Sequence(at), &Record { partition: PartitionId(0), body });
+            delta.add_record(Sequence(at), &Record { partition: PartitionId(0), body });
         };
-        let mut meta_state = MetaState::new(OWN, InitialState::Complete);
+        let mut meta_state = MetaState::new(InitialState::Complete);
         let mut before = MetaDelta::default();
-        note(&mut before, 1, Body::Abort { dots: dots(5), allocated: 5 });
+        note(&mut before, 1, Body::Abort { dots: dots(5) });
         meta_state.apply(&before);
         let mut after = MetaDelta::default();
         note(&mut after, 2, Body::Join { dots: dots(9) });
         note(&mut after, 3, Body::Reset { clock: dots(2) });
         meta_state.apply(&after);
-        let expected = PartitionMeta { clock: dots(2), allocated: 5, complete: false, dropped: Sequence(0) };
+        let expected = PartitionMeta { clock: dots(2), complete: false, dropped: Sequence(0) };
         assert_eq!(meta_state.partitions[&PartitionId(0)], expected);
     }
 }

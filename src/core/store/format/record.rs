@@ -27,8 +27,6 @@ pub enum Body {
         object: Object,
         /// The dots that this record adds to the clock, atomically with the key's state.
         dots: DotSet,
-        /// The new value of the local counter, if this write allocated a dot.
-        allocated: Option<u64>,
     },
     /// Adds dots to the clock at the end of anti-entropy. All their data precedes this record (anti-entropy commit
     /// rule).
@@ -40,8 +38,6 @@ pub enum Body {
     Abort {
         /// The aborted dots.
         dots: DotSet,
-        /// The local counter, which is at least the highest aborted dot.
-        allocated: u64,
     },
     /// Stores a write for primaries that were unreachable.
     Hint(HintBody),
@@ -61,7 +57,7 @@ pub enum Body {
         clock: DotSet,
     },
     /// Discards a partition that this node no longer owns. Earlier object records become obsolete, the clock is cleared
-    /// and the replica is no longer complete. Hints and the counter are kept (unique-dot rule).
+    /// and the replica is no longer complete. Hints are kept.
     Drop,
     /// Replaces this node's vote on the partition's register of strong keys.
     Vote(RegisterVote),
@@ -78,8 +74,6 @@ pub struct HintBody {
     pub state: Filled,
     /// The dots of the write.
     pub dots: DotSet,
-    /// The new value of the local counter, if this node coordinated the write.
-    pub allocated: Option<u64>,
 }
 
 impl Body {

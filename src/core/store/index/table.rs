@@ -14,13 +14,11 @@ use std::sync::Arc;
 /// Maximum number of recent dots taken from one record. The record of a forced recovery has trillions.
 const MAX_REMEMBERED_DOTS: usize = 128;
 
-/// The clock, counter, index, residual contexts and recent dots of one partition. Reflects only durable records.
+/// The clock, index, residual contexts and recent dots of one partition. Reflects only durable records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionTable {
     /// The dots of all writes that the log reflects.
     pub clock: DotSet,
-    /// The highest counter that the store's actor has allocated in this partition (unique-dot rule).
-    pub allocated: u64,
     /// Whether this replica may count toward read quorums and coordinate requests (complete-replica rule).
     pub complete: bool,
     /// An order-independent hash of all keys and their live dots (data-hash rule).
@@ -73,10 +71,9 @@ pub struct PreviousEntry {
 
 impl PartitionTable {
     /// Applies one durable record. For an object, `before` is the key's previous index entry and the new entry is
-    /// returned. A hint changes only the counter.
+    /// returned. A hint changes nothing.
     pub fn apply(&mut self, record: &Record, location: RecordLocation, before: &PreviousEntry) -> PreviousEntry {
-        let counter = partition_meta::counter(&record.body);
-        partition_meta::apply_record(&mut self.clock, &mut self.allocated, &mut self.complete, &record.body, counter);
+        partition_meta::apply_record(&mut self.clock, &mut self.complete, &record.body);
         partition_meta::apply_to_vote(&mut self.vote, &record.body);
         match &record.body {
             Body::Object { key, object, dots, .. } => {
@@ -121,9 +118,9 @@ impl PartitionTable {
         (self.residuals, self.waiting, self.shared) = Default::default();
     }
 
-    /// Sets the recovered clock, counter and completeness. Must be called before residual contexts are restored.
+    /// Sets the recovered clock and completeness. Must be called before residual contexts are restored.
     pub(crate) fn set_meta(&mut self, meta: PartitionMeta) {
-        PartitionMeta { clock: self.clock, allocated: self.allocated, complete: self.complete, .. } = meta;
+        PartitionMeta { clock: self.clock, complete: self.complete, .. } = meta;
     }
 
     /// Adds a live key from a key file. The key must not be in the index yet.
@@ -309,7 +306,7 @@ mod tests {
         });
         let versions: Versions = live.into_iter().map(|dot| Version { dot, content: content.clone() }).collect();
         let dots = versions.iter().map(|version| version.dot).collect();
-        Body::Object { key: Key::new(key).unwrap(), object: Object { versions, residual }, dots, allocated: None }
+        Body::Object { key: Key::new(key).unwrap(), object: Object { versions, residual }, dots }
     }
 
     #[test]
@@ -319,7 +316,7 @@ mod tests {
         assert_eq!((table.residuals.len(), table.index.len()), (2, 2));
         apply_all(&mut table, vec![Body::Join { dots: dots([2, 3]) }]);
         assert_eq!((table.residuals.len(), table.index.len()), (2, 2), "dot 5 is still missing");
-        apply_all(&mut table, vec![Body::Abort { dots: dots([4, 5]), allocated: 0 }]);
+        apply_all(&mut table, vec![Body::Abort { dots: dots([4, 5]) }]);
         assert_eq!((table.residuals.len(), table.index.len()), (0, 1));
         assert!(table.waiting.is_empty());
     }
@@ -387,7 +384,7 @@ mod tests {
             };
             let (key, dots) =
                 (Key::new(counter.to_be_bytes()).unwrap(), late.take().into_iter().chain([written]).collect());
-            let body = Body::Object { key: key.clone(), object: object.clone(), dots, allocated: None };
+            let body = Body::Object { key: key.clone(), object: object.clone(), dots };
             let location = RecordLocation { segment: 1, offset: counter as u32 * 8, length: 8 };
             table.apply(&Record { partition: PartitionId(0), body }, location, &PreviousEntry::default());
             assert_eq!(object.clone().fill(&table.clock).context, {

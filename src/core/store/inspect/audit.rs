@@ -16,7 +16,7 @@ use crate::store::segment::scan::{FrameRef, Window};
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Body, Disk, Finding, FindingKind, InitialState, OpenError, Reader, Sequence};
 use dunlin_model::base::Key;
-use dunlin_model::causal::{Actor, Dot};
+use dunlin_model::causal::Dot;
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -85,18 +85,6 @@ pub(crate) struct Audit<'a, D: Disk> {
     replayed: Option<MetaState>,
 }
 
-/// The store's actor and the initial state of its partitions.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Owner {
-    pub(crate) actor: Actor,
-    pub(crate) initial_state: InitialState,
-}
-
-impl Owner {
-    /// Used when the manifest is unreadable. No stored counter belongs to this actor.
-    pub(crate) const UNKNOWN: Owner = Owner { actor: Actor(0), initial_state: InitialState::Bootstrapping };
-}
-
 impl<'a, D: Disk> Audit<'a, D> {
     /// Reads and checks every valid record. For segments whose data key `codec` lacks, checks only the unencrypted
     /// parts.
@@ -105,7 +93,7 @@ impl<'a, D: Disk> Audit<'a, D> {
         codec: Arc<Codec>,
         dir_scan: &DirectoryScan,
         plan: &'a RecoveryPlan,
-        owner: Owner,
+        initial_state: InitialState,
     ) -> Result<Self, OpenError> {
         let reader = Reader::new(disk.clone(), codec);
         for sealed in &plan.sealed.segments {
@@ -121,17 +109,17 @@ impl<'a, D: Disk> Audit<'a, D> {
             inconsistencies: Vec::new(),
             current_bytes: None,
             tails: Vec::new(),
-            replayed: plan.lost.is_empty().then(|| MetaState::new(owner.actor, owner.initial_state)),
+            replayed: plan.lost.is_empty().then(|| MetaState::new(initial_state)),
         };
         let mut coverage = KeyCoverage::Full;
         for sealed in &plan.sealed.segments {
             coverage = coverage.and(audit.check_sealed(sealed)?);
         }
-        coverage = coverage.and(audit.read_tail(dir_scan, owner.actor)?);
+        coverage = coverage.and(audit.read_tail(dir_scan)?);
         let checkpoint = dir_scan.sealed.as_ref().and_then(|(_, checkpoint)| checkpoint.as_ref());
         let mut meta_state = match checkpoint {
-            Some(checkpoint) => checkpoint.meta_state(owner.actor, owner.initial_state),
-            None => MetaState::new(owner.actor, owner.initial_state),
+            Some(checkpoint) => checkpoint.meta_state(initial_state),
+            None => MetaState::new(initial_state),
         };
         audit.compare_checkpoint(&meta_state);
         audit.tails.iter().for_each(|tail| meta_state.apply(&tail.delta));
@@ -269,7 +257,7 @@ impl<'a, D: Disk> Audit<'a, D> {
     }
 
     /// Reads the unsealed segments. Returns whether all of them could be decrypted.
-    fn read_tail(&mut self, dir_scan: &DirectoryScan, actor: Actor) -> Result<KeyCoverage, OpenError> {
+    fn read_tail(&mut self, dir_scan: &DirectoryScan) -> Result<KeyCoverage, OpenError> {
         let mut coverage = KeyCoverage::Full;
         let mut accepted = self.plan.accepted.clone();
         // Records in a compacted segment are not in sequence order, so read by location. Otherwise keep sequence order,
@@ -292,7 +280,7 @@ impl<'a, D: Disk> Audit<'a, D> {
                 match window.record(self.reader.codec(), frame_ref, generation)? {
                     Some(record) => {
                         self.contents.count(&record);
-                        tail.add_record(actor, frame_ref.sequence, &record, frame_ref.location);
+                        tail.add_record(frame_ref.sequence, &record, frame_ref.location);
                     }
                     None => self.contents.undecodable += 1,
                 }
@@ -407,7 +395,7 @@ mod tests {
     use crate::store::key_file::write_key_file;
     use crate::store::{HintBody, InspectDepth, Inspection, MemoryDisk, OpenOptions, Record, inspect, open};
     use dunlin_model::base::{HybridTime, NodeId};
-    use dunlin_model::causal::{Content, DotSet, Filled, Object, Version, Versions, WriteMode};
+    use dunlin_model::causal::{Actor, Content, DotSet, Filled, Object, Version, Versions, WriteMode};
 
     const PARTITION: PartitionId = PartitionId(3);
 
@@ -432,13 +420,13 @@ mod tests {
             [Version { dot: dot(counter), content: content.into() }].into()
         };
         let key = Key::new(format!("key {}", counter % 90)).unwrap();
-        let allocated = Some(counter);
+
         let body = if counter.is_multiple_of(11) {
             let state = Filled { versions, context: DotSet::from(dot(counter)) };
-            Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots: dot(counter).into(), allocated })
+            Body::Hint(HintBody { targets: vec![NodeId(1)], key, state, dots: dot(counter).into() })
         } else {
             let object = Object { versions, residual: DotSet::EMPTY };
-            Body::Object { key, object, dots: dot(counter).into(), allocated }
+            Body::Object { key, object, dots: dot(counter).into() }
         };
         Record { partition: PARTITION, body }
     }
@@ -495,10 +483,13 @@ mod tests {
         change_manifest(disk, |manifest| {
             let stamp = manifest.sealed.checkpoint.unwrap();
             let found = Checkpoint::read(&**disk, stamp).unwrap().unwrap();
-            let mut meta_state = found.meta_state(manifest.actor, manifest.initial_state);
+            let mut meta_state = found.meta_state(manifest.initial_state);
             change(&mut meta_state);
-            manifest.sealed.checkpoint =
-                Some(Checkpoint::of(&meta_state, stamp.sequence, Default::default()).write(&**disk).unwrap());
+            manifest.sealed.checkpoint = Some(
+                Checkpoint::of(&meta_state, stamp.sequence, Default::default())
+                    .write(&**disk, manifest.version)
+                    .unwrap(),
+            );
         });
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 
+use super::InitialState;
 use crate::store::cipher::DataKeys;
 use crate::store::codec::Codec;
 use crate::store::format::manifest::{ManifestState, Shutdown};
@@ -14,7 +15,7 @@ use crate::store::{
     Body, Compression, Disk, Durability, Encryption, FileName, Finding, FindingKind, OpenError, OpenOutcome, Record,
     Sequence,
 };
-use audit::{Audit, Inconsistency, Owner};
+use audit::{Audit, Inconsistency};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -206,11 +207,8 @@ fn inspect_once<D: Disk>(
     match depth {
         InspectDepth::Frames => inspection.check_key_files(disk, codec.keys(), &plan)?,
         InspectDepth::Records => {
-            let owner = known.map_or(Owner::UNKNOWN, |manifest| Owner {
-                actor: manifest.actor,
-                initial_state: manifest.initial_state,
-            });
-            inspection.add_audit(Audit::of(disk, codec, &dir_scan, &plan, owner)?);
+            let initial_state = known.map_or(InitialState::Bootstrapping, |manifest| manifest.initial_state);
+            inspection.add_audit(Audit::of(disk, codec, &dir_scan, &plan, initial_state)?);
         }
     }
     Ok(inspection)

@@ -44,7 +44,7 @@ pub(super) fn object(key: &str, counter: u64, versions: Versions) -> Record {
     let partition = PartitionId(u32::from(key.as_bytes()[0]));
     let key = Key::new(key).unwrap();
     let object = Object { versions, residual: DotSet::EMPTY };
-    Record { partition, body: Body::Object { key, object, dots: dots(counter), allocated: Some(counter) } }
+    Record { partition, body: Body::Object { key, object, dots: dots(counter) } }
 }
 
 fn put(key: &str, counter: u64) -> Record {
@@ -61,7 +61,6 @@ fn hint(key: &str, counter: u64) -> Record {
         key: Key::new(key).unwrap(),
         state: Filled { versions: [version(counter, 40)].into(), context: dots(counter) },
         dots: dots(counter),
-        allocated: Some(counter),
     };
     Record { partition: PartitionId(0), body: Body::Hint(body) }
 }

@@ -10,7 +10,7 @@ use crate::store::format::sealed::{SealedLog, SealedSegment};
 use crate::store::key_file::write_key_file;
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Disk, DiskError, Sequence};
-use dunlin_model::causal::{Actor, Intervals};
+use dunlin_model::causal::Intervals;
 use std::sync::{Arc, OnceLock};
 
 /// The current manifest and the state that its checkpoint holds.
@@ -76,21 +76,17 @@ impl ManifestStore {
         self.update(directory.disk(), durable, change).map_err(|error| directory.poison_unless_full(error))
     }
 
-    pub(super) fn rotate_actor<D: Disk>(
-        &mut self,
-        directory: &mut LogDirectory<D>,
-        durable: Sequence,
-        actor: Actor,
-    ) -> Result<(), AppendError> {
-        self.commit(directory, durable, |next| next.actor = actor)?;
-        Arc::make_mut(&mut self.meta_state).rotate_actor(actor);
-        Ok(())
-    }
-
     /// Returns the task that seals `tail`, which must directly follow the sealed segments.
     pub(super) fn seal_task(&self, tail: Arc<TailSegment>) -> SealTask {
         let SealedLog { through, checkpoint, .. } = self.current.sealed;
-        SealTask { tail, before: self.meta_state.clone(), through, checkpoint, durability: self.current.durability }
+        SealTask {
+            tail,
+            before: self.meta_state.clone(),
+            through,
+            checkpoint,
+            durability: self.current.durability,
+            version: self.current.version,
+        }
     }
 
     /// Returns whether the state that `task` started from is still current.
@@ -156,7 +152,7 @@ impl ManifestStore {
             sealed.put(tail.sealed(key_file.into()));
         }
         let votes = encrypt_votes(&meta_state.votes, sealed.through, &key);
-        sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through, votes).write(disk)?);
+        sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through, votes).write(disk, self.current.version)?);
         disk.sync_dir()?;
         self.meta_state = Arc::new(meta_state);
         self.current.sealed = sealed;

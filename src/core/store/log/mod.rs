@@ -100,13 +100,12 @@ impl<D: Disk> Log<D> {
         self.manifest.current().actor
     }
 
-    /// Durably switches to `actor`, which must never have been used, and restarts all counters at zero (unique-dot
-    /// rule). Clocks and records are unchanged.
+    /// Durably switches to `actor`, which must never have been used (unique-dot rule). Clocks and records are unchanged.
     ///
     /// Dots allocated under the old actor must not be appended afterwards. After [`AppendError::Full`] nothing has
     /// changed and the call can be retried.
     pub fn rotate_actor(&mut self, actor: Actor) -> Result<(), AppendError> {
-        self.manifest.rotate_actor(&mut self.directory, self.writer.durable(), actor)
+        self.manifest.commit(&mut self.directory, self.writer.durable(), |next| next.actor = actor)
     }
 
     /// Returns a snapshot for listing keys. It includes every acknowledged append.

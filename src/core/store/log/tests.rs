@@ -12,15 +12,14 @@ fn opened(disk: &Arc<MemoryDisk>, actor: u64) -> Opened<MemoryDisk> {
     open(disk.clone(), OpenOptions::new(Actor(actor), 4096)).unwrap()
 }
 
-/// Builds a record that advances the local counter.
+/// Builds a record that adds one dot to the clock.
 fn allocate(actor: u64, counter: u64) -> Record {
     let dots = DotSet::from(Dot { actor: Actor(actor), counter });
-    Record { partition: PARTITION, body: Body::Abort { dots, allocated: counter } }
+    Record { partition: PARTITION, body: Body::Abort { dots } }
 }
 
-/// Writes `before` records as actor 7, rotates, and writes `after` records as actor 8. Returns the recovered actor
-/// and counter.
-fn counter_after(before: u64, after: u64) -> (Actor, u64) {
+/// Writes `before` records as actor 7, rotates, writes `after` records as actor 8, and recovers the store.
+fn assert_rotation_is_recovered(before: u64, after: u64) {
     let disk = Arc::new(MemoryDisk::default());
     let mut log = opened(&disk, 7).log;
     (1..=before).for_each(|counter| drop(log.append(&[allocate(7, counter)]).unwrap()));
@@ -29,23 +28,14 @@ fn counter_after(before: u64, after: u64) -> (Actor, u64) {
     let crashed = opened(&Arc::new(disk.copied()), 9).recovered;
     log.close().unwrap();
     let closed = opened(&disk, 9).recovered;
-    let found = |recovered: &crate::store::Recovered| {
-        assert_eq!(recovered.outcome, OpenOutcome::SameActor);
-        (recovered.actor, recovered.tables[&PARTITION].allocated)
-    };
-    assert_eq!(found(&crashed), found(&closed));
-    assert_eq!(closed.tables[&PARTITION].clock.len(), before + after, "rotation must keep the clocks");
-    found(&closed)
+    for recovered in [crashed, closed] {
+        assert_eq!((recovered.outcome, recovered.actor), (OpenOutcome::SameActor, Actor(8)));
+        assert_eq!(recovered.tables[&PARTITION].clock.len(), before + after);
+    }
 }
 
 #[test]
-fn counters_restart_after_actor_rotation() {
-    assert_eq!(counter_after(5, 0), (Actor(8), 0));
-    assert_eq!(counter_after(5, 2), (Actor(8), 2));
-}
-
-#[test]
-fn rotation_during_sealing_discards_the_stale_checkpoint() {
+fn rotation_during_sealing_is_kept() {
     let disk = Arc::new(MemoryDisk::default());
     let mut log = opened(&disk, 7).log;
     let mut counter = 0;
@@ -64,20 +54,20 @@ fn rotation_during_sealing_discards_the_stale_checkpoint() {
     log.rotate_actor(Actor(8)).unwrap();
     let sealed = log.manifest.sealed().clone();
     log.finish_job(sealing).unwrap();
-    assert_eq!(log.manifest.sealed(), &sealed, "the checkpoint with the old actor's counters must be discarded");
+
     log.append(&[allocate(8, 1)]).unwrap();
     log.run_jobs().unwrap();
-    assert!(log.manifest.sealed().through > sealed.through, "the segment must be sealed again");
+    assert!(log.manifest.sealed().through > sealed.through, "the segment must be sealed");
     let recovered = opened(&Arc::new(disk.copied()), 9).recovered;
     assert_eq!((recovered.outcome, recovered.actor), (OpenOutcome::SameActor, Actor(8)));
     let table = &recovered.tables[&PARTITION];
-    assert_eq!((table.allocated, table.clock.len()), (1, counter + 1));
+    assert_eq!(table.clock.len(), counter + 1);
 }
 
 #[test]
-fn counters_restart_regardless_of_segment_boundaries() {
+fn rotation_keeps_the_clocks_regardless_of_segment_boundaries() {
     // A record takes about 60 bytes, so 200 records span several segments.
-    for (before, after) in [(200, 3), (3, 200), (200, 200)] {
-        assert_eq!(counter_after(before, after), (Actor(8), after));
+    for (before, after) in [(5, 0), (5, 2), (200, 3), (3, 200), (200, 200)] {
+        assert_rotation_is_recovered(before, after);
     }
 }

@@ -11,6 +11,7 @@ use crate::store::disk::reserve::Reserve;
 use crate::store::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
 use crate::store::format::names::manifest_name;
 use crate::store::{AppendError, CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
+use dunlin_model::base::NodeVersions;
 use dunlin_model::causal::Actor;
 use std::sync::Arc;
 
@@ -65,15 +66,15 @@ pub struct Opened<D: Disk> {
 impl<D: Disk> Opened<D> {
     /// Durably switches to the unused actor `fresh`, unless recovery has already taken a new one.
     ///
-    /// A node must call this before it allocates a dot. An intact directory may be an old snapshot, and its actor may
-    /// have allocated more dots since (unique-dot rule).
+    /// A node must call this before it allocates a dot. The store has no dot counters, because an intact directory may
+    /// be an old snapshot, and its actor may have allocated more dots since (unique-dot rule).
     pub fn renew_actor(mut self, fresh: Actor) -> Result<Self, OpenError> {
         if self.recovered.outcome != OpenOutcome::SameActor {
             return Ok(self);
         }
         self.recovered.actor = if self.recovered.actor.is_provisional() { fresh.provisional() } else { fresh };
         self.log.rotate_actor(self.recovered.actor).map_err(AppendError::into_disk_error)?;
-        self.recovered.tables.values_mut().for_each(|table| table.allocated = 0);
+
         Ok(self)
     }
 }
@@ -113,11 +114,13 @@ impl<D: Disk> Attempts<D> {
     /// Runs one attempt. An abandoned attempt leaves the directory in a state that a crash could also have left.
     fn attempt(&self, level: VerifyLevel) -> Result<Opened<D>, RecoveryError> {
         let dir_scan = DirectoryScan::take(&*self.disk)?;
-        let CodecOptions { compression, encryption, .. } = &self.options.codec;
+        let CodecOptions { compression, encryption, versions } = &self.options.codec;
         let keys = DataKeys::open(&*self.disk, encryption.as_ref(), &dir_scan.data_keys())?;
-        let codec = Arc::new(Codec::new(compression.clone(), keys));
+
         let plan = RecoveryPlan::new(&dir_scan, self.options.boot, level);
         let manifest = next_manifest(&self.options, &dir_scan, &plan);
+        let versions = NodeVersions { current: manifest.version, ..*versions };
+        let codec = Arc::new(Codec::new(compression.clone(), keys).with_versions(versions));
         Recovery::begin(self.disk.clone(), &self.options, manifest, dir_scan, plan, level, &codec)?.run()
     }
 }
@@ -208,7 +211,7 @@ mod tests {
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let dots = (superseded..=counter).map(|counter| Dot { actor: Actor(7), counter }).collect();
         let key = Key::new(key).unwrap();
-        Record { partition: PartitionId(0), body: Body::Object { key, object, dots, allocated: Some(counter) } }
+        Record { partition: PartitionId(0), body: Body::Object { key, object, dots } }
     }
 
     /// Writes an older record of a key after a newer one, as compaction can, and checks that the newer one wins.
@@ -290,7 +293,7 @@ mod tests {
         let renewed = open(disk.clone(), options(8)).unwrap().renew_actor(Actor(8)).unwrap().recovered;
         for recovered in [renewed, open(disk, options(9)).unwrap().recovered] {
             let table = &recovered.tables[&PartitionId(0)];
-            assert_eq!((recovered.actor, table.allocated, table.complete), (Actor(8), 0, true));
+            assert_eq!((recovered.actor, table.complete), (Actor(8), true));
         }
     }
 

@@ -107,9 +107,9 @@ impl<D: Disk> Recovery<D> {
             Some((_, Some(checkpoint))) => {
                 let (votes, sequence) = checkpoint.votes();
                 let votes = decrypt_votes(votes, sequence, codec.keys())?;
-                MetaState { votes, ..checkpoint.meta_state(manifest.actor, manifest.initial_state) }
+                MetaState { votes, ..checkpoint.meta_state(manifest.initial_state) }
             }
-            _ => MetaState::new(manifest.actor, manifest.initial_state),
+            _ => MetaState::new(manifest.initial_state),
         };
         let lost = manifest.lost_sequences();
         meta_state.hints.retain(|hint, _| !lost.contains(hint.0));
@@ -267,7 +267,6 @@ impl<D: Disk> Recovery<D> {
 
     /// Replays records that are durable at their current location.
     fn replay_in_place(&mut self, frames: &[FrameRef]) -> Result<(), OpenError> {
-        let actor = self.manifest.current().actor;
         for run in frames.chunk_by(|a, b| a.location.segment == b.location.segment) {
             let Some(FrameRef { location: RecordLocation { segment, .. }, .. }) = run.first() else { continue };
             let Some(OpenSegment { file, generation }) = self.directory.reader().file(*segment)? else { continue };
@@ -277,7 +276,7 @@ impl<D: Disk> Recovery<D> {
                 let FrameRef { sequence, location } = *frame_ref;
                 let record = window.record(self.directory.reader().codec(), frame_ref, generation)?;
                 let record = record.ok_or(OpenError::UndecodableRecord { sequence, location })?;
-                tail.add_record(actor, sequence, &record, location);
+                tail.add_record(sequence, &record, location);
                 remember(&mut self.tables, &record);
             }
         }

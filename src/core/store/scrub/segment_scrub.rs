@@ -287,7 +287,7 @@ mod tests {
         let versions = value.map(|value| Version { dot, content: content(value).into() }).into_iter().collect();
         let object = Object { versions, residual: DotSet::EMPTY };
         let key = Key::new(key).unwrap();
-        Record { partition: PARTITION, body: Body::Object { key, object, dots: dot.into(), allocated: Some(counter) } }
+        Record { partition: PARTITION, body: Body::Object { key, object, dots: dot.into() } }
     }
 
     /// Builds a log whose first segment is sealed and holds twelve records.

@@ -8,7 +8,7 @@ use crate::store::segment::reader::OpenSegment;
 use crate::store::segment::scan::{FrameRef, Scan, Span, Window};
 use crate::store::segment::tail::TailSegment;
 use crate::store::{Disk, Finding, FindingKind, OpenError, Reader, Record, Sequence};
-use dunlin_model::causal::{Actor, Intervals};
+use dunlin_model::causal::Intervals;
 use std::sync::Arc;
 
 /// The valid frames of a sealed segment, checksummed but not decoded.
@@ -87,8 +87,7 @@ impl DecodedSegment {
             let record = record
                 .ok_or(OpenError::UndecodableRecord { sequence: frame_ref.sequence, location: frame_ref.location })?;
             visit(&record);
-            // The actor only affects counters, which are irrelevant to the key file.
-            decoded.found.add_record(Actor(0), frame_ref.sequence, &record, frame_ref.location);
+            decoded.found.add_record(frame_ref.sequence, &record, frame_ref.location);
             decoded.sequences.insert(frame_ref.sequence.0);
         }
         Ok(decoded)

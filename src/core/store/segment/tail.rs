@@ -6,7 +6,7 @@ use crate::store::format::meta_state::MetaDelta;
 use crate::store::format::sealed::{KeyFileStamp, SealedSegment};
 use crate::store::key_file::{EntryKind, KeyEntry, KeyRun};
 use crate::store::{Body, Record, RecordLocation, Sequence};
-use dunlin_model::causal::{Actor, Object, entry_hash};
+use dunlin_model::causal::{Object, entry_hash};
 
 /// A summary of an unsealed segment's records, with everything needed to seal it.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl TailSegment {
     }
 
     /// Adds a record. Records must arrive in sequence order, and `actor` is the store's current actor.
-    pub(crate) fn add_record(&mut self, actor: Actor, sequence: Sequence, record: &Record, location: RecordLocation) {
+    pub(crate) fn add_record(&mut self, sequence: Sequence, record: &Record, location: RecordLocation) {
         self.end = self.end.max(location.offset.saturating_add(location.length));
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
@@ -50,7 +50,7 @@ impl TailSegment {
         if let Some(entry) = entry_of(sequence, record, location) {
             self.run.push(entry);
         }
-        self.delta.add_record(actor, sequence, record);
+        self.delta.add_record(sequence, record);
     }
 
     /// Returns the highest sequence number, or 0 if there are no records.
