@@ -5,6 +5,7 @@ use dunlin_core::replication::{
     AntiEntropyMessage, ListMessage, Message, PullRequest, PullResponse, ReadRequest, ReplicateRequest, RequestId,
     StrongMessage, WatchMessage,
 };
+use dunlin_model::base::ClusterVersion;
 use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,14 +18,14 @@ pub(crate) enum Packet {
 
 impl Packet {
     /// Wraps a message. Fails if encoding and decoding do not reproduce it.
-    pub(crate) fn pack(message: Message, encoding: Encoding) -> Result<Packet, String> {
+    pub(crate) fn pack(message: Message, encoding: Encoding, version: ClusterVersion) -> Result<Packet, String> {
         if encoding == Encoding::Direct {
             return Ok(Packet::Direct(Rc::new(message)));
         }
         let mut bytes = Vec::new();
-        message.encode(&mut bytes).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
+        message.encode(version, &mut bytes).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
         let packet = Packet::Encoded(bytes.into());
-        match packet.unpack()? {
+        match packet.unpack(version)? {
             back if back == message => Ok(packet),
             back => Err(format!("{message:?} was decoded as {back:?}")),
         }
@@ -38,12 +39,12 @@ impl Packet {
         }
     }
 
-    /// Returns a copy of the message.
-    pub(crate) fn unpack(&self) -> Result<Message, String> {
+    /// Returns a copy of the message, as a binary that supports cluster versions up to `newest` decodes it.
+    pub(crate) fn unpack(&self, newest: ClusterVersion) -> Result<Message, String> {
         match self {
             Packet::Direct(message) => Ok(Message::clone(message)),
             Packet::Encoded(bytes) => {
-                Message::decode(bytes).map_err(|error| format!("cannot decode a message: {error}"))
+                Message::decode(bytes, newest).map_err(|error| format!("cannot decode a message: {error}"))
             }
         }
     }
@@ -124,10 +125,10 @@ mod tests {
     #[test]
     fn truncated_encoding_is_reported() {
         let message = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 7, clocks: Vec::new() });
-        let Ok(Packet::Encoded(bytes)) = Packet::pack(message.clone(), Encoding::Wire) else {
+        let Ok(Packet::Encoded(bytes)) = Packet::pack(message.clone(), Encoding::Wire, ClusterVersion::V2) else {
             panic!("expected an encoded packet")
         };
-        assert_eq!(Packet::Encoded(bytes.clone()).unpack(), Ok(message));
-        assert!(Packet::Encoded(bytes[..bytes.len() - 1].into()).unpack().is_err());
+        assert_eq!(Packet::Encoded(bytes.clone()).unpack(ClusterVersion::V2), Ok(message));
+        assert!(Packet::Encoded(bytes[..bytes.len() - 1].into()).unpack(ClusterVersion::V2).is_err());
     }
 }

@@ -210,7 +210,7 @@ impl World {
             return;
         }
         self.cx.record(to, kind, from as u64, u64::MAX);
-        let message = match packet.unpack() {
+        let message = match packet.unpack(dunlin_model::base::VersionRange::SUPPORTED.newest) {
             Ok(message) => message,
             Err(detail) => return self.cx.fail(Property::WireEncoding, detail),
         };

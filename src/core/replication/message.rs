@@ -5,12 +5,19 @@ use super::{
     WatchMessage,
 };
 use crate::store::{KeyPage, KeyQuery};
-use dunlin_model::base::{Key, KeyPrefix, NodeId};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, NodeId};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
 use dunlin_model::register::Stamp;
 use dunlin_model::ring::PartitionId;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// The tags of [`Message::encode`]. In MessagePack they are negative integers, with which no other message starts.
+const READ: u8 = 0xe0;
+const READ_RESPONSE: u8 = 0xe1;
+const REPLICATE: u8 = 0xe2;
+const REPLICATE_RESPONSE: u8 = 0xe3;
 
 /// A message between two nodes. A response echoes the `request` id of its request.
 ///
@@ -98,16 +105,45 @@ impl Message {
     /// Maximum nesting depth of an encoded message. Valid messages reach about ten.
     const MAX_DEPTH: usize = 32;
 
-    /// Appends the message to `buffer` in its wire encoding, which is MessagePack.
-    pub fn encode(&self, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
-        rmp_serde::encode::write(buffer, self)
+    /// Appends the message to `buffer` in the wire encoding of `version`, which is MessagePack.
+    ///
+    /// A message is a map from the name of its variant to its fields. From cluster version 2, the four messages of quorum
+    /// reads and writes are a one-byte tag followed by the fields.
+    pub fn encode(&self, version: ClusterVersion, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+        fn tagged(buffer: &mut Vec<u8>, tag: u8, fields: impl Serialize) -> Result<(), rmp_serde::encode::Error> {
+            buffer.push(tag);
+            rmp_serde::encode::write(buffer, &fields)
+        }
+        match (version >= ClusterVersion::V2, self) {
+            (true, Message::Read(request)) => tagged(buffer, READ, request),
+            (true, Message::ReadResponse { request, reply }) => tagged(buffer, READ_RESPONSE, (request, reply)),
+            (true, Message::Replicate(request)) => tagged(buffer, REPLICATE, request),
+            (true, Message::ReplicateResponse { request, reply }) => {
+                tagged(buffer, REPLICATE_RESPONSE, (request, reply))
+            }
+            _ => rmp_serde::encode::write(buffer, self),
+        }
     }
 
-    /// Reverses [`Message::encode`]. Fails if the message is malformed or nested too deeply.
-    pub fn decode(bytes: &[u8]) -> Result<Message, rmp_serde::decode::Error> {
-        let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-        deserializer.set_max_depth(Self::MAX_DEPTH);
-        Message::deserialize(&mut deserializer)
+    /// Reverses [`Message::encode`] for any version up to `newest`, because nodes do not switch at the same time. Fails
+    /// if the message is malformed or nested too deeply.
+    pub fn decode(bytes: &[u8], newest: ClusterVersion) -> Result<Message, rmp_serde::decode::Error> {
+        fn value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+            let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+            deserializer.set_max_depth(Message::MAX_DEPTH);
+            T::deserialize(&mut deserializer)
+        }
+        match bytes.split_first().filter(|_| newest >= ClusterVersion::V2) {
+            Some((&READ, fields)) => value(fields).map(Message::Read),
+            Some((&READ_RESPONSE, fields)) => {
+                value(fields).map(|(request, reply)| Message::ReadResponse { request, reply })
+            }
+            Some((&REPLICATE, fields)) => value(fields).map(Message::Replicate),
+            Some((&REPLICATE_RESPONSE, fields)) => {
+                value(fields).map(|(request, reply)| Message::ReplicateResponse { request, reply })
+            }
+            _ => value(bytes),
+        }
     }
 }
 

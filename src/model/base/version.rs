@@ -10,7 +10,7 @@ pub struct ClusterVersion(pub u8);
 impl ClusterVersion {
     /// The first version.
     pub const V1: Self = Self(1);
-    /// Records and checkpoints have no dot counters.
+    /// Records and checkpoints have no dot counters, and the messages of reads and writes have one-byte tags.
     pub const V2: Self = Self(2);
 }
 

@@ -122,10 +122,15 @@ impl StreamKind {
 
 impl Encoder {
     /// Encodes a message as a frame with its header. Fails if the body exceeds `max_frame_bytes`.
-    pub fn encode(&mut self, message: &Message, max_frame_bytes: usize) -> Result<Bytes, FrameError> {
+    pub fn encode(
+        &mut self,
+        message: &Message,
+        version: ClusterVersion,
+        max_frame_bytes: usize,
+    ) -> Result<Bytes, FrameError> {
         self.buffer.clear();
         self.buffer.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
-        message.encode(&mut self.buffer).map_err(|error| FrameError::Body(error.to_string()))?;
+        message.encode(version, &mut self.buffer).map_err(|error| FrameError::Body(error.to_string()))?;
         let length = self.buffer.len() - FRAME_HEADER_BYTES;
         let header = u32::try_from(length).ok().filter(|_| length <= max_frame_bytes);
         let Some(header) = header else {
@@ -186,7 +191,8 @@ impl Decoder {
         }
         let end = FRAME_HEADER_BYTES + length;
         let Some(body) = self.buffer.get(FRAME_HEADER_BYTES..end) else { return Ok(None) };
-        let message = Message::decode(body).map_err(|error| FrameError::Body(error.to_string()))?;
+        let message = Message::decode(body, VersionRange::SUPPORTED.newest)
+            .map_err(|error| FrameError::Body(error.to_string()))?;
         self.buffer.advance(end);
         Ok(Some((message, end)))
     }

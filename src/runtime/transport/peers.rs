@@ -195,7 +195,7 @@ impl Transport {
         if self.is_excess_read(to, message) {
             return self.counters.dropped_full.add(1);
         }
-        let encoded = lock(&self.encoder).encode(message, self.max_frame_bytes);
+        let encoded = lock(&self.encoder).encode(message, self.versions.get().written(), self.max_frame_bytes);
         let frame = match encoded {
             Ok(frame) => frame,
             Err(error) => {

@@ -5,6 +5,7 @@ use crate::support::memory::within;
 use crate::support::messages::messages;
 use bytes::BufMut;
 use dunlin_core::replication::Message;
+use dunlin_model::base::VersionRange;
 use dunlin_runtime::transport::limits::READ_BYTES;
 use dunlin_runtime::transport::{Decoder, Encoder, FrameError};
 
@@ -37,7 +38,9 @@ fn check_stream(stream: &[u8]) {
         "decoding depends on how the stream is split"
     );
     for message in messages {
-        let frame = Encoder::default().encode(&message, usize::MAX).expect("a decoded message must be encodable");
+        let frame = Encoder::default()
+            .encode(&message, VersionRange::SUPPORTED.newest, usize::MAX)
+            .expect("a decoded message must be encodable");
         assert_eq!(read(frame.chunks(READ_BYTES)), (vec![message], None));
     }
 }
@@ -69,7 +72,12 @@ fn framed(body: &[u8]) -> Vec<u8> {
 
 /// Returns the body of every kind of message, and one stream of several frames.
 fn seeds() -> Vec<(String, Vec<u8>)> {
-    let bodies: Vec<Vec<u8>> = messages().iter().map(|message| rmp_serde::to_vec(message).unwrap()).collect();
+    let encode = |message: &Message| {
+        let mut body = Vec::new();
+        message.encode(VersionRange::SUPPORTED.newest, &mut body).unwrap();
+        body
+    };
+    let bodies: Vec<Vec<u8>> = messages().iter().map(encode).collect();
     let stream = bodies.iter().take(5).flat_map(|body| framed(body)).collect();
     let numbered = bodies.into_iter().enumerate().map(|(number, body)| (format!("message-{number:02}"), body));
     numbered.chain([("stream".to_owned(), stream)]).collect()
