@@ -41,10 +41,15 @@ fn plan(
     partitioning: Partitioning,
     nodes: Vec<LayoutNode>,
 ) -> Result<Layout, LayoutError> {
-    match replica_groups(&nodes, config.replicas).filter(|_| config.replica_groups) {
+    let layout = match replica_groups(&nodes, config.replicas).filter(|_| config.replica_groups) {
         Some(groups) => Layout::first_with_groups(cluster, partitioning, groups, nodes),
         None => Layout::first(cluster, partitioning, config.replicas, nodes),
-    }
+    }?;
+    Ok(if config.mixed_versions {
+        Layout { cluster_version: VersionRange::SUPPORTED.oldest, ..layout }
+    } else {
+        layout
+    })
 }
 
 /// Divides `nodes` into groups of `size`. Returns `None` if some would be left over.

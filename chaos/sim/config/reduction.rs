@@ -44,6 +44,8 @@ pub enum Part {
     ReplicaGroups,
     /// Several zones, and local quorums.
     Zones,
+    /// Old binaries and upgrades.
+    MixedVersions,
     /// Actor GC.
     ActorGc,
     /// Policy changes.
@@ -92,6 +94,7 @@ impl Part {
             Part::Deaths,
             Part::ReplicaGroups,
             Part::Zones,
+            Part::MixedVersions,
             Part::ActorGc,
             Part::PolicyChanges,
             Part::Strong,
@@ -125,6 +128,7 @@ impl Part {
             Part::Deaths => config.deaths = false,
             Part::ReplicaGroups => config.replica_groups = false,
             Part::Zones => config.zones = 1,
+            Part::MixedVersions => config.mixed_versions = false,
             Part::ActorGc => (config.actor_gc_requests, config.actor_gc) = (None, ActorGcMode::Never),
             Part::PolicyChanges => config.policy_changes = None,
             Part::Strong => config.strong = None,
@@ -186,6 +190,7 @@ impl Reduction {
         self.without.iter().for_each(|part| part.disable(&mut config));
         let capped = |drawn: usize, limit: Option<usize>| limit.map_or(drawn, |limit| drawn.min(limit));
         config.nodes = capped(config.nodes, self.nodes).max(config.max_replicas);
+        config.mixed_versions &= config.faults.contains(&Fault::Crash);
         config.initial_nodes = config.initial_nodes.min(config.nodes);
         config.clients = capped(config.clients, self.clients);
         config.keys = capped(config.keys, self.keys);

@@ -167,6 +167,8 @@ pub struct RunConfig {
     pub actor_gc: ActorGcMode,
     /// Whether nodes fail permanently during layout changes.
     pub deaths: bool,
+    /// Whether the cluster starts at the oldest cluster version, and nodes start with an old or a new binary.
+    pub mixed_versions: bool,
     /// The mean time between two policy changes, or `None` if there are none.
     pub policy_changes: Option<Duration>,
     /// The clients of strong keys, or `None` if no key is strong.
@@ -218,6 +220,7 @@ impl RunConfig {
             layout_changes: None,
             actor_gc_requests: None,
             deaths: false,
+            mixed_versions: false,
             strong: None,
             chunked: None,
             policy_changes: None,
@@ -274,6 +277,7 @@ impl RunConfig {
             actor_gc_requests: None,
             actor_gc: ActorGcMode::Never,
             deaths: false,
+            mixed_versions: false,
             strong: None,
             chunked: None,
             policy_changes: None,
@@ -313,6 +317,8 @@ impl RunConfig {
         self.draw_racing(&mut fork.fork());
         self.draw_bandwidth(&mut fork.fork());
         self.checks_progress = self.survivors == Survivors::All && fork.chance(0.5);
+        let has_restarts = self.faults.contains(&Fault::Crash) && self.durability != Durability::Memory;
+        self.mixed_versions = self.detection == Detection::Real && has_restarts && fork.chance(0.7);
     }
 
     /// Limits the links to about a hundred values per second in half of the runs with faults and serialized messages.

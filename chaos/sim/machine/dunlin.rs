@@ -11,11 +11,11 @@ use crate::disk::SimDisk;
 use dunlin_core::node::{Effect, Input, Node, NodeOptions};
 use dunlin_core::store::{
     AppendError, CodecOptions, Compression, Disk, DiskSpace, Encryption, FileName, InitialState, InspectDepth,
-    KeyFinder, KeyPage, KeyQuery, Linked, Log, MergeOptions, OpenOptions, OpenOutcome, Reader, Record, RecordLocation,
-    Reserve, RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
+    KeyFinder, KeyPage, KeyQuery, Linked, Log, MergeOptions, OpenError, OpenOptions, OpenOutcome, Reader, Record,
+    RecordLocation, Reserve, RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
-use dunlin_model::base::{Key, NodeId, NodeVersions, Now, Random, Time};
+use dunlin_model::base::{Key, NodeId, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet, Outline};
 use dunlin_model::filter::{IndexDefinition, Pointer};
 use dunlin_model::ring::PartitionId;
@@ -159,7 +159,7 @@ impl DunlinMachine {
             codec: CodecOptions {
                 compression: Arc::new(if boot.seed.is_multiple_of(2) { Compression::Lz4 } else { Compression::None }),
                 encryption: self.encryption(boot),
-                versions: NodeVersions::at(boot.view.layouts.newest().cluster_version),
+                versions: boot.versions,
             },
         }
     }
@@ -195,7 +195,11 @@ impl Machine for DunlinMachine {
         self.first_actor.get_or_insert(boot.actor);
         let actor = Actor::from_random(boot.view.layouts.newest().epoch, boot.actor);
         self.last_boot = Some(boot.clone());
-        let opened = open(self.disk.clone(), self.open_options(boot, actor)).ok()?.renew_actor(actor).ok()?;
+        let opened = open(self.disk.clone(), self.open_options(boot, actor));
+        if let Err(error @ OpenError::UndecodableRecord { .. }) = &opened {
+            panic!("a binary for cluster versions {} cannot read the store: {error}", boot.versions.supported);
+        }
+        let opened = opened.ok()?.renew_actor(actor).ok()?;
         let options = NodeOptions {
             node: boot.node,
             boot_id: boot.boot_id,

@@ -7,7 +7,7 @@ use crate::checkers::ReplicaState;
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, NodeConfig};
 use dunlin_core::store::{DiskSpace, Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
-use dunlin_model::base::{Key, NodeId, Now, Random, Time};
+use dunlin_model::base::{Key, NodeId, NodeVersions, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet, Outline};
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeSet;
@@ -101,6 +101,8 @@ pub struct BootOptions {
     pub segment_bytes: u32,
     /// Whether appends wait for fsync.
     pub durability: Durability,
+    /// The range of the node's binary, and the cluster version in its layouts.
+    pub versions: NodeVersions,
 }
 
 /// The state in which a store on an empty disk starts.

@@ -125,6 +125,7 @@ impl Nodes {
             config: cx.config().node_config(),
             segment_bytes: cx.config().segment_bytes,
             durability: cx.config().durability,
+            versions: self[node].versions(),
         };
         self[node].open(&options)
     }
@@ -147,7 +148,9 @@ impl Nodes {
         let config = DetectorConfig { first_incarnation, ..DetectorConfig::default() };
         let newest = self[node].metadata.layouts().newest();
         let (layout_version, layout_hash) = (newest.version, newest.hash());
-        let identity = Identity { layout_version, layout_hash, actor, ..identity_of(&self.all, node) };
+        let cluster_versions = self[node].versions().supported;
+        let identity =
+            Identity { cluster_versions, layout_version, layout_hash, actor, ..identity_of(&self.all, node) };
         let seeds = self.all.nodes.iter().map(|node| node.membership_address.clone()).collect();
         let detector = Detector::new(config, identity, seeds, cx.random().fork()).expect("simulated names are short");
         let layouts = self.layout_replicator(cx, node);

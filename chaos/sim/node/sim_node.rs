@@ -10,7 +10,7 @@ use crate::machine::{Arming, BootOptions, JobStep, Machine, Process};
 use dunlin_core::control::{Control, ControlInput, StoreCheck, View};
 use dunlin_core::node::{Input, StoreResponse};
 use dunlin_core::store::{KeyQuery, Record, RecordLocation};
-use dunlin_model::base::{Key, NodeId, Now, Time};
+use dunlin_model::base::{Key, NodeId, NodeVersions, Now, Time, VersionRange};
 use dunlin_model::causal::{Actor, Outline};
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::BTreeSet;
@@ -55,6 +55,8 @@ pub(crate) struct SimNode {
     id: NodeId,
     /// The number of start attempts so far, which identifies the current process.
     boot: u64,
+    /// The cluster versions that the installed binary supports.
+    binary: VersionRange,
     driver: Option<Driver>,
     paused_until: Time,
     death: Option<Death>,
@@ -72,6 +74,7 @@ impl SimNode {
             index,
             id: all.nodes[index].id,
             boot: 0,
+            binary: VersionRange::SUPPORTED,
             driver: None,
             paused_until: Time(0),
             death: None,
@@ -89,6 +92,14 @@ impl SimNode {
 
     pub(crate) fn boot(&self) -> u64 {
         self.boot
+    }
+
+    pub(crate) fn versions(&self) -> NodeVersions {
+        NodeVersions { supported: self.binary, current: self.metadata.layouts().newest().cluster_version }
+    }
+
+    pub(crate) fn set_binary(&mut self, binary: VersionRange) {
+        self.binary = binary;
     }
 
     pub(crate) fn is_running(&self) -> bool {

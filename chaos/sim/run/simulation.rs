@@ -10,7 +10,7 @@ use crate::machine::Build;
 use crate::node::SimNode;
 use crate::watch::Watchers;
 use crate::workload::Clients;
-use crate::world::World;
+use crate::world::{World, operate_upgrade};
 use dunlin_core::store::Durability;
 use dunlin_model::base::{Random, Time};
 use std::time::Duration;
@@ -120,6 +120,7 @@ impl Simulation {
             Event::Poll { node } => {
                 world.detect(node);
                 world.check_space(node);
+                operate_upgrade(world, node);
                 self.layouts.iter().for_each(|operator| operator.inspect(world, node));
                 self.strong.iter_mut().for_each(|operator| operator.inspect(world, node));
                 if let Some(chunked) = world.clients.chunked() {

@@ -6,6 +6,7 @@ use super::control_monitor::{
 use super::network::Network;
 use super::time_monitor::TimeMonitor;
 use super::transport::Transport;
+use super::versions;
 use crate::checkers::Property;
 use crate::config::{Detection, RunConfig, full_layout, view_of};
 use crate::engine::{Context, Event, Gossip, Job, Packet, Phase, ProcessEvent, StoreResponses, Verbosity};
@@ -18,7 +19,7 @@ use dunlin_core::membership::DetectorInput;
 use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{AntiEntropyMessage, Message, PullResponse, ReadReply, ReplicateRequest};
 use dunlin_core::store::{DiskSpace, Durability};
-use dunlin_model::base::{NodeId, Random};
+use dunlin_model::base::{NodeId, Random, VersionRange};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, VecDeque};
@@ -77,6 +78,7 @@ impl World {
         if self.nodes[node].stays_down() || self.nodes[node].is_running() {
             return;
         }
+        versions::install_binary(self, node);
         let arming = self.nodes[node].arming();
         let process = self.nodes.open(&mut self.cx, node);
         self.check_sync_failure(node, arming);
@@ -210,8 +212,10 @@ impl World {
             return;
         }
         self.cx.record(to, kind, from as u64, u64::MAX);
-        let message = match packet.unpack(dunlin_model::base::VersionRange::SUPPORTED.newest) {
+        let binary = self.nodes[to].versions().supported;
+        let message = match packet.unpack(binary.newest) {
             Ok(message) => message,
+            Err(detail) if binary != VersionRange::SUPPORTED => return versions::check_refusal(self, to, detail),
             Err(detail) => return self.cx.fail(Property::WireEncoding, detail),
         };
         let workload = self.clients.workload_mut();
@@ -248,6 +252,7 @@ impl World {
 
     /// Notifies `node` of changes in its connections or, with a scripted failure detector, in its view.
     pub(crate) fn detect(&mut self, node: usize) {
+        versions::handshake(self, node);
         let (nodes, now) = (&self.nodes, self.cx.now());
         if self.cx.config().detection == Detection::Real {
             let peers =

@@ -17,6 +17,7 @@ pub(crate) struct ControlMonitor {
     declared_dead: BTreeSet<NodeId>,
     /// Nodes that a durable layout has removed.
     removed: BTreeSet<NodeId>,
+    was_upgrade_requested: bool,
 }
 
 /// The reason why a node exits after a [`LayoutEvent::Removed`].
@@ -37,6 +38,14 @@ impl ControlMonitor {
     /// Forgets earlier declarations about a node that fails permanently again.
     pub(crate) fn node_died(&mut self, id: NodeId) {
         self.declared_dead.remove(&id);
+    }
+
+    pub(super) fn note_upgrade_request(&mut self) {
+        self.was_upgrade_requested = true;
+    }
+
+    pub(super) fn was_upgrade_requested(&self) -> bool {
+        self.was_upgrade_requested
     }
 
     pub(super) fn layouts_durable(&mut self, cx: &mut Context, node: usize, state: &LayoutState) {

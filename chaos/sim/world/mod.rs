@@ -5,5 +5,7 @@ mod control_monitor;
 mod network;
 mod time_monitor;
 mod transport;
+mod versions;
 
 pub(crate) use cluster::World;
+pub(crate) use versions::operate_upgrade;
