@@ -7,7 +7,7 @@ import time
 from typing import Any
 
 from dev_cluster import wait_until
-from playwright.sync_api import expect
+from playwright.sync_api import Route, expect
 
 from harness import TIMEOUT_SECONDS, Cluster, Console
 
@@ -71,6 +71,25 @@ def test_node_page_keeps_its_history_through_an_outage_and_a_restart(admin: Cons
     admin.open("overview")
     expect(admin.region("Health")).to_have_text(HEALTHY)
     expect(admin.region("Requests per second")).to_contain_text(re.compile(r"Peak [\d.]*[1-9]"))
+
+
+def test_overview_shows_each_step_of_an_upgrade(admin: Console) -> None:
+    newest = {"node1": 8, "node2": 7, "node3": 8}
+
+    def with_versions(route: Route) -> None:
+        status = route.fetch().json()
+        for member in status["members"]:
+            member["cluster_versions"]["newest"] = newest[member["name"]]
+        route.fulfill(json=status | {"cluster_version": 7})
+
+    main = admin.page.get_by_role("main")
+    expect(admin.region("Health")).to_contain_text(HEALTHY)
+    expect(main).not_to_contain_text("cluster version")
+    admin.page.route(re.compile("/cluster$"), with_versions)
+    expect(main).to_contain_text(re.compile(r"Mixed versions: .* 8\) on node1, node3; .* 7\) on node2\."))
+    newest["node2"] = 8
+    expect(main).to_contain_text("All running nodes support cluster version 8.")
+    admin.page.unroute_all(behavior="ignoreErrors")
 
 
 def test_charts_show_the_requests_of_other_nodes(admin: Console, cluster: Cluster) -> None:

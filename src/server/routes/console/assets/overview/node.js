@@ -7,7 +7,7 @@ import { Card, Empty, Facts, Loaded, Notice, PageHeader, Table, Time } from '../
 import { Charts, cpuShare } from './charts.js';
 import { Events, useEvents } from './events.js';
 import { isUp, notesOn } from './health.js';
-import { NodeLink, NodeState } from './page.js';
+import { binaryOf, NodeLink, NodeState } from './page.js';
 
 export function NodePage({ monitor, parameters: { id } }) {
   const events = useEvents();
@@ -62,7 +62,7 @@ function Usage({ node: { report, rates }, isInMemory }) {
 function Details({ node, hasReports }) {
   const items = {
     Id: node.id,
-    Version: node.version || null,
+    Version: binaryOf(node),
     Zone: node.zone || null,
     'HTTP address': node.addresses.http || null,
     'Peer address': node.addresses.peer,

@@ -3,7 +3,7 @@
 import { compact, milliseconds, number, roughly, size } from '../lib/format.js';
 import { link } from '../lib/route.js';
 import { html, useMemo } from '../lib/view.js';
-import { Badge, Card, Facts, Icon, Loaded, PageHeader, Table, Time } from '../lib/widgets.js';
+import { Badge, Card, Facts, Icon, Loaded, Notice, PageHeader, Table, Time } from '../lib/widgets.js';
 import { Charts } from './charts.js';
 import { Events, useEvents } from './events.js';
 import { assess, isUp } from './health.js';
@@ -22,6 +22,7 @@ export function OverviewPage({ monitor }) {
       ${(data) => html`
         <div class="stack ${monitor.error ? 'outdated' : ''}">
           ${!monitor.error && html`<${Health} data=${data} />`}
+          <${Upgrade} ...${data} />
           ${data.hasReports && html`
             <${Totals} ...${data} />
             <div class="overview"><${Ring} ...${data} /><${Charts} polled=${data.history} /></div>`}
@@ -42,6 +43,25 @@ function Health({ data }) {
         ${notes.length > MAX_NOTES && html`<p>And ${notes.length - MAX_NOTES} more.</p>`}
       </div>
     </section>`;
+}
+
+/** Describes the binary of a node. Two builds of one release can support different cluster versions. */
+export const binaryOf = ({ version, cluster_versions: range }) =>
+  range && `${version} (up to cluster version ${range.newest})`;
+
+/** Shows the state of a rolling upgrade. */
+function Upgrade({ cluster, nodes }) {
+  const running = nodes.filter((node) => isUp(node) && node.cluster_versions);
+  const binaries = [...new Set(running.map(binaryOf))];
+  const namesWith = (binary) => running.filter((node) => binaryOf(node) === binary).map(({ name }) => name).join(', ');
+  const newest = running[0]?.cluster_versions.newest;
+  return (binaries.length > 1 || newest > cluster.cluster_version) && html`
+    <${Notice} tone="info">
+      ${binaries.length > 1
+        ? `Mixed versions: ${binaries.map((binary) => `${binary} on ${namesWith(binary)}`).join('; ')}.`
+        : html`All running nodes support cluster version ${newest}. <code>dunlin cluster upgrade</code> enables it.`}
+      ${` The cluster version is ${cluster.cluster_version}.`}
+    <//>`;
 }
 
 function Totals({ nodes, ring, history }) {
