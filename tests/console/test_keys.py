@@ -209,7 +209,7 @@ def test_deletion_of_a_prefix_asks_shows_progress_and_can_be_stopped(admin: Cons
 def test_failed_deletion_of_a_prefix_is_reported_and_continued(admin: Console, cluster: Cluster) -> None:
     def fail_last_operation(route: Route) -> None:
         batch = route.request.post_data_json
-        batch["ops"][-1]["if_none_match"] = "*"
+        batch["ops"][-1]["key_b64"] = ""
         route.continue_(post_data=batch)
 
     for key in ("failing/a", "failing/b"):
