@@ -41,9 +41,12 @@ pub enum StreamKind {
 /// An error in encoding or decoding a stream. A peer that sends invalid data is disconnected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The preamble is missing or invalid.
+    /// The preamble is invalid.
     #[error("not a Dunlin stream")]
     BadPreamble,
+    /// The preamble did not arrive in time.
+    #[error("timed out waiting for the start of a stream; one of the nodes may be overloaded")]
+    PreambleTimeout,
     /// The preamble has no valid version range.
     #[error("the peer runs a development build without cluster versions")]
     NoVersions,

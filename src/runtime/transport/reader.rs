@@ -170,7 +170,7 @@ async fn read_preamble(stream: &mut RecvStream) -> Result<Preamble, End> {
     match timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut bytes)).await {
         Ok(Ok(_)) => Preamble::decode(bytes).map_err(End::Malformed),
         Ok(Err(_)) => Err(End::Closed),
-        Err(_) => Err(End::Malformed(FrameError::BadPreamble)),
+        Err(_) => Err(End::Malformed(FrameError::PreambleTimeout)),
     }
 }
 
