@@ -76,13 +76,11 @@ impl Probe {
     }
 
     /// Returns the node's cluster version, and the newest cluster version that each member supports, by name.
-    pub(crate) async fn versions(&self, node: usize) -> Result<(u64, BTreeMap<String, u64>), String> {
-        let status: serde_json::Value = self.json(node, "/cluster").await?;
-        let newest = |member: &serde_json::Value| {
-            Some((member["name"].as_str()?.to_owned(), member["cluster_versions"]["newest"].as_u64()?))
-        };
-        let version = status["cluster_version"].as_u64().ok_or("/cluster has no cluster version")?;
-        Ok((version, status["members"].as_array().into_iter().flatten().filter_map(newest).collect()))
+    pub(crate) async fn versions(&self, node: usize) -> Result<(u8, BTreeMap<String, u8>), String> {
+        let status: ClusterStatus = self.json(node, "/cluster").await?;
+        let newest =
+            status.members.into_iter().filter_map(|member| Some((member.name, member.cluster_versions?.newest)));
+        Ok((status.cluster_version, newest.collect()))
     }
 
     /// Returns the state of each partition on the node.

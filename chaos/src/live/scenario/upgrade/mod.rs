@@ -46,9 +46,9 @@ enum Phase {
 struct Rollout {
     old: PathBuf,
     new: PathBuf,
-    cluster_version: u64,
+    cluster_version: u8,
     /// The newest cluster version that each node supports, by name.
-    newest: BTreeMap<String, u64>,
+    newest: BTreeMap<String, u8>,
 }
 
 /// Returns the options for three nodes and an unlimited number of records. Skips the run without `--old-binary`.
