@@ -154,6 +154,7 @@ fn scaling_table(sizes: &[u16], seed: u64) -> ExitCode {
 /// Writes a golden data directory, including the expected result of opening it.
 fn write_golden(directory: &Path) -> std::io::Result<()> {
     let (files, expected) = golden::make(dunlin_model::base::VersionRange::SUPPORTED.newest);
+    directory.parent().map(std::fs::create_dir_all).transpose()?;
     std::fs::create_dir(directory)?;
     for (name, bytes) in files {
         std::fs::write(directory.join(name), bytes)?;
