@@ -8,7 +8,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Upper bound on the size of an encoded record, in bytes.
-pub(crate) const MAX_RECORD_BYTES: usize = 512;
+pub(crate) const MAX_RECORD_BYTES: usize = 520;
 
 /// A gossiped member record. If the identity is unchanged it is replaced by its hash, which saves about 80% of the
 /// bytes.
