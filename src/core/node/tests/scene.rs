@@ -209,14 +209,15 @@ impl Scene {
         self.open_with(id, complete, log);
     }
 
-    /// Restarts a node cleanly through a real store, keeping its actor.
+    /// Restarts a node cleanly through a real store, with a new actor.
     pub(super) fn restart(&mut self, id: NodeId) {
         let disk = Arc::new(MemoryDisk::default());
         let options = OpenOptions::new(self.actor(id), 1 << 16);
         let mut log = open(disk.clone(), options.clone()).unwrap().log;
         log.append(&std::mem::take(&mut self.test_node(id).log)).unwrap();
         log.close().unwrap();
-        let Opened { reader, recovered, .. } = open(disk, options).unwrap();
+        let fresh = Actor(self.actor(id).0 + (1 << 32));
+        let Opened { reader, recovered, .. } = open(disk, options).unwrap().renew_actor(fresh).unwrap();
         self.start(id, recovered, Vec::new(), Some(reader));
     }
 
