@@ -111,18 +111,22 @@ mod tests {
         if path.is_dir() {
             return fs::read_dir(path).unwrap().any(|entry| is_defined(test, &entry.unwrap().path()));
         }
-        let Some((module, name)) = test.rsplit_once("::") else { return false };
+        let (module, name) = test.rsplit_once("::").unwrap_or(("", test));
         let module = module.replace("::", "/");
         let parent = module.trim_end_matches("/tests");
         let files = [format!("{module}.rs"), format!("{parent}.rs"), format!("{parent}/mod.rs")];
-        files.iter().any(|file| path.ends_with(file))
+        (module.is_empty() && path.extension().is_some_and(|extension| extension == "rs")
+            || files.iter().any(|file| path.ends_with(file)))
             && fs::read_to_string(path).unwrap().contains(&format!("fn {name}()"))
     }
 
     #[test]
     fn every_patch_applies_and_names_existing_tests() {
-        let exists =
-            |test: &Test| ["chaos/sim", "src"].iter().any(|top| is_defined(&test.name, &Path::new(ROOT).join(top)));
+        let exists = |test: &Test| {
+            ["chaos/sim", "src", "tests/fuzz/hostile/tests"]
+                .iter()
+                .any(|top| is_defined(&test.name, &Path::new(ROOT).join(top)))
+        };
         let mut problems = Vec::new();
         for patch in Patch::all().unwrap() {
             problems.extend(patch.apply(ROOT.as_ref()).err().map(|error| format!("{}: {error}", patch.name)));
