@@ -253,17 +253,16 @@ fn client_that_does_not_read_is_disconnected() {
     let limits = HttpLimits { write_timeout: Duration::from_millis(300), ..HttpLimits::default() };
     with_server(HttpAccess::default(), limits, async |address| {
         // The responses exceed the socket buffers, so the server's writes block.
-        const REQUESTS: usize = 2_000;
+        const REQUESTS: usize = 200;
         let mut stream = TcpStream::connect(address).await.unwrap();
         let requests = "GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n".repeat(REQUESTS);
-        // This write may block, because the server stops reading when it cannot write.
-        let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, stream.write_all(requests.as_bytes())).await;
-        tokio::time::sleep(Duration::from_millis(600)).await;
-        let mut responses = Vec::new();
-        let ended = tokio::time::timeout(PROPAGATION_TIMEOUT, stream.read_to_end(&mut responses)).await;
-        assert!(ended.is_ok(), "the connection is still open");
-        let heads = responses.windows(15).filter(|window| window == b"HTTP/1.1 200 OK").count();
-        assert!((1..REQUESTS).contains(&heads), "{heads} answers");
+        stream.write_all(requests.as_bytes()).await.unwrap();
+        let mut status = [0; 15];
+        stream.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200 OK");
+        // The server stops reading when it cannot write, so these writes block until it closes the connection.
+        let writes = async { while stream.write_all(requests.as_bytes()).await.is_ok() {} };
+        assert!(tokio::time::timeout(PROPAGATION_TIMEOUT, writes).await.is_ok(), "the connection is still open");
     });
 }
 
