@@ -3,8 +3,9 @@
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line};
 use dunlin_core::store::{Body, CodecOptions, Disk, Encryption, OpenOptions, Record, SecretKey, open};
+use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::{Actor, DotSet};
-use dunlin_model::ring::PartitionId;
+use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_runtime::storage::disk::RealDisk;
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -97,9 +98,9 @@ fn binary_outside_the_cluster_version_is_refused_and_changes_nothing() {
     for (version, remedy) in
         [(200, "Install a release that supports cluster version 200"), (0, "`dunlin cluster upgrade`")]
     {
-        let mut layout: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-        layout["cluster_version"] = version.into();
-        fs::write(&path, layout.to_string()).unwrap();
+        let mut layout: Layout = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        layout.cluster_version = ClusterVersion(version);
+        fs::write(&path, serde_json::to_vec(&layout).unwrap()).unwrap();
         let before = files();
         let (status, message) = run_to_exit(node.serve());
         assert!(status == Some(2) && message.contains(remedy), "{status:?} {message}");

@@ -87,7 +87,8 @@ fn violations(document: &Value, schema: &Value, value: &Value, at: &str) -> Vec<
     let kind = match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
+        // serde_json parses an integer of more than 64 bits as a float.
+        Value::Number(number) if number.is_f64() && number.as_f64() < Some(u64::MAX as f64) => "number",
         Value::Number(_) => "integer",
         Value::String(_) => "string",
         Value::Array(_) => "array",

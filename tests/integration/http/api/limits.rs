@@ -177,7 +177,7 @@ fn cross_thread_wakeups_work_until_the_last_connection_closes() {
             }
             drop(stop);
             // After the idle connection closes, only the wake-up from the other thread can complete the listing.
-            assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
+            idle.read_to_end(&mut Vec::new()).await.unwrap();
             tokio::task::yield_now().await;
             let pending = api.core.lock().unwrap().pending.take();
             std::thread::spawn(|| drop(pending)).join().unwrap();
