@@ -142,6 +142,9 @@ pub struct NodeReport {
     /// The smoothed round-trip time to each connected peer in microseconds, by node id (RFC 9002, section 5.3).
     #[serde(default)]
     pub round_trips_us: BTreeMap<String, u64>,
+    /// The newest cluster version that the node's binary supports.
+    #[serde(default)]
+    pub newest_cluster_version: u8,
 }
 
 /// The work of a node, as totals or per second. The requests are those for keys and transactions, without watches.

@@ -260,7 +260,16 @@ impl LayoutService {
             retries += 1;
             tokio::time::sleep(ACTOR_GC_RETRY_INTERVAL).await;
         }
-        Ok(Upgraded { previous, cluster_version: self.members().view.layouts.newest().cluster_version.0 })
+        // A repeated request waits too, because the first one may have ended unconfirmed.
+        let layouts = Arc::clone(&self.members().view.layouts);
+        let cluster_version = layouts.newest().cluster_version;
+        let last_old = layouts.versions.iter().rfind(|layout| layout.cluster_version < cluster_version);
+        let mut members = self.members.clone();
+        let settled = members.wait_for(|members| last_old.is_none_or(|old| members.view.layouts.settled > old.version));
+        if !tokio::time::timeout(UPGRADE_TIMEOUT, settled).await.is_ok_and(|settled| settled.is_ok()) {
+            return Err(LayoutServiceError::UpgradeUnconfirmed);
+        }
+        Ok(Upgraded { previous, cluster_version: cluster_version.0 })
     }
 
     async fn propose_upgrade(&self) -> Result<(), LayoutServiceError> {
@@ -270,11 +279,11 @@ impl LayoutService {
         let Some(target) = upgrade_target(layouts, &snapshot.members, |node| reports.of(node).is_some())? else {
             return Ok(());
         };
-        let version = self.propose(layouts.newest().upgraded(target).map_err(ApplyError::from)?, Force::No).await?;
-        let mut members = self.members.clone();
-        let settled = members.wait_for(|members| members.view.layouts.settled >= version);
-        let is_settled = tokio::time::timeout(UPGRADE_TIMEOUT, settled).await.is_ok_and(|settled| settled.is_ok());
-        if is_settled { Ok(()) } else { Err(LayoutServiceError::UpgradeUnconfirmed) }
+        // The gossip of a node that has just been downgraded may not have arrived.
+        if let Some(old) = reports.nodes.iter().find(|report| report.newest_cluster_version < target.0) {
+            return Err(UpgradeError::OldBinaries(old.name.clone()).into());
+        }
+        self.propose(layouts.newest().upgraded(target).map_err(ApplyError::from)?, Force::No).await.map(drop)
     }
 
     async fn propose(&self, next: Layout, force: Force) -> Result<u64, LayoutServiceError> {

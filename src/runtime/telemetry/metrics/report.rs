@@ -2,7 +2,7 @@
 
 use super::{LATENCY_BUCKETS, Metrics, OperationLabel, process};
 use dunlin_api::{Activity, ClusterStatus, HintCount, NodeReport, NodeReports, RequestCounts, Resources};
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, VersionRange};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -45,6 +45,7 @@ pub(crate) fn node_report(
         missing_votes: status.missing_votes,
         unavailable: status.unavailable.clone(),
         full: status.full_nodes.contains(&status.node.name),
+        newest_cluster_version: VersionRange::SUPPORTED.newest.0,
         totals: totals(&requests, metrics),
         requests,
         resources,
