@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 /// Maximum number of events. The oldest are dropped.
 const MAX_EVENTS: usize = 256;
 
-/// The kinds whose message names a layout version, and so identifies the event.
-const LAYOUT_KINDS: [&str; 4] = ["layout_started", "layout_finished", "joined", "removed"];
+/// The kinds whose message names a layout or cluster version, and so identifies the event.
+const LAYOUT_KINDS: [&str; 5] = ["upgraded", "layout_started", "layout_finished", "joined", "removed"];
 
 #[derive(Debug, Default)]
 pub(super) struct EventLog {
@@ -80,6 +80,14 @@ impl EventLog {
                     self.insert(event(now, kind, Some(node.id), format!("{} {text} in layout {version}", node.name)));
                 }
             }
+        }
+        if old.cluster_version != new.cluster_version {
+            self.insert(event(
+                now,
+                "upgraded",
+                None,
+                format!("The cluster version was raised to {}", new.cluster_version),
+            ));
         }
         if before.oldest().version != version && after.oldest().version == version {
             self.insert(event(now, "layout_finished", None, format!("The change to layout {version} finished")));

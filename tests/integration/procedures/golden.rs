@@ -10,6 +10,7 @@ use crate::support::requests::{expect, keys, revision, with_header};
 use dunlin_client::{Method, Request, Response};
 use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::tls::certificates::Authority;
+use dunlin_model::base::VersionRange;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -68,6 +69,13 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     let write =
         || Some(as_root(&node, Request::put(b"strong/held/key", "x"))).filter(|response| response.status != 423);
     expect(201, wait_for("the exclusive transaction to expire", write));
+    let newest = VersionRange::SUPPORTED.newest.0;
+    for previous in [version, newest.into()] {
+        let upgraded = expect(200, as_root(&node, Request::raw(Method::POST, "/admin/upgrade"))).json().unwrap();
+        assert_eq!(upgraded, json!({"previous": previous, "cluster_version": newest}));
+    }
+    let has_event = || get_json(&node, "/cluster/events").to_string().contains("upgraded");
+    wait_for("the event of the upgrade", || (has_event() == (version < newest.into())).then_some(()));
     // The node replaces some unreadable files instead of failing.
     let log = node.log();
     assert!(!["corrupt", "cannot read", "cannot load", "unknown"].iter().any(|text| log.contains(text)), "{log}");
