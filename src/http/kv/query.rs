@@ -55,7 +55,7 @@ pub(super) fn set_option(options: &mut RequestOptions, name: &str, value: &str) 
         ("sloppy", "true") => options.sloppiness = Some(Sloppiness::Sloppy),
         ("sloppy", "false") => options.sloppiness = Some(Sloppiness::Strict),
         ("sloppy", _) => return Err(invalid_value(name, &["true", "false"])),
-        ("explain", "1" | "true") => options.explain = Some(Explain::Yes),
+        ("explain", "" | "1" | "true") => options.explain = Some(Explain::Yes),
         ("explain", "0" | "false") => options.explain = Some(Explain::No),
         _ => return Err(invalid_value(name, &["1", "0"])),
     }

@@ -19,7 +19,7 @@ fn strong_namespace_is_created_and_served_through_every_node() {
 
 fn check_traces(nodes: &[Node; 3]) {
     let check = |node: &Node, request: Request, (kind, result): (&str, &str), at_least: usize| {
-        let response = node.send(request.query("explain", "1"));
+        let response = node.send(request.query("explain", ""));
         let trace: serde_json::Value = serde_json::from_str(response.header("dunlin-explain").unwrap()).unwrap();
         let calls = trace["replicas"].as_array().unwrap();
         assert!(calls.iter().all(|call| call["round"].is_u64() && NAMES.iter().any(|name| call["from"] == *name)));
