@@ -25,7 +25,7 @@ pub(crate) struct ListArgs {
     #[arg(long)]
     pub(super) r: Option<String>,
     /// Print each value after its key and a tab. Values above 1 MiB and conflicts are summarized, and so are binary and
-    /// long values on a terminal
+    /// long values on a terminal. Backslashes and control characters are escaped, so scripts should add --json
     #[arg(long)]
     values: bool,
     /// Print one JSON object per key, with its size, content type, modification time and sibling count
