@@ -228,6 +228,7 @@ pub struct TicketRequest {
 #[derive(Serialize, Deserialize, ToSchema)]
 pub struct NewTicket {
     /// The id with which the ticket can be revoked. A ticket that was created without a running node has none.
+    #[schema(required)]
     pub id: Option<String>,
     /// The value to pass to `dunlin serve --join`. Treat it like a password.
     pub ticket: String,
@@ -254,6 +255,7 @@ pub struct TicketInfo {
     /// The name of the node that accepts the ticket.
     pub issuer: String,
     /// The name of the only node that may join, if there is one.
+    #[schema(required)]
     pub name: Option<String>,
     /// The caller that created the ticket, as in the audit log.
     pub creator: String,
