@@ -9,7 +9,9 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from typing import Any
 
+import httpx
 import pytest
 from dev_cluster import Cluster, wait_until
 
@@ -192,3 +194,26 @@ def test_lock_and_transaction_survive_a_frozen_node(own_cluster: Cluster, key: s
             wait_until(lambda: time.monotonic() > lease_end + 1)
     finally:
         own_cluster.kill(frozen[0], signal.SIGCONT)
+
+
+@pytest.mark.parametrize("is_exclusive", [False, True])
+def test_marker_stops_a_delayed_commit_and_confirms_one_without_a_response(
+    cluster: Cluster, key: str, monkeypatch: pytest.MonkeyPatch, is_exclusive: bool
+) -> None:
+    send, commits, statuses = httpx.Client.send, list[httpx.Request](), list[int]()
+
+    def lose_commit_responses(pool: httpx.Client, request: httpx.Request, **options: Any) -> httpx.Response:
+        if request.method == "DELETE" and not is_exclusive:
+            raise httpx.ReadError("without the abort, only the marker stops the commit")
+        if not request.url.path.endswith("/commit"):
+            return send(pool, request, **options)
+        commits.append(request)
+        if len(commits) == 2:
+            statuses.extend(send(pool, commit).status_code for commit in commits)
+        raise httpx.ReadError("the connection was reset")
+
+    monkeypatch.setattr(httpx.Client, "send", lose_commit_responses)
+    with Client(cluster.urls, options=PATIENT) as db:
+        exclusive = key if is_exclusive else None
+        assert db.transact(lambda: db.increment(key), ttl=600, exclusive=exclusive, marker_prefix="strong/marks/") == 1
+        assert (statuses, db.get(key).text) == ([404 if is_exclusive else 409, 200], "1")

@@ -189,7 +189,11 @@ impl Session {
             (Some(_), Some(_)) => return Err(CommandError::Usage("only the outermost transaction can have a prefix")),
             (Some((transaction, depth)), None) => *depth = transaction.begin_nested().await?,
             (None, _) => {
-                let options = TransactionOptions { ttl: Some(TRANSACTION_TTL), exclusive: exclusive.map(Vec::from) };
+                let options = TransactionOptions {
+                    ttl: Some(TRANSACTION_TTL),
+                    exclusive: exclusive.map(Vec::from),
+                    marker_prefix: None,
+                };
                 self.open = Some((Transaction::begin(&self.cluster, &options).await?, 1));
                 self.exclusive = exclusive.unwrap_or_default().to_owned();
             }

@@ -2,6 +2,7 @@
 
 mod lease;
 mod lock;
+mod marker;
 mod transaction;
 mod waiter;
 

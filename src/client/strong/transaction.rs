@@ -1,5 +1,6 @@
 //! Interactive transactions on strong keys.
 
+use super::marker::CommitMarker;
 use crate::operation::{self, base64, only_result, time_to_live};
 use crate::{Cluster, Found, InDoubt, Problem, Query, ReadResult, Request, RequestError, Response, RetryPolicy};
 use bytes::Bytes;
@@ -34,6 +35,10 @@ pub struct TransactionOptions {
     pub ttl: Option<Duration>,
     /// A key prefix that is read-only for all other clients until the transaction ends.
     pub exclusive: Option<Vec<u8>>,
+    /// A prefix in a strong namespace, outside of `exclusive`. If it is set, the outcome of the commit is known even if a
+    /// node fails during the commit. The transaction then also writes one key with this prefix, which expires after 10
+    /// minutes. Leave it unset for a transaction that only reads.
+    pub marker_prefix: Option<Vec<u8>>,
 }
 
 /// An open transaction. If it is dropped without [`commit`](Self::commit) or [`abort`](Self::abort), it expires.
@@ -58,6 +63,7 @@ pub struct Transaction {
     coordinator: Cluster,
     id: String,
     reads: ReadKeys,
+    marker_prefix: Option<Vec<u8>>,
     /// The first failure after which the transaction is lost, or its writes or depth are unknown. It cannot commit then.
     failure: OnceLock<RequestError>,
 }
@@ -112,7 +118,8 @@ impl Transaction {
             beginning.send_and_prefer(Request::raw(Method::POST, "/transactions").json(&settings)).await?;
         let Begun { id, .. } = begun.parse()?;
         let (cluster, coordinator) = (cluster.with_retry_policy(policy), coordinator.with_retry_policy(policy));
-        Ok(Transaction { cluster, coordinator, id, reads, failure: OnceLock::new() })
+        let marker_prefix = options.marker_prefix.clone();
+        Ok(Transaction { cluster, coordinator, id, reads, marker_prefix, failure: OnceLock::new() })
     }
 
     /// Calls `body` in a transaction, and commits if it succeeds. After a conflict or the loss of the transaction, calls
@@ -122,6 +129,7 @@ impl Transaction {
     /// the keys of the earlier runs at one instant, so a `body` that only reads the same keys does not conflict again.
     ///
     /// The transaction takes effect at most once. Fails with [`RequestError::OutcomeUnknown`] if it may have committed.
+    /// With [`TransactionOptions::marker_prefix`], the failure of a minority of the nodes does not cause that error.
     pub async fn run<T, E: From<RequestError>>(
         cluster: &Cluster,
         options: &TransactionOptions,
@@ -211,13 +219,33 @@ impl Transaction {
     /// Commits all levels. Only [`RequestError::OutcomeUnknown`] means that the writes may have taken effect. A conflict
     /// is [`RequestError::Refused`] with the code `transaction_conflict`.
     pub async fn commit(self) -> Result<(), RequestError> {
+        let marker = self.marker_prefix.as_deref().map(CommitMarker::new);
+        if let Some(marker) = marker.as_ref().filter(|_| self.failure.get().is_none())
+            && let Err(error) = self.send(marker.write()).await
+        {
+            self.failure.get_or_init(|| error);
+        }
         if self.failure.get().is_some() {
             return Err(self.give_up().await);
         }
         let (started, mut unknown) = (Instant::now(), None);
         loop {
             let nodes = if unknown.is_none() { &self.coordinator } else { &self.cluster };
-            match nodes.send(self.step("commit")).await {
+            let result = nodes.send(self.step("commit")).await;
+            if let (Err(RequestError::OutcomeUnknown(reason)), Some(marker)) = (&result, &marker) {
+                match marker.resolve(&self.cluster).await {
+                    Some(true) => return Ok(()),
+                    Some(false) => {
+                        // An exclusive transaction would otherwise keep its prefix from the next run.
+                        self.try_abort().await;
+                        return Err(RequestError::Unavailable(format!(
+                            "the transaction was aborted after its commit had failed: {reason}"
+                        )));
+                    }
+                    None => {}
+                }
+            }
+            match result {
                 Ok(_) => return Ok(()),
                 // A repeated commit returns the first outcome, and never writes twice.
                 Err(error @ RequestError::OutcomeUnknown(_))

@@ -6,4 +6,5 @@ mod dead_ends;
 mod faults;
 mod fixture;
 mod keys;
+mod markers;
 mod transactions;

@@ -272,7 +272,7 @@ class AsyncClient(Connection):
 
     @asynccontextmanager
     async def transaction(
-        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None, marker_prefix: str | bytes | None = None
     ) -> AsyncIterator[AsyncClient]:
         """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
 
@@ -283,12 +283,20 @@ class AsyncClient(Connection):
 
         ttl: how long the transaction survives without a request. The default is 30 seconds.
         exclusive: a key prefix that is read-only for all other clients until the block ends.
+        marker_prefix: a prefix in a strong namespace, outside of `exclusive`. With it, the outcome of the commit is
+        known even if a node fails during the commit. The transaction then also writes one key with this prefix, which
+        expires after 10 minutes. Omit it for a transaction that only reads.
         """
-        async with self._level(Transaction(self._operations), ttl, exclusive):
+        async with self._level(Transaction(self._operations, marker_prefix), ttl, exclusive):
             yield self
 
     async def transact(
-        self, body: Callable[[], Awaitable[T]], *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+        self,
+        body: Callable[[], Awaitable[T]],
+        *,
+        ttl: Ttl | None = None,
+        exclusive: str | bytes | None = None,
+        marker_prefix: str | bytes | None = None,
     ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 
@@ -297,10 +305,11 @@ class AsyncClient(Connection):
         so a `body` that only reads the same keys does not conflict again.
 
         No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
+        The options are those of `transaction`.
         """
         reruns = Reruns(0.0 if self._operations.transaction.get() else self._operations.options.retry_for)
         while True:
-            level = Transaction(self._operations, reruns.reads)
+            level = Transaction(self._operations, marker_prefix, reruns.reads)
             try:
                 async with self._level(level, ttl, exclusive):
                     return await body()
@@ -353,6 +362,7 @@ class AsyncClient(Connection):
         try:
             with level.active():
                 yield
+                await self._run(level.write_marker())
         except BaseException as error:
             try:
                 await self._run(level.validate(error))

@@ -274,7 +274,7 @@ class Client(Connection):
 
     @contextmanager
     def transaction(
-        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None, marker_prefix: str | bytes | None = None
     ) -> Iterator[Client]:
         """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
 
@@ -285,12 +285,20 @@ class Client(Connection):
 
         ttl: how long the transaction survives without a request. The default is 30 seconds.
         exclusive: a key prefix that is read-only for all other clients until the block ends.
+        marker_prefix: a prefix in a strong namespace, outside of `exclusive`. With it, the outcome of the commit is
+        known even if a node fails during the commit. The transaction then also writes one key with this prefix, which
+        expires after 10 minutes. Omit it for a transaction that only reads.
         """
-        with self._level(Transaction(self._operations), ttl, exclusive):
+        with self._level(Transaction(self._operations, marker_prefix), ttl, exclusive):
             yield self
 
     def transact(
-        self, body: Callable[[], T], *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
+        self,
+        body: Callable[[], T],
+        *,
+        ttl: Ttl | None = None,
+        exclusive: str | bytes | None = None,
+        marker_prefix: str | bytes | None = None,
     ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 
@@ -299,10 +307,11 @@ class Client(Connection):
         so a `body` that only reads the same keys does not conflict again.
 
         No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
+        The options are those of `transaction`.
         """
         reruns = Reruns(0.0 if self._operations.transaction.get() else self._operations.options.retry_for)
         while True:
-            level = Transaction(self._operations, reruns.reads)
+            level = Transaction(self._operations, marker_prefix, reruns.reads)
             try:
                 with self._level(level, ttl, exclusive):
                     return body()
@@ -355,6 +364,7 @@ class Client(Connection):
         try:
             with level.active():
                 yield
+                self._run(level.write_marker())
         except BaseException as error:
             try:
                 self._run(level.validate(error))

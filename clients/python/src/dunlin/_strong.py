@@ -6,6 +6,7 @@ import dataclasses
 import json
 import random
 import time
+import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -14,7 +15,7 @@ from . import errors
 from ._delivery import INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, Steps
 from ._operations import OpenTransaction, Operations
 from ._translation import bytes_field, milliseconds
-from .values import Ttl
+from .values import Compare, Condition, Entry, Get, Put, Ttl, key_bytes
 
 EXCLUSIVE_TIMEOUT_SECONDS = 10.0
 """The minimum timeout for beginning an exclusive transaction, which involves every partition."""
@@ -22,24 +23,61 @@ EXCLUSIVE_TIMEOUT_SECONDS = 10.0
 MAX_PREFETCH_KEYS = 128
 """The server's limit for the keys that a transaction reads when it begins."""
 
+COMMITTED_TTL_SECONDS = 600.0
+"""The lifetime of a marker that a transaction has created."""
+
+ABORTED_TTL_SECONDS = 30 * 24 * 3600.0
+"""The lifetime of a marker that prevents a commit. It is rare, and must outlast the pause of any node."""
+
+
+class CommitMarker:
+    """A unique strong key that only one of two writers can create: the commit, or the client that gives up on it."""
+
+    def __init__(self, operations: Operations, prefix: str | bytes) -> None:
+        self._operations, self._key = operations, key_bytes(prefix) + uuid.uuid4().hex.encode()
+        # Unlike the monotonic clock, this one also advances while the machine is suspended.
+        self._created = time.time()
+
+    def write(self) -> Steps[None]:
+        """Adds the marker to the active transaction."""
+        put = Put(self._key, "committed", ttl=COMMITTED_TTL_SECONDS, only_if=Condition.ABSENT)
+        yield from self._operations.put(put)
+
+    def resolve(self) -> Steps[bool | None]:
+        """Returns whether the transaction has committed, or `None` if unknown. After `False` it never commits."""
+        abort = Put(self._key, "aborted", ttl=ABORTED_TTL_SECONDS)
+        operations = self._operations.with_options(repeat_writes=True)
+        try:
+            outcome = yield from operations.txn([Compare(self._key, exists=False)], [abort], [Get(self._key)])
+        except errors.DunlinError:
+            return None
+        if any(isinstance(result, Entry) and result.value == b"committed" for result in outcome.results):
+            return True
+        # Later, the marker of a commit may have expired.
+        return False if 0 <= time.time() - self._created < COMMITTED_TTL_SECONDS / 2 else None
+
 
 class Transaction:
     """One level of an interactive transaction: the outermost one, or a nested one if a transaction is active."""
 
     _open: OpenTransaction
 
-    def __init__(self, operations: Operations, reads: list[bytes] | None = None) -> None:
+    def __init__(
+        self, operations: Operations, marker_prefix: str | bytes | None, reads: list[bytes] | None = None
+    ) -> None:
         """`reads` has the keys that earlier runs have read, if a failed transaction is run again."""
         self._operations = operations.with_options(r=None, w=None, sloppy=None, repeat_writes=False)
         self._reads, self._depth = reads, 0
+        self._marker_prefix = marker_prefix
+        self._marker: CommitMarker | None = None
         self.may_have_committed = False
 
     def begin(self, ttl: Ttl | None, exclusive: str | bytes | None) -> Steps[None]:
         """Opens the level."""
         if outer := self._operations.transaction.get():
             self._open = outer
-            if ttl is not None or exclusive is not None:
-                raise ValueError("only the outermost transaction can have ttl or exclusive")
+            if (ttl, exclusive, self._marker_prefix) != (None, None, None):
+                raise ValueError("only the outermost transaction can have ttl, exclusive or marker_prefix")
             self._depth = yield from self._change_depth("begin")
             return
         operations = self._operations
@@ -65,6 +103,12 @@ class Transaction:
         finally:
             self._operations.transaction.reset(previous)
 
+    def write_marker(self) -> Steps[None]:
+        """Adds the commit marker, if the transaction has a prefix for it. The level must be active."""
+        if self._marker_prefix is not None:
+            self._marker = CommitMarker(self._operations, self._marker_prefix)
+            yield from self._marker.write()
+
     def keep(self) -> Steps[None]:
         """Commits the outermost level. A nested level stays open, and is committed or discarded with its parent."""
         if self._depth > 1:
@@ -76,6 +120,14 @@ class Transaction:
                 yield from operations.send("POST", f"/transactions/{self._open.id}/commit")
                 return
             except errors.OutcomeUnknown as error:
+                has_committed = (yield from self._marker.resolve()) if self._marker else None
+                if has_committed:
+                    return
+                if has_committed is not None:
+                    # An exclusive transaction would otherwise keep its prefix from the next run.
+                    yield from self._abort()
+                    self.may_have_committed = False
+                    raise errors.Unavailable("the transaction was aborted after its commit had failed") from error
                 # A repeated commit returns the first outcome, and never writes twice.
                 unknown, self.may_have_committed = error, True
                 if time.monotonic() >= last_start:
