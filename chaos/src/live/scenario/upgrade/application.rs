@@ -1,14 +1,14 @@
-//! Clients that use the Rust client with its default settings, as an application does, and that must see no errors.
+//! Clients that use the Rust client as an application does, and that must see no errors.
 
 use crate::live::workload::strong::STRONG_PREFIX;
 use crate::live::workload::watchers::{random_key, random_write};
-use dunlin_client::{Cluster, Method, Request, RequestError, Transaction, TransactionOptions};
+use dunlin_client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy, Transaction, TransactionOptions};
 use dunlin_model::base::Random;
 use futures_util::future::{join, join_all};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::time::sleep;
 
 /// The role of each client. The one-shot transfers contend for their accounts. A second interactive client could make
@@ -36,21 +36,10 @@ enum Role {
     InteractiveTransfer,
 }
 
-/// The outcomes of the operations of one role.
-#[derive(Debug, Clone, Copy, Default)]
-struct Counts {
-    succeeded: i64,
-    /// Writes with an unknown outcome.
-    unknown: i64,
-    /// Those of the unknown outcomes that a kill explains.
-    excused: i64,
-}
-
 /// The clients and their results.
 pub(super) struct Application {
     cluster: Cluster,
-    last_kill: Cell<Option<Instant>>,
-    counts: RefCell<BTreeMap<Role, Counts>>,
+    successes: RefCell<BTreeMap<Role, i64>>,
     violations: RefCell<Vec<String>>,
 }
 
@@ -62,16 +51,26 @@ impl Role {
 
 impl Application {
     pub(super) fn new(cluster: Cluster) -> Application {
-        Application { cluster, last_kill: Cell::default(), counts: RefCell::default(), violations: RefCell::default() }
+        Application { cluster, successes: RefCell::default(), violations: RefCell::default() }
     }
 
-    /// Runs the clients until `work` has ended and their last operations have finished.
-    pub(super) async fn run_during<T>(&self, mut random: Random, work: impl Future<Output = T>) -> T {
+    /// Runs the clients until `work` has ended and their last operations have finished. With
+    /// [`InDoubt::Retry`], transactions have commit markers.
+    pub(super) async fn run_during<T>(
+        &self,
+        in_doubt: InDoubt,
+        mut random: Random,
+        work: impl Future<Output = T>,
+    ) -> T {
         let is_done = Cell::new(false);
         let client = async |role, mut random| {
             while !is_done.get() {
-                let begun = Instant::now();
-                self.record(role, begun, self.perform(role, &mut random).await);
+                match self.perform(role, in_doubt, &mut random).await {
+                    Ok(()) => *self.successes.borrow_mut().entry(role).or_default() += 1,
+                    Err(error) => {
+                        self.violations.borrow_mut().push(format!("the Rust client failed a {role:?}: {error}"))
+                    }
+                }
                 sleep(INTERVAL).await;
             }
         };
@@ -84,72 +83,62 @@ impl Application {
         join(work, clients).await.0
     }
 
-    /// Records that a node has just been killed.
-    pub(super) fn note_kill(&self) {
-        self.last_kill.set(Some(Instant::now()));
-    }
-
-    /// Returns the errors since the last call that no kill explains.
+    /// Returns the errors since the last call.
     pub(super) fn take_violations(&self) -> Vec<String> {
         self.violations.take()
     }
 
     pub(super) fn summary(&self) -> String {
-        let describe = |(role, counts): (&Role, &Counts)| format!("{role:?} {}/{}", counts.succeeded, counts.excused);
-        let roles = Vec::from_iter(self.counts.borrow().iter().map(describe));
-        format!("successes/excused unknown outcomes of the Rust client: {}", roles.join(", "))
+        format!("successes of the Rust client: {:?}", self.successes.borrow())
     }
 
-    /// Checks that every successful transfer was applied once and completely, and that no refused one was applied.
+    /// Checks that every successful transfer was applied once and completely, and that no other one was applied.
     pub(super) async fn check_and_delete_accounts(&self) -> Result<(), String> {
         let take = async |key: String| {
             let balance = self.cluster.increment(key.as_bytes(), 0, None).await.map_err(|error| error.to_string())?;
             self.cluster.delete(key.as_bytes()).await.map(|()| balance).map_err(|error| error.to_string())
         };
         for role in [Role::OneShotTransfer, Role::InteractiveTransfer] {
-            let ([from, to], counts) = (role.accounts(), self.counts.borrow().get(&role).copied().unwrap_or_default());
+            let ([from, to], count) =
+                (role.accounts(), self.successes.borrow().get(&role).copied().unwrap_or_default());
             let (from, to) = (take(from).await?, take(to).await?);
-            if from + to != 0 || !(counts.succeeded..=counts.succeeded + counts.unknown).contains(&to) {
-                return Err(format!("the accounts of {role:?} hold {from} and {to} after {counts:?}"));
+            if (from, to) != (-count, count) {
+                return Err(format!("the accounts of {role:?} hold {from} and {to} after {count} transfers"));
             }
         }
-        Ok(())
+        self.cluster.delete_prefix(marker_prefix().as_bytes()).await.map(drop).map_err(|error| error.to_string())
     }
 
-    async fn perform(&self, role: Role, random: &mut Random) -> Result<(), RequestError> {
+    async fn perform(&self, role: Role, in_doubt: InDoubt, random: &mut Random) -> Result<(), RequestError> {
         let [from, to] = role.accounts();
+        let markers = (in_doubt == InDoubt::Retry).then(marker_prefix);
         let request = match role {
             Role::Read => Request::get(&random_key(random)),
             Role::Write => random_write(random),
             Role::StrongRead => Request::get(Role::OneShotTransfer.accounts()[0].as_bytes()),
             Role::OneShotTransfer => {
                 let then = [(from, -1), (to, 1)].map(|(key, by)| json!({"op": "increment", "key": key, "by": by}));
-                Request::raw(Method::POST, "/txn").json(&json!({"then": then}))
+                let (mut conditions, mut then) = (Vec::new(), Vec::from(then));
+                if let Some(key) = markers.map(|prefix| format!("{prefix}{}", random.u64())) {
+                    conditions.push(json!({"key": key, "exists": false}));
+                    then.push(json!({"op": "put", "key": key, "value": "committed"}));
+                }
+                Request::raw(Method::POST, "/txn").json(&json!({"if": conditions, "then": then}))
             }
             Role::InteractiveTransfer => {
                 let transfer = async |transaction: &Transaction| {
                     transaction.increment(from.as_bytes(), -1, None).await?;
                     transaction.increment(to.as_bytes(), 1, None).await.map(drop)
                 };
-                return Transaction::run(&self.cluster, &TransactionOptions::default(), transfer).await;
+                let options =
+                    TransactionOptions { marker_prefix: markers.map(Vec::from), ..TransactionOptions::default() };
+                return Transaction::run(&self.cluster, &options, transfer).await;
             }
         };
-        self.cluster.send(request).await.map(drop)
+        self.cluster.with_retry_policy(RetryPolicy { in_doubt, ..RetryPolicy::default() }).send(request).await.map(drop)
     }
+}
 
-    fn record(&self, role: Role, begun: Instant, result: Result<(), RequestError>) {
-        let mut counts = self.counts.borrow_mut();
-        let counts = counts.entry(role).or_default();
-        let Err(error) = result else { return counts.succeeded += 1 };
-        let is_unknown =
-            matches!(error, RequestError::OutcomeUnknown(_)) && !matches!(role, Role::Read | Role::StrongRead);
-        counts.unknown += i64::from(is_unknown);
-        let since_kill = self.last_kill.get().map(|kill| begun.saturating_duration_since(kill));
-        if is_unknown && since_kill.is_some_and(|time| time.is_zero()) {
-            counts.excused += 1;
-        } else {
-            let when = since_kill.map_or("before any kill".into(), |time| format!("{time:.0?} after a kill"));
-            self.violations.borrow_mut().push(format!("the Rust client failed a {role:?} that began {when}: {error}"));
-        }
-    }
+fn marker_prefix() -> String {
+    format!("{STRONG_PREFIX}markers/")
 }

@@ -9,7 +9,7 @@ use crate::live::faults::process;
 use crate::live::harness::Harness;
 use crate::live::workload::watchers::Watchers;
 use application::Application;
-use dunlin_client::Cluster;
+use dunlin_client::{Cluster, InDoubt};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -72,7 +72,9 @@ pub(super) async fn upgrade(harness: &mut Harness, options: &Options) -> Result<
     let (watchers, application) = (Watchers::start(&cluster, NODES).await?, Application::new(cluster));
     harness.load.end_at(None);
     for phase in PHASES {
-        let ended = application.run_during(harness.random.fork(), rollout.run(harness, phase, &application)).await;
+        // A clean restart must not cause even an unknown outcome.
+        let in_doubt = if phase.has_kill() { InDoubt::Retry } else { InDoubt::Report };
+        let ended = application.run_during(in_doubt, harness.random.fork(), rollout.run(harness, phase)).await;
         harness.report.violations.extend(application.take_violations());
         ended.map_err(|why| harness.fail_cluster(why))?;
         match watchers.compare().await {
@@ -88,8 +90,14 @@ pub(super) async fn upgrade(harness: &mut Harness, options: &Options) -> Result<
     Ok(ended_ms)
 }
 
+impl Phase {
+    fn has_kill(self) -> bool {
+        matches!(self, Phase::Downgrade | Phase::SecondUpgrade)
+    }
+}
+
 impl Rollout {
-    async fn run(&mut self, harness: &mut Harness, phase: Phase, application: &Application) -> Result<(), String> {
+    async fn run(&mut self, harness: &mut Harness, phase: Phase) -> Result<(), String> {
         harness.log_event(&format!("started the phase {phase:?}"));
         if phase == Phase::RaiseVersion {
             self.raise_version(harness, 0).await?;
@@ -97,12 +105,11 @@ impl Rollout {
             self.wait_for_status(harness).await?;
         }
         let pause = harness.duration() / (PHASES.len() * (NODES + 1)) as u32;
-        let victim = matches!(phase, Phase::Downgrade | Phase::SecondUpgrade).then(|| harness.any_node());
+        let victim = phase.has_kill().then(|| harness.any_node());
         for node in 0..NODES {
             sleep(pause).await;
             if victim == Some(node) {
                 process::kill(harness, &[node])?;
-                application.note_kill();
             } else {
                 process::stop(harness, node).await?;
             }
