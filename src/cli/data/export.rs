@@ -21,7 +21,7 @@ pub(crate) struct ListArgs {
     /// Maximum number of keys to print
     #[arg(long)]
     pub(super) limit: Option<usize>,
-    /// Read quorum: 1..N, one, quorum, local_quorum or all. A range with strong keys always needs a majority [default: that of the node]
+    /// Read quorum: 1..N, one, quorum, local_quorum or all. A range with strong keys always needs a majority [default: that of the node or of the prefix's namespace, whichever is larger]
     #[arg(long)]
     pub(super) r: Option<String>,
     /// Print each value after its key and a tab. Values above 1 MiB and conflicts are summarized, and so are binary and

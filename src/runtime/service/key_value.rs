@@ -259,7 +259,8 @@ impl KeyValueService {
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
         let views = (clock.clone(), Arc::clone(authenticator));
         let strong = StrongCandidates::new(caller, &request.options);
-        Ok(Listing::new(core.clone(), secrets.signing(), views, request, strong, *defaults, permits))
+        let defaults = request.defaults(*defaults, &authenticator.rules().namespaces, core.status().replicas);
+        Ok(Listing::new(core.clone(), secrets.signing(), views, request, strong, defaults, permits))
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys

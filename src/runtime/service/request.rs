@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::Key;
 use dunlin_model::filter::Filter;
-use dunlin_model::policy::{Conflicts, Namespace};
+use dunlin_model::policy::{Conflicts, Namespace, Namespaces};
 use std::sync::Arc;
 
 /// Per-request overrides. An unset field takes the value of the key's namespace, or else the node's default.
@@ -92,7 +92,7 @@ pub struct ListRequest {
     pub prefix: Bytes,
     /// Inclusive lower bound of the keys.
     pub start: Bytes,
-    /// Overrides of the node's defaults. Namespace defaults do not apply, because a listing may span namespaces.
+    /// Overrides of the defaults of the node and of the prefix's namespace.
     pub options: RequestOptions,
     /// Whether values are returned.
     pub detail: ListDetail,
@@ -130,6 +130,22 @@ impl RequestOptions {
             explain: self.explain.unwrap_or(defaults.explain),
             read_repair: defaults.read_repair,
         }
+    }
+}
+
+impl ListRequest {
+    /// Returns the node's `defaults`, or those of the prefix's namespace where they are stricter. Namespaces with longer
+    /// prefixes do not count, because one with `r=all` would stop every listing that includes it while a node is down.
+    pub(super) fn defaults(&self, mut defaults: Options, namespaces: &Namespaces, replicas: usize) -> Options {
+        let Some(namespace) = namespaces.longest_match(&self.prefix) else { return defaults };
+        // A local quorum can be as small as one replica.
+        let rank =
+            |quorum| if quorum == Quorum::LocalMajority { (Some(1), 1) } else { (Quorum::of(quorum, replicas), 0) };
+        defaults.r = namespace.r.filter(|r| rank(*r) > rank(defaults.r)).unwrap_or(defaults.r);
+        if namespace.sloppy == Some(false) {
+            defaults.sloppiness = Sloppiness::Strict;
+        }
+        defaults
     }
 }
 
@@ -181,5 +197,19 @@ mod tests {
         let defaults = Options { r: Quorum::All, w: Quorum::All, ..Options::default() };
         let overrides = RequestOptions { r: Some(Quorum::Count(1)), ..RequestOptions::default() };
         assert_eq!(overrides.or(defaults), Options { r: Quorum::Count(1), ..defaults });
+    }
+
+    #[test]
+    fn listing_takes_stricter_defaults_from_its_namespace() {
+        let namespace = |(prefix, r): (&str, _)| {
+            (prefix.parse().unwrap(), Namespace { r: Some(r), sloppy: Some(r != Quorum::All), ..Namespace::default() })
+        };
+        let namespaces = Namespaces::new([("a/", Quorum::All), ("a/b/", Quorum::Count(1))].map(namespace));
+        let of = |prefix: &'static str| {
+            ListRequest { prefix: prefix.into(), ..ListRequest::default() }.defaults(Options::default(), &namespaces, 3)
+        };
+        let strict = Options { r: Quorum::All, sloppiness: Sloppiness::Strict, ..Options::default() };
+        assert_eq!(["a/", "a/c"].map(of), [strict; 2]);
+        assert_eq!(["a/b/", ""].map(of), [Options::default(); 2]);
     }
 }
