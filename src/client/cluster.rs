@@ -88,6 +88,8 @@ impl Default for RetryPolicy {
 
 impl Cluster {
     /// Connects to a cluster through seed URLs (`http://HOST:PORT`). One seed is enough to discover the other nodes.
+    ///
+    /// Fails if a URL is invalid, or if two seeds report that they belong to different clusters.
     pub async fn connect(urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Cluster, ClientError> {
         Self::connect_with_security(urls, Security::default()).await
     }
@@ -139,7 +141,7 @@ impl Cluster {
         self.send(Request::delete(key)).await.map(drop)
     }
 
-    /// Deletes all keys with a prefix, and returns their number. An empty prefix is refused.
+    /// Deletes all keys with a prefix, and returns the number that it has found. An empty prefix is refused.
     ///
     /// The deletion is not atomic, and a key that is written meanwhile may remain. After any error, some keys may have
     /// been deleted, and another call deletes the rest.

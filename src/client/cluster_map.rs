@@ -85,10 +85,19 @@ impl ClusterMap {
             let url = seeds.first().cloned().unwrap_or_default();
             return Err(ClientError::Unreachable { url, reason: "no node responded to discovery".into() });
         }
+        // Another cluster may have taken over a seed's address. It is adopted only if the known one is gone.
+        let is_familiar = |page: &ClusterStatus| before.is_some_and(|map| map.has_any_of(&page.members));
+        let has_familiar = pages.iter().flatten().any(is_familiar);
         for (candidate, page) in candidate.into_iter().zip(pages) {
             let is_seed = seeds.contains(&candidate.url);
             match page.filter(|page| candidate.matches(page)) {
+                Some(page) if has_familiar && !is_familiar(&page) => {}
                 Some(page) => {
+                    if let Some(known) = nodes.iter().find(|node: &&Node| node.id.is_some())
+                        && are_disjoint(&members, &page.members)
+                    {
+                        return Err(ClientError::DifferentClusters(known.url.clone(), candidate.url));
+                    }
                     nodes.push(candidate.described_by(&page));
                     members.extend(page.members);
                 }
@@ -213,6 +222,10 @@ impl ClusterMap {
         }
     }
 
+    fn has_any_of(&self, members: &[MemberStatus]) -> bool {
+        members.iter().any(|member| self.nodes.iter().any(|node| node.id == Some(member.id)))
+    }
+
     fn has_failed(&self, node: usize) -> bool {
         self.probe_at.get(node).is_some_and(|probe_at| probe_at.load(Ordering::Relaxed) != NEVER)
     }
@@ -243,6 +256,11 @@ impl Node {
     fn matches(&self, page: &ClusterStatus) -> bool {
         self.id.is_none_or(|id| id == page.node.id)
     }
+}
+
+/// Node ids are random, so only lists from one cluster share one. An empty list proves nothing.
+fn are_disjoint(one: &[MemberStatus], other: &[MemberStatus]) -> bool {
+    !one.is_empty() && !other.is_empty() && one.iter().all(|member| other.iter().all(|other| other.id != member.id))
 }
 
 async fn pages(nodes: &[Node], security: &Security) -> Result<Vec<Option<ClusterStatus>>, ClientError> {

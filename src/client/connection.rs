@@ -61,6 +61,9 @@ pub enum ClientError {
     /// A node URL is invalid, or no URL was given.
     #[error("invalid node URL {0:?}: expected http://HOST:PORT or https://HOST:PORT")]
     Url(String),
+    /// The two URLs lead to nodes that have no member in common.
+    #[error("{0} and {1} belong to different clusters")]
+    DifferentClusters(String, String),
     /// A certificate, token or password is invalid. The request was not sent.
     #[error("{0}")]
     Security(String),
@@ -163,7 +166,7 @@ impl Client {
     }
 
     /// Returns the URL of the node with this index, modulo the number of nodes.
-    pub(super) fn url(&self, node: usize) -> &str {
+    pub fn url(&self, node: usize) -> &str {
         self.bases.get(node % self.bases.len()).map_or("", String::as_str)
     }
 

@@ -106,7 +106,10 @@ fn transport_error(error: &ClientError) -> RequestError {
     match error {
         ClientError::Unreachable { .. } => RequestError::Unavailable(error.to_string()),
         ClientError::Broken { .. } | ClientError::TimedOut { .. } => RequestError::OutcomeUnknown(error.to_string()),
-        ClientError::Url(_) | ClientError::Security(_) | ClientError::Request(_) => {
+        ClientError::Url(_)
+        | ClientError::DifferentClusters(..)
+        | ClientError::Security(_)
+        | ClientError::Request(_) => {
             let (status, code) = (StatusCode::BAD_REQUEST, String::new());
             RequestError::Refused(Problem { status, code, detail: error.to_string() })
         }

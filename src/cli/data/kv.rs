@@ -350,14 +350,15 @@ pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
 async fn delete_prefix(DeleteArgs { target, yes, .. }: &DeleteArgs, prefix: &[u8]) -> anyhow::Result<u64> {
     anyhow::ensure!(!prefix.is_empty(), "--prefix must not be empty, because that would delete all keys");
     let session = Session::new(target.connection.clone(), target.timeout.clone())?;
-    let count = prefix::count(&session, prefix).await?;
+    let parameters = Vec::from_iter(target.parameters());
+    let count = prefix::count(&session, prefix, &parameters).await?;
     if count == 0 {
         return Ok(0);
     }
     if !yes {
         prefix::confirm(prefix, count)?;
     }
-    prefix::delete(session.cluster().await?, prefix, &Vec::from_iter(target.parameters()), count).await
+    prefix::delete(session.cluster().await?, prefix, &parameters, count).await
 }
 
 impl ConditionArgs {

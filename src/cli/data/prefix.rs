@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 /// Time between two progress lines if standard error cannot show a progress bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns the number of keys with `prefix`.
-pub(super) async fn count(session: &Session, prefix: &[u8]) -> Result<u64> {
+/// Returns the number of keys with `prefix`, according to the read quorum among `parameters`.
+pub(super) async fn count(session: &Session, prefix: &[u8], parameters: &[(&str, &str)]) -> Result<u64> {
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    let (mut pages, mut count) = (Pages::new(session, &RangeArgs::starting_with(prefix), &[]), 0);
+    let quorum = Vec::from_iter(parameters.iter().copied().filter(|(name, _)| matches!(*name, "r" | "sloppy")));
+    let (mut pages, mut count) = (Pages::new(session, &RangeArgs::starting_with(prefix), &quorum), 0);
     while let Some(items) = pages.next(usize::MAX).await? {
         count += items.len() as u64;
         progress.set_message(format!("found {}", keys(count)));

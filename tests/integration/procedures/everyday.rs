@@ -85,6 +85,7 @@ fn prefix_is_deleted_only_after_confirmation() {
     ["p", "p/strong/key", "p0"].iter().for_each(|key| send(&node, Request::put(key.as_bytes(), "")));
 
     fails(&words("delete --prefix p/", &url), "pass --yes to delete 1011 keys");
+    fails(&words("delete --prefix empty/ --yes --r 2", &url), "400");
     fails(&words("delete --prefix= --yes", &url), "must not be empty");
     fails(&words("delete --prefix p/ --yes --if-absent", &url), "cannot be used with");
     assert!(at_terminal(&node, "delete --prefix p/a/", "\n").contains("nothing was deleted"));
@@ -107,4 +108,11 @@ fn terminal_gets_only_the_size_of_binary_and_long_values() {
     }
     assert_eq!(at_terminal(&node, "get long --output -", "").len(), 100_000);
     assert_eq!(succeeds(&words("get long", &node.url())).len(), 100_000);
+}
+
+#[test]
+fn prefix_is_not_deleted_through_two_clusters() {
+    let [(_first, one), (_second, other)] = [(); 2].map(|()| single_node(&[]));
+    send(&one, Request::put(b"p/key", ""));
+    fails(&words("delete --prefix p/ --yes", &format!("{},{}", one.url(), other.url())), "different clusters");
 }

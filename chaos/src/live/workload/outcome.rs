@@ -76,6 +76,7 @@ impl Observed {
             Err(
                 ClientError::Unreachable { .. }
                 | ClientError::Url(_)
+                | ClientError::DifferentClusters(..)
                 | ClientError::Security(_)
                 | ClientError::Request(_),
             ) => Observed::Unreachable,

@@ -99,7 +99,7 @@ class Client(Connection):
         return self._run(self._operations.delete(Delete(key, context, only_if)))
 
     def delete_prefix(self, prefix: str | bytes, *, progress: Callable[[int], object] | None = None) -> int:
-        """Deletes all keys with a prefix, and returns their number. An empty prefix raises `ValueError`.
+        """Deletes all keys with a prefix, and returns the number found. An empty prefix raises `ValueError`.
 
         The deletion is not atomic, and a key that is written meanwhile may remain. After any error, some keys may have
         been deleted, and another call deletes the rest.
