@@ -156,6 +156,12 @@ impl Request {
         self.node = Some(node);
         self
     }
+
+    /// Returns whether the request is a GET, a HEAD or a query, which are always safe to repeat.
+    pub fn is_read(&self) -> bool {
+        matches!(self.method, Method::GET | Method::HEAD)
+            || self.path.split('?').next() == Some(crate::query::QUERY_PATH)
+    }
 }
 
 impl Response {

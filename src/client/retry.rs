@@ -1,10 +1,9 @@
 //! Decides whether a failed attempt may be retried. This module performs no I/O.
 
 use super::connection::ClientError;
-use super::query::QUERY_PATH;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use std::time::Duration;
 
 /// Upper bound on the `Retry-After` value that the client honors.
@@ -42,9 +41,7 @@ pub(super) enum Step {
 
 impl RetryState {
     pub(super) fn new(request: &Request, in_doubt: InDoubt) -> RetryState {
-        let is_query = request.path.split('?').next() == Some(QUERY_PATH);
-        let writes = request.method != Method::GET && request.method != Method::HEAD && !is_query;
-        RetryState { is_write: writes, in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
+        RetryState { is_write: !request.is_read(), in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
     }
 
     /// Returns whether the response is a result for the caller. For reads this includes 304, 404 and 409.

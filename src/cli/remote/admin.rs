@@ -19,6 +19,9 @@ use tokio::time::timeout;
 /// Timeout for a request to a member other than the one at `--url`.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The routes that concern one node. Layout changes are staged on the node that receives them.
+const LOCAL_PATHS: [&str; 2] = ["/admin/layout", "/readyz"];
+
 /// Connection and output options of the administrative commands.
 #[derive(clap::Args)]
 pub(crate) struct AdminArgs {
@@ -56,10 +59,10 @@ impl AdminArgs {
 
     /// Sends a request and returns the response, whatever its status.
     ///
-    /// All writes of a command go to the first node that responds, because staged changes are local to a node. A read goes
-    /// to another node if that one has failed since.
+    /// A request for one of the [`LOCAL_PATHS`] goes to the first node that responds. If it is a read, it goes to another node
+    /// if that one has failed since. Other requests also leave a node that is unavailable.
     pub(crate) fn send(&self, method: Method, path: &str, body: Option<String>) -> Result<Response> {
-        let failed = |error: String| anyhow!("{}{path}: {error}", self.connection.url());
+        let failed = |error: String| self.error(path, &error);
         let request = Request::raw(method, path);
         let request = match body {
             Some(body) => request.body(body),
@@ -68,8 +71,11 @@ impl AdminArgs {
         let client = self.connection.client().map_err(|error| failed(error.to_string()))?;
         let send = async {
             let node = *self.node.get_or_init(|| first_responding(&client)).await;
+            if !LOCAL_PATHS.iter().any(|local| path.starts_with(local)) {
+                return Nodes::starting_at(client, node).send(request).await;
+            }
             match client.send(request.clone().at(node)).await {
-                Err(_) if request.method.is_safe() && client.nodes() > 1 => Nodes::new(client).send(request).await,
+                Err(_) if request.is_read() && client.nodes() > 1 => Nodes::new(client).send(request).await,
                 response => response,
             }
         };
@@ -97,7 +103,7 @@ impl AdminArgs {
 
     /// Parses the JSON response to a request for `path`, treating 204 as `null`. Any status but 2xx is an error.
     pub(crate) fn parse<T: DeserializeOwned>(&self, path: &str, response: &Response) -> Result<T> {
-        let failed = |error: String| anyhow!("{}{path}: {error}", self.connection.url());
+        let failed = |error: String| self.error(path, &error);
         if !response.status.is_success() {
             let detail = response.problem().map(|problem| problem.detail).filter(|detail| !detail.is_empty());
             let body = detail.or_else(|| serde_json::to_string(&response.parse::<Ready>().ok()?.reasons).ok());
@@ -106,5 +112,11 @@ impl AdminArgs {
         }
         let body = if response.status == StatusCode::NO_CONTENT { &b"null"[..] } else { &response.body };
         serde_json::from_slice(body).map_err(|error| failed(format!("invalid response: {error}")))
+    }
+
+    /// The message has the URL only if there is just one.
+    fn error(&self, path: &str, reason: &str) -> anyhow::Error {
+        let url = Some(self.connection.url()).filter(|url| !url.contains(',')).unwrap_or_default();
+        anyhow!("{url}{path}: {reason}")
     }
 }

@@ -4,10 +4,11 @@ use super::login::LoginArgs;
 use crate::process::exit::usage;
 use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, ResponseBody, StatusCode};
 use futures_util::stream::{FuturesOrdered, StreamExt};
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The default for `--url`: the first node of `dunlin dev`.
 const DEFAULT_URL: &str = "http://127.0.0.1:8101";
@@ -69,6 +70,11 @@ impl Nodes {
         Nodes { client, current: OnceCell::new() }
     }
 
+    /// Like [`Nodes::new`], but starts at the node with this index without a probe.
+    pub(super) fn starting_at(client: Client, node: usize) -> Nodes {
+        Nodes { client, current: OnceCell::new_with(Some(node.into())) }
+    }
+
     /// Returns whether another node can replace one that has failed.
     pub(crate) fn has_several(&self) -> bool {
         self.client.nodes() > 1
@@ -94,7 +100,20 @@ impl Nodes {
         let first = current.load(Ordering::Relaxed);
         let (mut node, mut rejection) = (first, None);
         loop {
-            let outcome = attempt(request.clone().at(node)).await;
+            let skipped = || {
+                Err(ClientError::Unreachable {
+                    url: self.client.url(node).into(),
+                    reason: "the node does not respond".into(),
+                })
+            };
+            let outcome = if node != first && self.is_replaceable(node).await {
+                skipped()
+            } else {
+                tokio::select! {
+                    outcome = attempt(request.clone().at(node)) => outcome,
+                    () = self.wait_until_replaceable(node), if self.has_several() && request.is_read() => skipped(),
+                }
+            };
             let may_have_applied = match &outcome {
                 Err(ClientError::Unreachable { .. }) => false,
                 Err(ClientError::Broken { .. } | ClientError::TimedOut { .. }) => true,
@@ -106,7 +125,7 @@ impl Nodes {
             };
             node += 1;
             current.fetch_max(node, Ordering::Relaxed);
-            if may_have_applied && !request.method.is_safe() {
+            if may_have_applied && !request.is_read() {
                 return outcome;
             }
             if node == first + self.client.nodes() {
@@ -114,6 +133,21 @@ impl Nodes {
                 return outcome.or_else(|error| rejection.ok_or(error));
             }
             rejection = outcome.ok().or(rejection);
+        }
+    }
+
+    /// Returns whether `node` fails a probe that another node passes.
+    async fn is_replaceable(&self, node: usize) -> bool {
+        first_responding_among(&self.client, node..node + self.client.nodes()).await.is_some_and(|first| first != node)
+    }
+
+    /// A request can take a minute on a healthy node, so its timeout is too long to detect a node that hangs.
+    async fn wait_until_replaceable(&self, node: usize) {
+        loop {
+            sleep(PROBE_TIMEOUT).await;
+            if self.is_replaceable(node).await {
+                return;
+            }
         }
     }
 }
@@ -125,10 +159,13 @@ pub(super) async fn first_responding(client: &Client) -> usize {
     if client.nodes() == 1 {
         return 0;
     }
+    first_responding_among(client, 0..client.nodes()).await.unwrap_or(0)
+}
+
+async fn first_responding_among(client: &Client, nodes: Range<usize>) -> Option<usize> {
     let probe = |node| async move {
         let response = timeout(PROBE_TIMEOUT, client.send(Request::raw(Method::GET, "/livez").at(node))).await;
         response.ok()?.ok()?.status.is_success().then_some(node)
     };
-    let probes: FuturesOrdered<_> = (0..client.nodes()).map(probe).collect();
-    probes.filter_map(std::future::ready).next().await.unwrap_or(0)
+    nodes.map(probe).collect::<FuturesOrdered<_>>().filter_map(std::future::ready).next().await
 }

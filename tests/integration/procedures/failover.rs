@@ -8,18 +8,23 @@ use dunlin_host::process::reserved_port::ReservedPort;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-/// Returns the URL of a fake node that passes the probe, and exits after it has received the next request.
-fn failing_after_the_probe() -> String {
+/// Returns the URL of a fake node that passes the probe and sends `responses` to the next requests. It then hangs for as
+/// long as the returned listener exists.
+fn fake_node(responses: Vec<String>) -> (String, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (url, kept) = (format!("http://{}", listener.local_addr().unwrap()), listener.try_clone().unwrap());
     std::thread::spawn(move || {
-        for response in ["HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n", ""] {
+        for response in [response(200)].into_iter().chain(responses) {
             let (mut stream, _) = listener.accept().unwrap();
             BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
             stream.write_all(response.as_bytes()).unwrap();
         }
     });
-    url
+    (url, kept)
+}
+
+fn response(status: u16) -> String {
+    format!("HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
 }
 
 #[test]
@@ -40,10 +45,25 @@ fn commands_skip_a_node_that_is_down_or_hangs() {
 #[test]
 fn only_safe_requests_are_repeated_after_the_loss_of_a_node() {
     let (cluster, node) = single_node(&[]);
-    let urls = || format!("{},{}", failing_after_the_probe(), node.url());
+    let urls = || format!("{},{}", fake_node(vec![String::new()]).0, node.url());
     fails(&["put", "k", "v", "--url", &urls()], "may or may not have been applied");
     expect(201, node.send(Request::put(b"k", "v")));
     assert_eq!(succeeds(&["get", "k", "--url", &urls()]), "v");
     succeeds(&["cluster", "layout", "--url", &urls()]);
     succeeds(&["backup", "--to", &path(&cluster, "backup"), "--url", &urls()]);
+}
+
+#[test]
+fn commands_leave_a_node_that_is_starting_or_begins_to_hang() {
+    let (_cluster, node) = single_node(&[]);
+    expect(201, node.send(Request::put(b"k", "v")));
+    let starting = fake_node(vec![response(503)]).0;
+    succeeds(&["namespace", "list", "--url", &format!("{starting},{}", node.url())]);
+    let (hanging, listener) = fake_node(Vec::new());
+    succeeds(&["find", "v", "--url", &format!("{hanging},{}", node.url())]);
+    // The second probe shows that the command has not just waited for the timeout of its request.
+    listener.set_nonblocking(true).unwrap();
+    let mut requests =
+        listener.incoming().map_while(Result::ok).filter_map(|stream| BufReader::new(stream).lines().next());
+    assert!(requests.any(|line| line.unwrap().contains("/livez")));
 }
