@@ -17,7 +17,7 @@ lint:
 
 # Run every check that a change must pass
 [group("check")]
-ci:
+ci: && sweeps
     .ci/run
 
 # Type-check for macOS (needs `rustup target add aarch64-apple-darwin` and `pip install cargo-zigbuild ziglang`)

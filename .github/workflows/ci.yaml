@@ -33,6 +33,16 @@ jobs:
       - run: rm -rf target/python
       - run: .ci/run
 
+  # The sweeps of which `cargo test` runs a sample. They need a second, optimized build, so they run beside `.ci/run`.
+  sweeps:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: Swatinem/rust-cache@v2
+      - run: DUNLIN_EXHAUSTIVE=1 cargo test --locked --profile sim -p dunlin-sim --test simulation
+      - run: LAYOUT_SEEDS=400 cargo test --locked -p dunlin-core layouts
+
   dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -1,4 +1,4 @@
-//! The extent of seed sweeps and enumerations. They cover a sample unless `DUNLIN_EXHAUSTIVE` is set, as `.ci/run` does.
+//! The extent of seed sweeps and enumerations. They cover a sample unless `DUNLIN_EXHAUSTIVE` is set, as `just sweeps` does.
 
 /// Returns whether sweeps and enumerations run in full.
 pub(crate) fn is_exhaustive() -> bool {
