@@ -126,7 +126,12 @@ impl Cluster {
     pub(crate) fn use_small_disk(&mut self, node: usize, mebibytes: u32) -> Result<(), RunError> {
         let disk = SmallDisk::mount(&self.directory.path().join("disk"), mebibytes)?;
         let node = &mut self.nodes[node];
-        node.set("DUNLIN_NODE_DATA_DIR", &disk.path().join("data").display().to_string());
+        let data = disk.path().join("data");
+        // Without the genesis marker, the node would count as wiped.
+        std::fs::create_dir(&data)
+            .and_then(|()| std::fs::copy(node.data_dir().join("genesis"), data.join("genesis")))
+            .map_err(|error| format!("{}: {error}", data.display()))?;
+        node.set("DUNLIN_NODE_DATA_DIR", &data.display().to_string());
         node.set("DUNLIN_STORAGE_SEGMENT_BYTES", "1MiB");
         node.set("DUNLIN_STORAGE_RESERVE_BYTES", &SMALL_DISK_RESERVE_BYTES.to_string());
         self.small_disk = Some(disk);
