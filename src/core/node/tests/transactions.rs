@@ -28,10 +28,8 @@ fn decision_that_was_not_chosen_does_not_commit() {
     let attempt = Attempt { started: 1, id: 1 };
     let lock = Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: None };
     let change = KeyChange { revision: 1, content: Some(content.stamp(Default::default(), Default::default()).into()) };
-    for step in [Step::Record(attempt, RecordStep::Open), lock] {
-        propose(&mut scene, a, step);
-        scene.settle();
-    }
+    propose(&mut scene, a, Step::Record(attempt, RecordStep::Open));
+    scene.settle();
 
     // Only `c` accepts the decision. The other two then choose an abort.
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Decide([(key, Some(change))].into())));
@@ -43,6 +41,17 @@ fn decision_that_was_not_chosen_does_not_commit() {
     propose(&mut scene, b, Step::Record(attempt, RecordStep::Abort));
     scene.settle_without(&[c]);
     assert_eq!([b, c].map(|node| scene.report(node).register_entries), [before - 1, before]);
+    // The lock comes last, so that the record keeps the change, as it does for a key in another partition.
+    propose(&mut scene, b, lock);
+    scene.settle_without(&[c]);
+
+    // The sweep of `c` runs before any round replaces its register.
+    [b, c].into_iter().for_each(|node| scene.down(node, a));
+    scene.wait(1_200);
+    scene.isolate(a);
+    scene.deliver(c, b);
+    scene.settle_without(&[a]);
+    [b, c].into_iter().for_each(|node| scene.up(node, a));
 
     for _ in 0..20 {
         scene.wait(300);
