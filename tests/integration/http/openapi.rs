@@ -1,6 +1,7 @@
 //! Sends every example in the OpenAPI document to a real cluster, and validates the responses against the document.
 
-use crate::support::dev_cluster::Cluster;
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
+use crate::support::requests::expect;
 use dunlin_client::{Method, Request, Response};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use serde_json::{Value, json};
@@ -148,20 +149,20 @@ fn check_response(document: &Value, operation: &Value, response: &Response) -> V
 
 /// An admin client of a cluster, with the cluster's OpenAPI document.
 struct Explorer {
-    cluster: Cluster,
+    /// Receives all requests, because staged layout changes are local to a node.
+    node: Node,
     document: Value,
     authorization: String,
 }
 
 impl Explorer {
     fn send(&self, request: Request) -> Response {
-        // Always node 0, because staged layout changes are local to a node.
-        let mut request = request.at(0).header(AUTHORIZATION, &self.authorization);
+        let mut request = request.header(AUTHORIZATION, &self.authorization);
         // The body of a watch never ends, so only its status and headers are validated.
         if request.path.starts_with("/watch") {
             request.method = Method::HEAD;
         }
-        self.cluster.send(request)
+        self.node.send(request)
     }
 
     /// Sends a request and validates the response. It must be a success, a 302, a 304 or a 412.
@@ -264,21 +265,24 @@ impl Explorer {
 #[test]
 fn every_example_succeeds_and_every_response_matches_the_document() {
     const APPLY: &str = "/admin/layout/apply";
-    let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start_with_strong_namespace(3, |dev| {
-        dev.arg("--data").arg(directory.path());
-    });
+    const NAMES: [&str; 3] = ["node1", "node2", "node3"];
+    // With the default number of partitions, the forced recovery can time out on a slow machine.
+    let cluster = Cluster::init(&NAMES.map(|name| (name, free_port_pair())));
+    let nodes = NAMES.map(|name| cluster.serve(name, &["--defaults-timeout", "30s"]));
+    nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
+    let [node, _peers @ ..] = nodes;
+    expect(200, make_strong(&node, "strong/"));
     // One example creates a user, after which requests need credentials.
-    let admin = std::fs::read_to_string(directory.path().join("node1/data/admin-token")).unwrap();
+    let admin = std::fs::read_to_string(cluster.home().join("node1/data/admin-token")).unwrap();
     let authorization = format!("Bearer {}", admin.trim());
     // Gives listings a non-UTF-8 key and more than one page.
-    cluster.put(b"\xff", b"\xff");
+    expect(201, node.send(Request::put(b"\xff", vec![0xff])));
     let puts: Vec<Value> = (0..100).map(|n| json!({"op": "put", "key": n.to_string(), "value": ""})).collect();
     let batch = Request::raw(Method::POST, "/batch").body(json!({"ops": puts}).to_string());
-    assert!(cluster.send(batch).status.is_success());
-    let document = cluster.send(Request::raw(Method::GET, "/openapi.json")).json().unwrap();
+    assert!(node.send(batch).status.is_success());
+    let document = node.send(Request::raw(Method::GET, "/openapi.json")).json().unwrap();
     assert_eq!(document["openapi"], "3.1.0");
-    let explorer = Explorer { cluster, document, authorization };
+    let explorer = Explorer { node, document, authorization };
     let linked = &explorer.follow_links() | &explorer.follow_transaction_links();
     let mut token = String::new();
     let operations = operations(&explorer.document);
