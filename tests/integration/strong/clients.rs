@@ -66,8 +66,10 @@ fn lock_and_transactions_survive_a_frozen_node() {
         let policy = RetryPolicy { retry_for: Duration::from_secs(60), ..RetryPolicy::default() };
         let cluster = Cluster::connect([nodes[0].url()]).await.unwrap().with_retry_policy(policy);
         let lock = Lock::acquire(&cluster, b"lock", Duration::from_secs(1)).await.unwrap();
+        // A commit can time out before the frozen node is detected.
+        let options = TransactionOptions { marker_prefix: Some("markers/".into()), ..TransactionOptions::default() };
         // Consecutive transactions begin on different nodes.
-        let (options, begun, runs) = (TransactionOptions::default(), Barrier::new(nodes.len()), Cell::new(0));
+        let (begun, runs) = (Barrier::new(nodes.len()), Cell::new(0));
         let count = async |transaction: &Transaction| {
             if runs.replace(runs.get() + 1) < nodes.len() {
                 begun.wait().await;
