@@ -126,8 +126,9 @@ impl ListingTally {
 
     fn required_in(&self, row: &[ReplicaStatus]) -> usize {
         let members = row.len() - count(row, ReplicaStatus::Remote);
-        let required = if members < row.len() { members / 2 + 1 } else { self.required };
-        required.min(members - count(row, ReplicaStatus::Fenced))
+        let surviving = members - count(row, ReplicaStatus::Fenced);
+        // A zone that has lost all its replicas must not report the partition as empty, because other zones may have the keys.
+        if members < row.len() { (members / 2 + 1).min(surviving).max(1) } else { self.required.min(surviving) }
     }
 
     /// Adds a node's page of keys for these partitions.
@@ -251,6 +252,17 @@ mod tests {
         tally.mark_unavailable(primaries[1], &[partition]);
         let uncovered = tally.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 2, reachable: 1 }));
+    }
+
+    #[test]
+    fn local_quorum_is_unavailable_if_all_replicas_of_the_zone_are_fenced() {
+        let nodes = (1..=3).map(|id| LayoutNode { zone: id.to_string(), ..LayoutNode::numbered(id) }).collect();
+        let layout = Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 3, nodes).unwrap();
+        let mut tally = ListingTally::new(layout.into(), 2);
+        tally.mark_fenced(NodeId(1));
+        tally.restrict_to_zone("1");
+        assert!(!tally.is_complete());
+        assert_eq!(tally.missing(|node| Some(node.0)), Err(Uncovered { required: 1, reachable: 0 }));
     }
 
     #[test]
