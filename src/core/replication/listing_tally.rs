@@ -1,5 +1,6 @@
 //! Selects the replicas for a key listing and merges their pages.
 
+use super::Failure;
 use crate::store::{KeyPage, PageEnd};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::ring::{Layout, PartitionId};
@@ -19,7 +20,6 @@ pub struct ListingTally {
     /// One row per partition, in the order of its primaries. A flat array, because every page visits all partitions.
     statuses: Vec<ReplicaStatus>,
     pages: Vec<KeyPage>,
-    responders: BTreeSet<NodeId>,
 }
 
 /// The status of one replica of one partition.
@@ -54,7 +54,7 @@ impl ListingTally {
     /// Creates a tally that needs `required` primaries of each partition of `layout`.
     pub fn new(layout: Arc<Layout>, required: usize) -> Self {
         let statuses = vec![ReplicaStatus::Idle; layout.partitioning.count() as usize * layout.copies()];
-        ListingTally { layout, required, statuses, pages: Vec::new(), responders: BTreeSet::new() }
+        ListingTally { layout, required, statuses, pages: Vec::new() }
     }
 
     /// Returns the further requests needed, as a list of partitions per node.
@@ -134,7 +134,6 @@ impl ListingTally {
     /// Adds a node's page of keys for these partitions.
     pub fn add_response(&mut self, node: NodeId, partitions: &[PartitionId], page: KeyPage) {
         self.set(node, partitions, ReplicaStatus::Responded);
-        self.responders.insert(node);
         self.pages.push(page);
     }
 
@@ -148,14 +147,12 @@ impl ListingTally {
         &self.layout
     }
 
-    /// Returns the number of responses needed per partition.
-    pub fn required(&self) -> usize {
-        self.required
-    }
-
-    /// Returns the number of nodes that have responded.
-    pub fn responses(&self) -> usize {
-        self.responders.len()
+    /// Returns the failure of a listing that has timed out, with the counts of the first partition that lacks a quorum.
+    pub fn timeout(&self) -> Failure {
+        let mut counts = self.rows().map(|(_, row)| (self.required_in(row), count(row, ReplicaStatus::Responded)));
+        let (required, responses) =
+            counts.find(|(required, responses)| responses < required).unwrap_or((self.required, 0));
+        Failure::ReadTimeout { required, responses }
     }
 
     /// Merges the responses into one sorted page of at most `limit` keys, ending where the shortest response ends. A
@@ -266,6 +263,14 @@ mod tests {
     }
 
     #[test]
+    fn timeout_counts_the_responses_of_a_partition_without_a_quorum() {
+        let mut tally = ListingTally::new(layout(5), 3);
+        let all: Vec<PartitionId> = tally.layout().partitioning.all().collect();
+        (1..=4).for_each(|node| tally.add_response(NodeId(node), &all, page(&[], None)));
+        assert_eq!(tally.timeout(), Failure::ReadTimeout { required: 3, responses: 2 });
+    }
+
+    #[test]
     fn late_node_is_awaited_if_it_has_no_replacement() {
         let mut tally = ListingTally::new(layout(3), 3);
         let all: Vec<PartitionId> = tally.layout().partitioning.all().collect();
@@ -291,7 +296,7 @@ mod tests {
         tally.add_response(NodeId(1), &all, page(&[], None));
         assert!(!tally.is_complete());
         tally.add_response(NodeId(2), &all, page(&[], None));
-        assert!(tally.is_complete() && tally.responses() == 2);
+        assert!(tally.is_complete());
     }
 
     #[test]

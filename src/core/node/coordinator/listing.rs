@@ -195,10 +195,7 @@ impl Listings {
             match timer {
                 ListingTimer::Deadline(id) => {
                     if let Some(Listing { request, tally, .. }) = self.close(id) {
-                        cx.fail(
-                            request,
-                            Failure::ReadTimeout { required: tally.required(), responses: tally.responses() },
-                        );
+                        cx.fail(request, tally.timeout());
                     }
                 }
                 ListingTimer::Hedge(request) => self.hedge(cx, request),
