@@ -110,6 +110,10 @@ impl World {
 
     /// Stops the process on `node` without touching the disk. Requests in flight get no response.
     pub(crate) fn kill(&mut self, node: usize) {
+        if self.nodes[node].paused_until() > self.cx.now() {
+            // The pause ends with the process. Without polls, the next process would not notice new connections.
+            self.cx.events().expedite(|_, event| matches!(event, Event::Poll { node: polled } if *polled == node));
+        }
         if self.nodes[node].stop(&mut self.cx) {
             self.clients.node_stopped(&mut self.cx, node);
             self.watchers.node_stopped(&mut self.cx, node);
