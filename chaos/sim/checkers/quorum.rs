@@ -4,7 +4,8 @@ use super::violation::{Property, Violation};
 use dunlin_core::replication::{Outcome, Quorum, Sloppiness};
 
 /// Checks the counts in a successful response against the requested W and R, using the N in the response.
-pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness) -> Vec<Violation> {
+/// `fenced` is the number of replicas that may have been fenced. A quorum is limited to the others.
+pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness, fenced: usize) -> Vec<Violation> {
     let (got, requested, hinted, replicas) = match outcome {
         Outcome::Read(read) => (read.responses, r, read.hinted, read.replicas),
         Outcome::Written(written) => (written.acks, w, written.hinted, written.replicas),
@@ -14,6 +15,7 @@ pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppine
         Quorum::Count(count) => usize::from(count),
         Quorum::Majority | Quorum::LocalMajority | Quorum::All => requested.of(replicas).unwrap_or(replicas),
     };
+    let wanted = if fenced == 0 { wanted } else { wanted.min(replicas.saturating_sub(fenced).max(1)) };
     let strict = sloppiness == Sloppiness::Strict || requested == Quorum::LocalMajority;
     let faults = [
         (got < wanted, format!("the response counts {got} replicas, but {wanted} were requested")),
@@ -55,10 +57,12 @@ mod tests {
     fn missed_quorum_and_hints_in_a_strict_response_are_reported() {
         let read =
             |responses, hinted| Outcome::Read(ReadResult { state: Filled::default(), responses, replicas: 3, hinted });
-        assert_eq!(check_quorum(&read(2, 0), [Quorum::Majority; 2], Sloppiness::Strict), []);
-        assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict).len(), 1);
-        assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Strict).len(), 1);
-        assert_eq!(check_quorum(&read(4, 0), [Quorum::Majority; 2], Sloppiness::Strict).len(), 1);
-        assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Sloppy), []);
+        assert_eq!(check_quorum(&read(2, 0), [Quorum::Majority; 2], Sloppiness::Strict, 0), []);
+        assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict, 0).len(), 1);
+        assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Strict, 0).len(), 1);
+        assert_eq!(check_quorum(&read(4, 0), [Quorum::Majority; 2], Sloppiness::Strict, 0).len(), 1);
+        assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Sloppy, 0), []);
+        assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict, 1).len(), 1);
+        assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict, 2), []);
     }
 }

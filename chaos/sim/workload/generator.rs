@@ -108,6 +108,8 @@ pub(crate) struct Workload {
     remaining: usize,
     /// The number of successful requests.
     succeeded: u64,
+    /// The largest number of nodes that were fenced at the same time.
+    max_fenced: usize,
 }
 
 impl Workload {
@@ -129,6 +131,7 @@ impl Workload {
             oracle: Oracle::new(config.keys, replicas.max(config.max_replicas)),
             remaining: config.operations,
             succeeded: 0,
+            max_fenced: 0,
         }
     }
 
@@ -317,6 +320,11 @@ impl Workload {
         }
     }
 
+    /// Records the number of nodes that a view has fenced.
+    pub(crate) fn note_fenced(&mut self, nodes: usize) {
+        self.max_fenced = self.max_fenced.max(nodes);
+    }
+
     /// Records and checks a response. Returns the client that sent the request, and any violations.
     pub(super) fn check_response(
         &mut self,
@@ -330,7 +338,7 @@ impl Workload {
         }
         let Some(pending) = self.open.remove(&request) else { return (None, Vec::new()) };
         let sloppiness = if pending.strict { Sloppiness::Strict } else { Sloppiness::Sloppy };
-        let mut violations = check_quorum(&outcome, pending.quorums, sloppiness);
+        let mut violations = check_quorum(&outcome, pending.quorums, sloppiness, self.max_fenced);
         if self.config.is_fault_free() {
             violations.extend(check_available(&outcome));
         }

@@ -492,6 +492,8 @@ impl World {
             }
             ControlEffect::View(view) => {
                 check_confirmation(cx, &nodes[node], &view);
+                let fenced = nodes.iter().filter(|peer| view.layouts.is_fenced(peer.id())).count();
+                self.clients.workload_mut().note_fenced(fenced);
                 cx.record(node, "view", bit_mask(nodes.iter().map(|peer| view.is_up(peer.id()))), 0);
                 self.feed(node, Input::View(view));
             }
