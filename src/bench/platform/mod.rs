@@ -122,6 +122,7 @@ mod portable {
 
 #[cfg(test)]
 mod tests {
+    use super::portable::FineTimer as PortableTimer;
     use super::*;
     use std::time::{Duration, Instant};
 
@@ -133,7 +134,7 @@ mod tests {
 
     #[tokio::test]
     async fn sleep_lasts_at_least_the_requested_time() {
-        let (mut native, mut portable) = (FineTimer::new().unwrap(), portable::FineTimer::new().unwrap());
+        let (mut native, mut portable) = (FineTimer::new().unwrap(), PortableTimer::new().unwrap());
         for duration in [5_000, 0, 100, 5_000].map(Duration::from_micros) {
             assert!(timed(native.sleep(duration)).await >= duration);
             assert!(timed(portable.sleep(duration)).await >= duration);
