@@ -288,7 +288,6 @@ impl Replica {
     /// Applies the oldest record in flight to the durable state.
     pub(super) fn commit(&mut self, cx: &Context, record: &Record, location: RecordLocation) {
         self.appends = self.appends.saturating_sub(1);
-
         match &record.body {
             Body::Object { key, object, .. } => {
                 let previous = self.pending_keys.get(key).map(|pending| pending.previous.clone()).unwrap_or_default();
