@@ -473,11 +473,10 @@ impl Shard {
     fn restart_bootstrap(&mut self, partition: PartitionId, cause: RestartCause) {
         let Self { cx, store, .. } = self;
         self.sessions.restart_bootstrap(cx, store, partition, cause);
-        match cause {
-            RestartCause::Gained => return,
-            RestartCause::StaleClock => {}
-            RestartCause::Rollback | RestartCause::Corruption => self.rebalance.on_clock_reset(partition),
+        if cause == RestartCause::Gained {
+            return;
         }
+        self.rebalance.on_clock_reset(partition);
         self.coordinator.on_clock_reset(cx, partition);
         if cause == RestartCause::Rollback {
             store.mark_restored(cx, partition);

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The shard reports `Drained` once the resets are durable and all older requests have ended. It reports `Bootstrapped`
-//! once its new partitions are complete and the partitions that it is leaving have been handed over. See
+//! once its new partitions are complete and its handovers have finished. See
 //! docs/internals/layout-changes.md.
 
 mod resync;
@@ -35,20 +35,19 @@ pub(crate) struct Rebalance {
     drained: u64,
     /// The last layout version reported as bootstrapped.
     bootstrapped: u64,
-    /// Partitions that this node owns only in older live versions.
-    leaving: BTreeMap<PartitionId, Leaving>,
+    handovers: BTreeMap<PartitionId, Handover>,
     /// Partitions that this node no longer owns and that may still have keys.
     lost: BTreeSet<PartitionId>,
 }
 
-/// The handover of a partition that this node is leaving.
+/// The wait until the owners in the newest layout have this node's data of a partition.
 #[derive(Debug)]
-struct Leaving {
+struct Handover {
     /// The newest layout version when the handover started.
     version: u64,
     /// The durable clock at that time. Later writes reach a quorum among the new owners directly.
     clock: DotSet,
-    /// The new owners whose durable clock covers `clock`.
+    /// This node, and the new owners whose durable clock covers `clock`.
     covered_by: BTreeSet<NodeId>,
 }
 
@@ -116,33 +115,33 @@ impl Rebalance {
             && !layouts.is_abandoned(partition, cx.me.node)
     }
 
-    /// Returns whether this node is leaving a partition and too few of the new owners have its data yet. A read under the
+    /// Returns whether this node hands a partition over and too few of the new owners have its data yet. A read under the
     /// new layout may query any majority of them, or of those in this node's zone.
     pub(crate) fn awaits_handover(&self, cx: &Context, partition: PartitionId) -> bool {
         let newest = cx.view.layouts.newest();
-        let is_covered = |leaving: &Leaving| {
+        let is_covered = |handover: &Handover| {
             let has_majority = |owners: &[NodeId]| {
-                owners.iter().filter(|owner| leaving.covered_by.contains(owner)).count() > owners.len() / 2
+                owners.iter().filter(|owner| handover.covered_by.contains(owner)).count() > owners.len() / 2
             };
             has_majority(newest.primaries(partition))
                 && has_majority(&newest.local_primaries(partition, cx.view.zone()))
         };
-        is_leaving(cx, partition) && !self.leaving.get(&partition).is_some_and(is_covered)
+        must_hand_over(cx, partition) && !self.handovers.get(&partition).is_some_and(is_covered)
     }
 
-    /// Records that a new owner has all data of a partition that this node is leaving, if its clock shows so.
+    /// Records that a new owner has all data of a partition that this node hands over, if its clock shows so.
     pub(crate) fn on_peer_clock(&mut self, cx: &Context, peer: NodeId, report: &ClockReport) {
-        if let Some(leaving) = self.leaving.get_mut(&report.partition)
+        if let Some(handover) = self.handovers.get_mut(&report.partition)
             && cx.view.layouts.newest().is_primary(report.partition, peer)
-            && leaving.clock.difference(&report.clock).is_empty()
+            && handover.clock.difference(&report.clock).is_empty()
         {
-            leaving.covered_by.insert(peer);
+            handover.covered_by.insert(peer);
         }
     }
 
     /// Restarts the handover of a partition whose clock is being reset.
     pub(crate) fn on_clock_reset(&mut self, partition: PartitionId) {
-        self.leaving.remove(&partition);
+        self.handovers.remove(&partition);
     }
 
     /// Reports `Drained` if the current revision has drained. `oldest_revision` is that of the oldest open request.
@@ -204,25 +203,25 @@ impl Rebalance {
         }
     }
 
-    /// Records the durable clocks of the partitions that this node is leaving. This waits until all nodes use the
+    /// Records the durable clocks of the partitions that this node hands over. This waits until all nodes use the
     /// newest layout, because any write acknowledged after that has also reached the new owners.
     fn start_handovers(&mut self, cx: &Context, store: &mut LocalStore) {
         let version = cx.view.layouts.newest().version;
-        self.leaving.retain(|_, leaving| leaving.version == version);
+        self.handovers.retain(|_, handover| handover.version == version);
         if !cx.view.layouts.is_settled() {
             return;
         }
         for partition in cx.shard_partitions() {
-            if !is_leaving(cx, partition) || self.leaving.contains_key(&partition) {
+            if !must_hand_over(cx, partition) || self.handovers.contains_key(&partition) {
                 continue;
             }
             // A replica that reads rely on must be complete first. Any other one need not be, because the writes it
             // acknowledged also have a quorum in the version that reads use.
             let replica = store.replica(partition);
             if replica.is_healthy() || (!cx.is_primary(partition) && !replica.is_corrupt()) {
-                self.leaving.insert(
+                self.handovers.insert(
                     partition,
-                    Leaving { version, clock: replica.table().clock.clone(), covered_by: BTreeSet::new() },
+                    Handover { version, clock: replica.table().clock.clone(), covered_by: [cx.me.node].into() },
                 );
             }
         }
@@ -254,11 +253,17 @@ fn ownership(cx: &Context, partition: PartitionId) -> Ownership {
     }
 }
 
-/// Returns whether this node owns a partition only in older live layout versions, and must hand it over.
-fn is_leaving(cx: &Context, partition: PartitionId) -> bool {
-    cx.is_replica(partition)
-        && !cx.view.layouts.newest().is_primary(partition, cx.me.node)
-        && !cx.view.layouts.is_abandoned(partition, cx.me.node)
+/// Returns whether this node owns a partition only in older live layout versions, or shares it with a dead owner. The
+/// dead owner cannot hand over the writes that it acknowledged, and this node may have their last copy.
+fn must_hand_over(cx: &Context, partition: PartitionId) -> bool {
+    let layouts = &cx.view.layouts;
+    if layouts.newest().is_primary(partition, cx.me.node) {
+        layouts.versions.len() > 1
+            && cx.is_primary(partition)
+            && cx.primaries(partition).iter().any(|owner| layouts.declared_dead(*owner))
+    } else {
+        cx.is_replica(partition) && !layouts.is_abandoned(partition, cx.me.node)
+    }
 }
 
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.

@@ -1,0 +1,55 @@
+//! Layout changes that remove dead owners of a partition.
+
+use super::scene::{CommandExt, Scene, get, put, values, written};
+use crate::control::LiveLayouts;
+use crate::replication::{Options, Sloppiness};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::DotSet;
+use dunlin_model::ring::Layout;
+use std::sync::Arc;
+
+fn strict(options: &mut Options) {
+    options.sloppiness = Sloppiness::Strict;
+}
+
+/// Starts the change to `after` on all its nodes. Reads still use the first layout.
+fn start_change(scene: &mut Scene, after: &Arc<Layout>) {
+    let before = scene.first_layout();
+    let versions = vec![Arc::clone(&before), Arc::clone(after)];
+    let layouts = LiveLayouts { versions, settled: after.version, ..LiveLayouts::single(before) };
+    for node in &after.nodes {
+        after.dead.iter().for_each(|dead| scene.down(node.id, *dead));
+        scene.set_layouts(node.id, layouts.clone());
+        scene.flush(node.id);
+    }
+    scene.wait(100);
+}
+
+fn synchronize_without(scene: &mut Scene, dead: &[NodeId]) {
+    for _ in 0..10 {
+        scene.start_round();
+        scene.settle_without(dead);
+    }
+}
+
+/// No node gains or leaves the partition, but the write's quorum of three out of five becomes one copy out of three.
+#[test]
+fn survivor_hands_over_the_writes_that_it_shared_with_dead_owners() {
+    let mut scene = Scene::in_zones("aaaaa", 5);
+    let ([a, b, c], dead) = ([1, 2, 3].map(NodeId), [4, 5].map(NodeId));
+    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
+    scene.settle_without(&[b, c]);
+    written(scene.outcome(request).unwrap());
+
+    let after = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, c]).declaring_dead(dead).unwrap());
+    start_change(&mut scene, &after);
+    assert_eq!([b, c].map(|node| scene.report(node).keys), [0, 0]);
+    assert_eq!(scene.bootstrapped(a), [1]);
+    synchronize_without(&mut scene, &dead);
+    for node in [a, b, c] {
+        assert_eq!(scene.bootstrapped(node), [1, 2]);
+        scene.set_layouts(node, LiveLayouts::single(Arc::clone(&after)));
+    }
+    scene.down(b, a);
+    assert_eq!(values(&scene.run(b, get("k").with(strict))), ["1"]);
+}
