@@ -83,6 +83,20 @@ impl View {
         self.layouts.read_layout()
     }
 
+    /// Returns the layout that reads of `partition` use. If all its owners in [`Self::layout`] are fenced, that is the next
+    /// version with a surviving owner, which has the writes since then.
+    pub fn layout_of(&self, partition: PartitionId) -> &Arc<Layout> {
+        let reading = self.layout();
+        let has_survivor =
+            |layout: &&Arc<Layout>| layout.primaries(partition).iter().any(|owner| !self.layouts.is_fenced(*owner));
+        self.layouts
+            .versions
+            .iter()
+            .filter(|layout| layout.version >= reading.version)
+            .find(has_survivor)
+            .unwrap_or(reading)
+    }
+
     /// Returns whether requests may be sent to `node`. Always true for this node, and never for a peer while the local
     /// layouts may be stale.
     pub fn is_up(&self, node: NodeId) -> bool {

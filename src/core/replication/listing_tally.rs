@@ -14,8 +14,10 @@ pub const MAX_PAGE_KEYS: usize = 1000;
 /// key written to W replicas then appears in at least one response.
 #[derive(Debug, Clone)]
 pub struct ListingTally {
-    /// The layout used for the whole page.
+    /// The layout that reads used when the page began.
     layout: Arc<Layout>,
+    /// The layouts of the partitions that have no surviving owner in `layout`.
+    later_layouts: BTreeMap<PartitionId, Arc<Layout>>,
     required: usize,
     /// One row per partition, in the order of its primaries. A flat array, because every page visits all partitions.
     statuses: Vec<ReplicaStatus>,
@@ -54,7 +56,19 @@ impl ListingTally {
     /// Creates a tally that needs `required` primaries of each partition of `layout`.
     pub fn new(layout: Arc<Layout>, required: usize) -> Self {
         let statuses = vec![ReplicaStatus::Idle; layout.partitioning.count() as usize * layout.copies()];
-        ListingTally { layout, required, statuses, pages: Vec::new() }
+        ListingTally { layout, later_layouts: BTreeMap::new(), required, statuses, pages: Vec::new() }
+    }
+
+    /// Lists `partition` from its primaries in `layout`. Must precede all other calls. A layout with more replicas is
+    /// ignored, because the quorum would not overlap its writes.
+    pub fn use_layout(&mut self, partition: PartitionId, layout: &Arc<Layout>) {
+        if layout.version > self.layout.version && layout.copies() <= self.layout.copies() {
+            self.later_layouts.insert(partition, Arc::clone(layout));
+        }
+    }
+
+    fn layout_of(&self, partition: PartitionId) -> &Arc<Layout> {
+        self.later_layouts.get(&partition).unwrap_or(&self.layout)
     }
 
     /// Returns the further requests needed, as a list of partitions per node.
@@ -76,7 +90,7 @@ impl ListingTally {
             if have >= required {
                 continue;
             }
-            let primaries = self.layout.primaries(partition).iter().zip(row);
+            let primaries = self.layout_of(partition).primaries(partition).iter().zip(row);
             let idle = primaries.filter(|(_, status)| **status == ReplicaStatus::Idle);
             new.extend(idle.filter_map(|(node, _)| Some((rank(*node)?, *node))));
             let reachable = have + late + new.len();
@@ -113,9 +127,9 @@ impl ListingTally {
 
     /// Makes each partition need a majority of its [`Layout::local_primaries`] in `zone`.
     pub fn restrict_to_zone(&mut self, zone: &str) {
-        let layout = Arc::clone(&self.layout);
         self.required = 0;
-        for partition in layout.partitioning.all() {
+        for partition in self.layout.partitioning.all() {
+            let layout = Arc::clone(self.layout_of(partition));
             let local = layout.local_primaries(partition, zone);
             self.required = self.required.max(local.len() / 2 + 1);
             for node in layout.primaries(partition).iter().filter(|node| !local.contains(node)) {
@@ -126,9 +140,9 @@ impl ListingTally {
 
     fn required_in(&self, row: &[ReplicaStatus]) -> usize {
         let members = row.len() - count(row, ReplicaStatus::Remote);
-        let surviving = members - count(row, ReplicaStatus::Fenced);
-        // A zone that has lost all its replicas must not report the partition as empty, because other zones may have the keys.
-        if members < row.len() { (members / 2 + 1).min(surviving).max(1) } else { self.required.min(surviving) }
+        let required = if members < row.len() { members / 2 + 1 } else { self.required };
+        // Without any response the partition would count as empty, although other nodes may have keys of it.
+        required.min(members - count(row, ReplicaStatus::Fenced)).max(1)
     }
 
     /// Adds a node's page of keys for these partitions.
@@ -143,7 +157,7 @@ impl ListingTally {
     }
 
     /// Returns the layout that the listing uses.
-    pub fn layout(&self) -> &Layout {
+    pub fn layout(&self) -> &Arc<Layout> {
         &self.layout
     }
 
@@ -179,7 +193,7 @@ impl ListingTally {
     fn set(&mut self, node: NodeId, partitions: &[PartitionId], status: ReplicaStatus) {
         let copies = self.layout.copies();
         for partition in partitions {
-            let column = self.layout.primaries(*partition).iter().position(|primary| *primary == node);
+            let column = self.layout_of(*partition).primaries(*partition).iter().position(|primary| *primary == node);
             if let Some(stored) =
                 column.and_then(|column| self.statuses.get_mut(partition.0 as usize * copies + column))
             {
@@ -192,7 +206,7 @@ impl ListingTally {
         let copies = self.layout.copies();
         let row = move |partition: PartitionId| {
             let first = partition.0 as usize * copies;
-            (partition, self.statuses.get(first..first + copies).unwrap_or_default())
+            (partition, self.statuses.get(first..first + self.layout_of(partition).copies()).unwrap_or_default())
         };
         self.layout.partitioning.all().map(row)
     }

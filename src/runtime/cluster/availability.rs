@@ -37,7 +37,7 @@ fn without_quorum(view: &View, node: &NodeStatus) -> Option<Unavailable> {
         let is_usable = |owner: &&NodeId| {
             view.is_up(**owner) && (**owner != view.me || node.bootstrapping.binary_search(partition).is_err())
         };
-        let owners = layout.primaries(*partition);
+        let owners = view.layout_of(*partition).primaries(*partition);
         owners.iter().filter(is_usable).count() < view.layouts.surviving_quorum(owners, owners.len() / 2 + 1).max(1)
     };
     let partitions: Vec<u32> = layout.partitioning.all().filter(lacks_quorum).map(|partition| partition.0).collect();

@@ -47,7 +47,7 @@ impl ContextRead {
         (options, condition): (&Options, &Condition),
         forwarding: Forwarding,
     ) -> Self {
-        let layout = cx.view.layout();
+        let layout = cx.view.layout_of(partition);
         let r = match (condition, options.r) {
             (Condition::Always, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
             _ => options.r.at_least_majority(layout.copies()),

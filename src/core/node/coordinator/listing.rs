@@ -91,7 +91,7 @@ pub(crate) struct ListingContext<'a> {
 
 impl ListingContext<'_> {
     fn is_readable(&self, partition: PartitionId) -> bool {
-        self.view.layout().is_primary(partition, self.view.me) && self.readable.contains(partition)
+        self.view.layout_of(partition).is_primary(partition, self.view.me) && self.readable.contains(partition)
     }
 
     fn send(&mut self, to: NodeId, message: ListMessage) {
@@ -137,11 +137,11 @@ impl Listings {
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let timeout = Duration::from_millis(options.timeout_ms);
         let mut tally = ListingTally::new(Arc::clone(layout), required);
-        layout
-            .nodes
-            .iter()
-            .filter(|node| cx.view.layouts.is_fenced(node.id))
-            .for_each(|node| tally.mark_fenced(node.id));
+        if cx.view.layouts.versions.len() > 1 {
+            layout.partitioning.all().for_each(|partition| tally.use_layout(partition, cx.view.layout_of(partition)));
+            let fenced = cx.view.layouts.members().into_iter().filter(|node| cx.view.layouts.is_fenced(*node));
+            fenced.for_each(|node| tally.mark_fenced(node));
+        }
         if options.r == Quorum::LocalMajority {
             tally.restrict_to_zone(cx.view.zone());
         }
@@ -209,7 +209,14 @@ impl Listings {
         let rank = |node: NodeId| {
             if node != cx.view.me && self.late.get(&node) > Some(&cx.now) { u64::MAX } else { cx.view.distance(node) }
         };
-        let up = listing.tally.layout().nodes.iter().filter(|node| cx.view.is_up(node.id));
+        let up = cx
+            .view
+            .layouts
+            .versions
+            .iter()
+            .chain([listing.tally.layout()])
+            .flat_map(|layout| &layout.nodes)
+            .filter(|node| cx.view.is_up(node.id));
         let ranks: BTreeMap<NodeId, u64> = up.map(|node| (node.id, rank(node.id))).collect();
         let missing = match listing.tally.missing(|node| ranks.get(&node).copied()) {
             Ok(missing) => missing,

@@ -54,7 +54,8 @@ impl Read {
     ) -> Result<Box<Read>, Failure> {
         let Command { key, options, .. } = command;
         let partition = cx.partition_of(&key);
-        let members = quorum::members(cx.view.layout(), partition, options.r, cx.view.zone());
+        let layout = Arc::clone(cx.view.layout_of(partition));
+        let members = quorum::members(&layout, partition, options.r, cx.view.zone());
         let required = quorum::size(cx, &members, options.r)?.max(1);
         let mut candidates = read_candidates(cx, store, partition, &members, options.sloppiness.of(options.r));
         if !cx.view.trusts_own_copy(required, options.sloppiness) {
@@ -80,7 +81,7 @@ impl Read {
             announced: Nodes::new(),
             local_in_flight: false,
             hinted: 0,
-            layout: Arc::clone(cx.view.layout()),
+            layout,
             revision: cx.view.layouts.revision,
             blocking_repair: (options.read_repair == ReadRepair::Blocking).then(Box::default),
         });
@@ -294,7 +295,7 @@ fn read_candidates(
     }
     nodes.extend(cx.nearest_peers(primaries, Work::Read));
     if sloppiness == Sloppiness::Sloppy {
-        let fallbacks = cx.view.layout().fallbacks(partition);
+        let fallbacks = cx.view.layout_of(partition).fallbacks(partition);
         nodes.extend(fallbacks.contains(&cx.me.node).then_some(cx.me.node));
         nodes.extend(cx.rank_peers(fallbacks, Work::Read));
     }

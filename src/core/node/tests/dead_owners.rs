@@ -1,8 +1,9 @@
 //! Layout changes that remove dead owners of a partition.
 
-use super::scene::{CommandExt, Scene, get, put, values, written};
+use super::scene::{CommandExt, Scene, failure, get, put, values, written};
 use crate::control::LiveLayouts;
-use crate::replication::{Options, Sloppiness};
+use crate::replication::{Failure, ListCommand, Options, Outcome, Sloppiness};
+use crate::store::KeyQuery;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::Layout;
@@ -52,4 +53,26 @@ fn survivor_hands_over_the_writes_that_it_shared_with_dead_owners() {
     }
     scene.down(b, a);
     assert_eq!(values(&scene.run(b, get("k").with(strict))), ["1"]);
+}
+
+#[test]
+fn partition_without_a_surviving_owner_is_read_from_its_next_owners() {
+    let mut scene = Scene::of(5);
+    let (dead, [a, b]) = (scene.primaries(), scene.fallbacks());
+    let after = scene.next_layout(&scene.first_layout(), &[a, b]).declaring_dead(dead).unwrap();
+    start_change(&mut scene, &Arc::new(after.forced()));
+    synchronize_without(&mut scene, &dead);
+    let list = |scene: &mut Scene| {
+        let query = KeyQuery { tenant: Default::default(), prefix: "".into(), from: "".into(), limit: 9, filter: None };
+        let request = scene.list_command(b, ListCommand { query, options: Options::default() });
+        scene.settle();
+        scene.outcome(request)
+    };
+
+    written(scene.run(a, put("k", "1").with(strict)));
+    assert_eq!(values(&scene.run(b, get("k").with(strict))), ["1"]);
+    let listed = list(&mut scene);
+    assert!(matches!(&listed, Some(Outcome::Listed(page)) if page.keys.len() == 1), "{listed:?}");
+    scene.down(b, a);
+    assert_eq!(failure(list(&mut scene)), Failure::TooFewReplicas { required: 2, reachable: 1 });
 }
