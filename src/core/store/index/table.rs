@@ -203,8 +203,9 @@ impl PartitionTable {
         if !self.index.holds(hash, from) {
             return;
         }
-        self.index.remove(hash, from);
+        // The index must not become empty in between, which would invalidate the truncated hash that expiry has scheduled.
         self.index.insert(hash, to);
+        self.index.remove(hash, from);
         if let Some(residual) = self.residuals.get_mut(key).filter(|residual| residual.location.is_same_record(&from)) {
             residual.location = to;
         }
