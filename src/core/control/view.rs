@@ -83,12 +83,15 @@ impl View {
         self.layouts.read_layout()
     }
 
-    /// Returns the layout that reads of `partition` use. If all its owners in [`Self::layout`] are fenced, that is the next
+    /// Returns the layout that reads of `partition` use. If all its owners in [`Self::layout`] are declared dead, that is the next
     /// version with a surviving owner, which has the writes since then.
     pub fn layout_of(&self, partition: PartitionId) -> &Arc<Layout> {
         let reading = self.layout();
+        if self.layouts.versions.len() == 1 {
+            return reading;
+        }
         let has_survivor =
-            |layout: &&Arc<Layout>| layout.primaries(partition).iter().any(|owner| !self.layouts.is_fenced(*owner));
+            |layout: &&Arc<Layout>| layout.primaries(partition).iter().any(|owner| !self.layouts.declared_dead(*owner));
         self.layouts
             .versions
             .iter()

@@ -196,7 +196,7 @@ impl Context {
 
     /// Returns the partition's owners in the layout version that reads use.
     pub(crate) fn primaries(&self, partition: PartitionId) -> &[NodeId] {
-        self.view.layout().primaries(partition)
+        self.view.layout_of(partition).primaries(partition)
     }
 
     /// Returns whether this node owns the partition in the layout version that reads use.

@@ -80,7 +80,7 @@ impl Forwards {
                 |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
             primaries.iter().copied().filter(is_usable).collect()
         } else {
-            let members = quorum::members(cx.view.layout(), partition, w, cx.view.zone());
+            let members = quorum::members(cx.view.layout_of(partition), partition, w, cx.view.zone());
             let others: Nodes = primaries.iter().copied().filter(|node| !members.contains(node)).collect();
             [members, others].iter().flat_map(|nodes| cx.nearest_peers(nodes, Work::Forward)).collect::<Vec<_>>()
         };
@@ -213,7 +213,9 @@ impl Forwards {
             },
             Stage::Forwarded => {
                 let (partition, w) = (cx.partition_of(&forward.command.key), forward.command.options.w);
-                let required = w.of(quorum::members(cx.view.layout(), partition, w, cx.view.zone()).len()).unwrap_or(0);
+                let required = w
+                    .of(quorum::members(cx.view.layout_of(partition), partition, w, cx.view.zone()).len())
+                    .unwrap_or(0);
                 Failure::OutcomeUnknown { required, acks: 0, coordinator: Some(forward.to) }
             }
         };

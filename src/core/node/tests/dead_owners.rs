@@ -76,3 +76,21 @@ fn partition_without_a_surviving_owner_is_read_from_its_next_owners() {
     scene.down(b, a);
     assert_eq!(failure(list(&mut scene)), Failure::TooFewReplicas { required: 2, reachable: 1 });
 }
+
+#[test]
+fn wiped_next_owner_bootstraps_from_the_other_next_owners() {
+    let mut scene = Scene::of(5);
+    let (dead, [a, b]) = (scene.primaries(), scene.fallbacks());
+    let after = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b]).declaring_dead(dead).unwrap().forced());
+    start_change(&mut scene, &after);
+    synchronize_without(&mut scene, &dead);
+    written(scene.run(a, put("k", "1").with(strict)));
+
+    scene.wipe(b);
+    start_change(&mut scene, &after);
+    synchronize_without(&mut scene, &[a]);
+    assert!(!scene.is_complete(b));
+    synchronize_without(&mut scene, &dead);
+    assert!(scene.is_complete(b));
+    assert_eq!(scene.report(b).keys, 1);
+}

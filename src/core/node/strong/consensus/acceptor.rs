@@ -82,8 +82,9 @@ pub(crate) fn on_vote_durable(
     phase: VotePhase,
 ) {
     // A new owner without space completes only after deletes, which may be waiting for a forced recovery.
-    let cannot_complete =
-        store.space() != DiskSpace::Available && !cx.is_primary(partition) && cx.view.layouts.is_settled();
+    let cannot_complete = store.space() != DiskSpace::Available
+        && !cx.view.layout().is_primary(partition, cx.me.node)
+        && cx.view.layouts.is_settled();
     let replica = store.replica(partition);
     let vote = &replica.table().vote;
     let response = match phase {
