@@ -217,17 +217,24 @@ impl Handoff {
         }
     }
 
+    /// Redirects the hints, and discards those that are no longer needed.
     pub(crate) fn on_layout_change(&mut self, cx: &mut Context, store: &mut LocalStore) {
-        if cx.view.layouts.missed_actor_gc() {
-            discard_collected(cx, store);
-        }
         self.redirect(cx, store);
+        // Hints from epochs that were collected while this node was away are obsolete. Newer ones may be the only copy of
+        // a write: a restored node accepts writes under a provisional actor before it learns of the collection.
+        let collected = if cx.view.layouts.missed_actor_gc() { cx.view.layouts.oldest().epoch } else { 0 };
+        let mut done = Vec::new();
+        for (sequence, hint) in store.hints().iter() {
+            let is_done = |target: &&NodeId| hint.is_older_than(collected) || is_replaced(cx, hint, **target);
+            done.extend(hint.targets().iter().filter(is_done).map(|target| (sequence, *target)));
+        }
+        done.into_iter().for_each(|(sequence, target)| mark_delivered(cx, store, sequence, target));
     }
 
     /// Redirects hints for former owners to all owners in the newest layout (hint-retention rule).
     ///
     /// This does not wait for the old layout to end, because the former owner may already have handed over its data.
-    /// Progress is logged only after the last substitute has acknowledged, so a restart begins again.
+    /// The acknowledgements of substitutes are not logged, so a restart begins again.
     fn redirect(&mut self, cx: &mut Context, store: &mut LocalStore) {
         let newest = Arc::clone(cx.view.layouts.newest());
         let in_flight: BTreeSet<(Sequence, NodeId)> =
@@ -250,28 +257,23 @@ impl Handoff {
     }
 }
 
-/// Records a substitute's acknowledgement. After the last one, the hint counts as delivered for all former owners.
+/// Records a substitute's acknowledgement.
 fn on_substitute_acknowledged(cx: &mut Context, store: &mut LocalStore, sequence: Sequence, substitute: NodeId) {
     store.hints_mut().remove_substitute(sequence, substitute);
     let Some(hint) = store.hints().get(sequence) else { return };
-    let was_last = hint.substitutes().next().is_none();
-    let is_done = |target: &NodeId| {
-        *target == substitute || (was_last && !cx.view.layouts.newest().is_primary(hint.partition(), *target))
-    };
+    let is_done =
+        |target: &NodeId| is_replaced(cx, hint, *target) || (*target == substitute && !hint.has_former_owner(*target));
     let done: Vec<NodeId> = hint.targets().iter().copied().filter(is_done).collect();
     done.into_iter().for_each(|target| mark_delivered(cx, store, sequence, target));
 }
 
-/// Discards the hints from epochs that were collected while this node was away.
-///
-/// Newer hints are kept, because they may be the only copy of a write: a restored node accepts writes under a
-/// provisional actor before it learns of the collection.
-fn discard_collected(cx: &mut Context, store: &mut LocalStore) {
-    let epoch = cx.view.layouts.oldest().epoch;
-    let collected = store.hints().iter().filter(|(_, hint)| hint.is_older_than(epoch));
-    let deliveries: Vec<_> =
-        collected.flat_map(|(sequence, hint)| hint.targets().iter().map(move |target| (sequence, *target))).collect();
-    deliveries.into_iter().for_each(|(sequence, target)| mark_delivered(cx, store, sequence, target));
+/// Returns whether the substitutes have a hint in place of `target`, and the change can no longer be reverted. A revert
+/// would drop their copies, so `target` would need the hint again.
+fn is_replaced(cx: &Context, hint: &Hint, target: NodeId) -> bool {
+    let layouts = &cx.view.layouts;
+    hint.has_former_owner(target)
+        && hint.substitutes().next().is_none()
+        && (!layouts.is_replica(hint.partition(), target) || layouts.declared_dead(target))
 }
 
 fn mark_delivered(cx: &mut Context, store: &mut LocalStore, hint: Sequence, target: NodeId) {

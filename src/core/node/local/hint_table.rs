@@ -52,9 +52,9 @@ impl HintTable {
         self.hints.len() as u64 * HINT_MEMORY_BYTES
     }
 
-    /// Returns whether there are no hints, durable or pending.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.hints.is_empty() && self.pending.is_empty()
+    /// Returns whether some node still needs a hint. Other hints are kept only in case a layout change is reverted.
+    pub(crate) fn has_undelivered(&self) -> bool {
+        !self.pending.is_empty() || self.hints.values().rev().any(|hint| hint.needed_by().any(|node| hint.is_for(node)))
     }
 
     pub(crate) fn get(&self, sequence: Sequence) -> Option<&Hint> {

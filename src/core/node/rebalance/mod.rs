@@ -231,8 +231,8 @@ impl Rebalance {
     fn is_bootstrapped(&self, cx: &Context, store: &LocalStore) -> bool {
         let (newest, partitions) = (cx.view.layouts.newest(), cx.shard_partitions());
         // A node that leaves the cluster must deliver its hints too.
-        let holds_data = (newest.node(cx.me.node).is_none() && !store.hints().is_empty())
-            || partitions.iter().any(|partition| self.awaits_handover(cx, *partition));
+        let holds_data = partitions.iter().any(|partition| self.awaits_handover(cx, *partition))
+            || (newest.node(cx.me.node).is_none() && store.hints().has_undelivered());
         let mut owned = partitions.into_iter().filter(|partition| newest.is_primary(*partition, cx.me.node));
         let has_data = |partition| store.get(partition).map_or(store.complete_by_default(), Replica::is_healthy);
         // If the old version ended earlier, the leaving voters would take the quorum with them (voter-handover rule).

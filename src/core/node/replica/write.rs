@@ -143,8 +143,10 @@ fn admit(
     let accepted = if cx.is_replica(partition) {
         // An owner that is addressed as a fallback accepts only if the sender's layout is the outdated one. Otherwise
         // it is about to drop the partition, and the copy would be lost with it (hint-retention rule).
+        // The same applies to a new owner while its layout can be reverted.
         let newest = cx.view.layouts.newest();
-        hint_for.is_empty() || (*layout <= newest.version && newest.is_primary(partition, cx.me.node))
+        hint_for.is_empty()
+            || (*layout <= newest.version && newest.is_primary(partition, cx.me.node) && cx.is_primary(partition))
     } else {
         !hint_for.is_empty() && cx.may_hold_hints(cx.me.node)
     };

@@ -6,6 +6,7 @@ use crate::replication::{Command, Message, Quorum, ReplicateRequest, RequestId, 
 use crate::store::{RecordLocation, RecoveredHint, Sequence};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled};
+use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
 /// Makes a write for which `f` holds a hint for `c`. `f` still considers `c` up.
@@ -329,4 +330,38 @@ fn delivery_is_not_repeated_while_bulk_data_advances() {
     assert_eq!(deliveries(&scene), 1);
     scene.wait(2_500);
     assert_eq!(deliveries(&scene), 2);
+}
+
+#[test]
+fn redirected_hint_is_kept_until_the_change_ends_or_is_reverted() {
+    for is_reverted in [false, true] {
+        let mut scene = Scene::in_zones("aaa", 1);
+        let (first, [holder, new]) = (scene.first_layout(), scene.fallbacks());
+        let old = first.primaries(PARTITION)[0];
+        scene.down(holder, old);
+        written(scene.run(holder, put("k", "1")));
+        let publish = |scene: &mut Scene, versions: &[&Arc<Layout>]| {
+            let (oldest, settled) =
+                (LiveLayouts::single(Arc::clone(versions[0])), versions[versions.len() - 1].version);
+            let layouts = LiveLayouts { versions: versions.iter().copied().cloned().collect(), settled, ..oldest };
+            [old, holder, new].into_iter().for_each(|node| scene.set_layouts(node, layouts.clone()));
+            for _ in 0..2 {
+                scene.wait(250);
+                scene.settle();
+            }
+        };
+
+        let moved = Arc::new(scene.next_layout(&first, &[new]));
+        publish(&mut scene, &[&first, &moved]);
+        assert_eq!((scene.report(new).keys, scene.hints(holder, old)), (1, 1));
+        assert_eq!(scene.bootstrapped(holder).last(), Some(&2), "the hint must not keep its holder from leaving");
+        if is_reverted {
+            scene.up(holder, old);
+            publish(&mut scene, &[&first, &moved, &Arc::new(moved.returning_to(&first).unwrap())]);
+            assert_eq!(scene.report(old).keys, 1);
+        } else {
+            publish(&mut scene, &[&moved]);
+        }
+        assert_eq!(scene.hints(holder, old), 0);
+    }
 }
