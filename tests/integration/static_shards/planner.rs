@@ -74,6 +74,15 @@ fn groups_outlast_other_versions_and_both_encodings() {
 }
 
 #[test]
+fn nodes_that_the_staged_groups_omit_can_be_declared_dead() {
+    let layout = first(&[&[1, 2], &[3, 4]]).unwrap();
+    let dead = |id| Change::Leave { node: NodeId(id), declared: Departure::Dead };
+    let next = plan(&layout, [shards(&layout, &[&[1, 2]]), dead(3), dead(4)]).unwrap();
+    assert_eq!(Vec::from_iter(next.dead), [NodeId(3), NodeId(4)]);
+    assert_eq!(plan(&layout, [shards(&layout, &[&[1, 2]]), dead(1)]), Err(ChangeError::StaticShards));
+}
+
+#[test]
 fn changes_that_contradict_the_groups_are_refused() {
     let layout = first(&[&[1, 2], &[3, 4]]).unwrap();
     let leave = Change::Leave { node: NodeId(1), declared: Departure::Alive };

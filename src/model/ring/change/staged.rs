@@ -151,7 +151,8 @@ pub enum ChangeError {
     /// The change contradicts the static shards, which determine the nodes, their shares and the replication factor.
     #[error(
         "this cluster has static shards, which determine its nodes, their shares and the number of replicas; edit the \
-     sharding file and run `dunlin cluster apply --sharding FILE`, or exchange one node with `dunlin cluster replace`"
+     sharding file and run `dunlin cluster apply --sharding FILE`, or exchange one node with `dunlin cluster replace`; to \
+         give up lost nodes, stage a file without them with `dunlin cluster shards FILE`, and then `leave --dead` each"
     )]
     StaticShards,
     /// The change would have no effect.
@@ -235,6 +236,7 @@ impl Draft<'_> {
     fn apply(&mut self, change: &Change) -> Result<(), ChangeError> {
         match change {
             // The node left in an earlier change that may still be waiting for it. The caller checks that.
+            // With static shards, staged shards that omit the node remove it.
             Change::Leave { node, declared: Departure::Dead } if self.has_left(*node) => {
                 self.dead.insert(*node);
                 Ok(())
@@ -324,7 +326,7 @@ impl Draft<'_> {
     }
 
     fn has_left(&self, id: NodeId) -> bool {
-        self.layout.node(id).is_none() && self.nodes.iter().all(|node| node.id != id)
+        (self.layout.node(id).is_none() || !self.groups.is_empty()) && self.nodes.iter().all(|node| node.id != id)
     }
 
     fn check_may_leave(&mut self, id: NodeId) -> Result<(), ChangeError> {
