@@ -138,19 +138,19 @@ impl Codec {
         }
     }
 
-    /// Prepares a decrypted payload for copying. Recompresses it unless it already has the compression configured for
-    /// `key`.
+    /// Prepares a decrypted payload for copying. Converts it to the compression configured for `key`, unless that would
+    /// enlarge it: the output of a compaction must fit into the reserve of a full disk.
     pub(crate) fn reencode(&self, key: &Key, encoding: Encoding, payload: Vec<u8>) -> Result<Stored, Undecodable> {
         let wanted = self.compression.of(Some(key));
-        let plain = match encoding.compression {
-            found if found == wanted && found != Compression::None => {
-                let encoding = Encoding { data_key: self.keys.current(), ..encoding };
-                return Ok(Stored { encoding, bytes: payload });
-            }
-            Compression::None => payload,
-            found => decompressed(found, &payload)?,
+        let converted = match encoding.compression {
+            Compression::None => return Ok(self.stored(wanted, payload)),
+            found if wanted == found || wanted == Compression::None => None,
+            found => Some(self.stored(wanted, decompressed(found, &payload)?)),
         };
-        Ok(self.stored(wanted, plain))
+        let encoding = Encoding { data_key: self.keys.current(), ..encoding };
+        Ok(converted
+            .filter(|converted| converted.bytes.len() <= payload.len())
+            .unwrap_or(Stored { encoding, bytes: payload }))
     }
 
     fn record_in(&self, plain: &[u8]) -> Result<Record, Undecodable> {

@@ -45,7 +45,8 @@ proptest! {
         let Stored { encoding, bytes } = codec(written).encode(&record);
         prop_assert_eq!(codec(since).decode(encoding, &bytes), Ok(record.clone()));
         let again = codec(since).reencode(&Key::new("k").unwrap(), encoding, bytes).unwrap();
-        prop_assert_eq!(&again, &codec(since).encode(&record));
+        let smallest = [since, written].map(|each| codec(each).encode(&record)).into_iter().min_by_key(|stored| stored.bytes.len());
+        prop_assert_eq!(Some(&again), smallest.as_ref());
         prop_assert_eq!(codec(written).decode(again.encoding, &again.bytes), Ok(record));
     }
 

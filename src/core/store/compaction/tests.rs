@@ -133,7 +133,7 @@ fn first_step_closes_retired_files_that_were_not_taken() {
 }
 
 #[test]
-fn copies_use_the_current_compression_setting() {
+fn copies_use_the_current_compression_unless_they_would_grow() {
     let records: Vec<Record> = (1..40).map(|counter| put(&format!("key {counter:02}"), counter)).collect();
     let (disk, store) = store(&records);
     store.log.close().unwrap();
@@ -156,7 +156,7 @@ fn copies_use_the_current_compression_setting() {
         }
     }
     let [plain, short, same, again] = lengths[..] else { panic!("expected four lengths") };
-    assert!(short * 2 < plain && same == short && again == plain, "{lengths:?}");
+    assert!(short * 2 < plain && same == short && again == short, "{lengths:?}");
 }
 
 #[test]
