@@ -7,7 +7,6 @@ mod appends;
 mod clock_digests;
 mod coordinator;
 mod corruption;
-mod dead_owners;
 mod disk_loss;
 mod expiry;
 mod forced_recovery;

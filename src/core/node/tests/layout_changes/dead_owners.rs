@@ -1,17 +1,14 @@
 //! Layout changes that remove dead owners of a partition.
 
-use super::scene::{CommandExt, Scene, failure, get, put, values, written};
+use super::strict;
 use crate::control::LiveLayouts;
-use crate::replication::{Failure, ListCommand, Options, Outcome, Sloppiness};
+use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
+use crate::replication::{Failure, ListCommand, Options, Outcome};
 use crate::store::KeyQuery;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::Layout;
 use std::sync::Arc;
-
-fn strict(options: &mut Options) {
-    options.sloppiness = Sloppiness::Strict;
-}
 
 /// Starts the change to `after` on all its nodes. Reads still use the first layout.
 fn start_change(scene: &mut Scene, after: &Arc<Layout>) {
