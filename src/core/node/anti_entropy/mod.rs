@@ -152,11 +152,8 @@ impl AntiEntropy {
         // Partly bootstrapped partitions get only half of the slots. Otherwise an unresponsive source could take all of
         // them.
         let source_of = |partition| bootstrap.next_source(cx, rebalance, partition);
-        let goes_first = |partition: &mut PartitionId| {
-            // A partition without a surviving owner has little data, and listings fail until it is complete.
-            let is_unserved = cx.view.layout_of(*partition).version > cx.view.layout().version;
-            (is_unserved || bootstrap.is_partial(store, *partition)) && source_of(*partition).is_some()
-        };
+        let goes_first =
+            |partition: &mut PartitionId| bootstrap.is_partial(store, *partition) && source_of(*partition).is_some();
         let first: Vec<_> = waiting.extract_if(.., goes_first).take(free_slots.div_ceil(2)).collect();
         let mut by_source: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         let sources = first.into_iter().chain(waiting).filter_map(|partition| Some((source_of(partition)?, partition)));

@@ -11,6 +11,9 @@ pub(super) const MIN_SESSIONS: usize = 8;
 /// With small partitions, this many sessions share each round trip and each sync of the log.
 pub(super) const MAX_SESSIONS: usize = 128;
 
+/// This many further sessions may run for partitions that no replica serves.
+const MAX_URGENT_SESSIONS: usize = 128;
+
 /// Under a rate limit, the next pages of all sessions together take about this long.
 const TURN: Duration = Duration::from_millis(100);
 
@@ -55,6 +58,10 @@ impl SessionSlots {
     /// Returns how many more sessions may start.
     pub(super) fn free(&self, cx: &Context) -> usize {
         self.limit(cx).saturating_sub(self.len())
+    }
+
+    pub(super) fn has_urgent_slot(&self) -> bool {
+        self.len() < MAX_SESSIONS + MAX_URGENT_SESSIONS
     }
 
     /// Returns whether enough slots are free to justify a clock query.
