@@ -1,6 +1,6 @@
 //! Expired versions are removed from all replicas by a delete that affects no other version.
 
-use super::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
+use super::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
 use crate::control::{ClusterTime, View};
 use crate::node::{Input, NodeEvent};
 use crate::replication::{Command, Condition, Failure, Operation, Outcome};
@@ -176,27 +176,4 @@ fn backlog_is_deleted_without_pauses_even_after_a_restart() {
         }
         assert_eq!(keys(&mut scene), [0, 0, 0]);
     }
-}
-
-#[test]
-fn sweep_retries_the_last_key_of_a_partition_after_compaction_has_moved_it() {
-    let (mut scene, node) = (Scene::in_zones("a", 1), NodeId(1));
-    scene.run(node, expiring(put("k", "goes"), 5_000));
-    scene.run(node, put("other", "1"));
-    scene.restart(node);
-    scene.hold_reads(node);
-    scene.wait(1_000);
-    assert_eq!(scene.reads_waiting(node), 2);
-    scene.fail_reads(node);
-    scene.command(node, delete("other"));
-    scene.read(node);
-    scene.settle();
-    assert_eq!(scene.report(node).keys, 1);
-    scene.compact(node);
-    for _ in 0..10 {
-        scene.wait(1_000);
-        scene.read(node);
-        scene.settle();
-    }
-    assert_eq!(scene.report(node).keys, 0);
 }

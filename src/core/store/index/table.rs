@@ -404,4 +404,16 @@ mod tests {
         apply_all(&mut table, vec![Body::Join { dots: seen }]);
         assert!(table.residuals.is_empty() && table.waiting.is_empty());
     }
+
+    #[test]
+    fn truncated_hash_still_finds_the_last_key_after_its_relocation() {
+        let (mut table, key) = (PartitionTable::default(), Key::new("k").unwrap());
+        let [from, to, other] = [8, 16, 24].map(|offset| RecordLocation { segment: 1, offset, length: 8 });
+        table.index.insert(key.hash64(), from);
+        table.index.insert(!key.hash64(), other);
+        table.index.remove(!key.hash64(), other);
+        let (truncated, _) = table.index.from(0).next().unwrap();
+        table.relocate(&key, from, to);
+        assert!(table.index.holds(truncated, to));
+    }
 }
