@@ -308,6 +308,8 @@ impl ControlTask {
     }
 
     fn respond(&mut self, request: u64, result: Result<(), ApplyError>) {
+        // The request handler runs on another thread, and may read the snapshot as soon as it has the response.
+        self.publish();
         if let Some(client) = self.layout_requests.remove(&request) {
             // The client may have disconnected.
             let _ = client.send(result);
