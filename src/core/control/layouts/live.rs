@@ -226,11 +226,9 @@ pub(super) fn members(versions: &[Arc<Layout>]) -> BTreeSet<NodeId> {
 
 /// Returns whether one of `versions` declares `node` dead and no later one contains it.
 pub(super) fn declared_dead(versions: &[Arc<Layout>], node: NodeId) -> bool {
-    let verdict = |layout: &Arc<Layout>| match layout.node(node) {
-        Some(_) => Some(false),
-        None => layout.dead.contains(&node).then_some(true),
-    };
-    versions.iter().rev().find_map(verdict).unwrap_or(false)
+    // Every request during a layout change gets here, and the lists of dead nodes are usually empty.
+    let declared = versions.iter().rposition(|layout| layout.dead.contains(&node));
+    declared.is_some_and(|at| versions.iter().skip(at).all(|layout| layout.node(node).is_none()))
 }
 
 pub(super) fn active_members(versions: &[Arc<Layout>]) -> BTreeSet<NodeId> {
