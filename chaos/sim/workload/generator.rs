@@ -76,6 +76,8 @@ struct PendingRequest {
     zone: Option<u8>,
     strict: bool,
     begun: Time,
+    /// The largest number of fenced members in any view since the request began.
+    fenced: usize,
 }
 
 /// A generated request.
@@ -108,8 +110,8 @@ pub(crate) struct Workload {
     remaining: usize,
     /// The number of successful requests.
     succeeded: u64,
-    /// The largest number of nodes that were fenced at the same time.
-    max_fenced: usize,
+    /// The number of fenced members in the last view of each node.
+    fenced: BTreeMap<usize, usize>,
 }
 
 impl Workload {
@@ -131,7 +133,7 @@ impl Workload {
             oracle: Oracle::new(config.keys, replicas.max(config.max_replicas)),
             remaining: config.operations,
             succeeded: 0,
-            max_fenced: 0,
+            fenced: BTreeMap::new(),
         }
     }
 
@@ -224,7 +226,8 @@ impl Workload {
         let count = |quorum| size(&self.config, self.replicas, quorum);
         let strict = options.sloppiness == Sloppiness::Strict;
         let (copies, reads, quorums) = (count(options.w), count(options.r), [options.w, options.r]);
-        PendingRequest { client, key, write: None, copies, reads, quorums, zone: None, strict, begun }
+        let fenced = self.fenced.values().copied().max().unwrap_or(0);
+        PendingRequest { client, key, write: None, copies, reads, quorums, zone: None, strict, begun, fenced }
     }
 
     fn draw_key(&mut self) -> usize {
@@ -320,9 +323,10 @@ impl Workload {
         }
     }
 
-    /// Records the number of nodes that a view has fenced.
-    pub(crate) fn note_fenced(&mut self, nodes: usize) {
-        self.max_fenced = self.max_fenced.max(nodes);
+    /// Records how many members of the live layouts are fenced in the view of `node`.
+    pub(crate) fn note_fenced(&mut self, node: usize, fenced: usize) {
+        self.fenced.insert(node, fenced);
+        self.open.values_mut().for_each(|pending| pending.fenced = pending.fenced.max(fenced));
     }
 
     /// Records and checks a response. Returns the client that sent the request, and any violations.
@@ -338,7 +342,7 @@ impl Workload {
         }
         let Some(pending) = self.open.remove(&request) else { return (None, Vec::new()) };
         let sloppiness = if pending.strict { Sloppiness::Strict } else { Sloppiness::Sloppy };
-        let mut violations = check_quorum(&outcome, pending.quorums, sloppiness, self.max_fenced);
+        let mut violations = check_quorum(&outcome, pending.quorums, sloppiness, pending.fenced);
         if self.config.is_fault_free() {
             violations.extend(check_available(&outcome));
         }
