@@ -22,7 +22,7 @@ pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
 pub use input::{Input, StoreResponse};
 pub(crate) use peers::Work;
 pub use rate_limiter::transfer_cost;
-pub(crate) use rate_limiter::{IDLE_AFTER, MAX_PAGE_COST, UNLIMITED_RATE};
+pub(crate) use rate_limiter::{IDLE_AFTER, MAX_PAGE_COST, MIN_RATE, UNLIMITED_RATE};
 pub(crate) use timers::{AntiEntropyTimer, CoordinatorTimer, Timer};
 pub(crate) use transfer_windows::{Reservation, TransferWindows};
 
@@ -180,8 +180,12 @@ impl Context {
     /// Charges a transfer to the rate limit, and activates rate control once the transfers are large enough.
     pub(crate) fn charge_transfer(&mut self, cost: u64) {
         self.limiter.spend(self.now.time, cost);
-        if self.limiter.spent() > self.config.max_unmeasured_cost {
-            self.timers.set_if_unset(self.now.time, Timer::RateControl);
+        if self.limiter.spent() > self.config.max_unmeasured_cost
+            && self.timers.deadline(Timer::RateControl) == Time::NEVER
+        {
+            // At full speed, the first latency queries would wait behind the transfers that they are meant to limit.
+            self.limiter.set_rate(self.now.time, MIN_RATE);
+            self.timers.set(self.now.time, Timer::RateControl);
         }
     }
 

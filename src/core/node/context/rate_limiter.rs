@@ -9,6 +9,9 @@ use std::time::Duration;
 /// object takes about as much CPU time as this many bytes of a value.
 const OBJECT_COST: u64 = 4 << 10;
 
+/// The lowest adaptive rate in bytes per second, about 500 small objects. Transfers finish however slow the clients are.
+pub(crate) const MIN_RATE: u64 = 2 << 20;
+
 /// A rate in bytes per second that never delays a transfer.
 pub(crate) const UNLIMITED_RATE: u64 = 1 << 40;
 

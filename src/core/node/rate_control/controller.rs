@@ -3,12 +3,9 @@
 //! Like LEDBAT (RFC 6817), the controller compares the latency with a baseline and yields when it rises. Like BBR
 //! (Cardwell et al., 2016), it refreshes the baseline by pausing briefly, so it follows changes of the client load.
 
-use crate::node::context::UNLIMITED_RATE;
+use crate::node::context::{MIN_RATE, UNLIMITED_RATE};
 use crate::replication::ClientLoad;
 use std::collections::VecDeque;
-
-/// The lowest rate in bytes per second, about 500 small objects. Transfers finish however slow the clients are.
-const MIN_RATE: u64 = 2 << 20;
 
 /// The rate after a surge of requests.
 const SURGE_RATE: u64 = 8 << 20;

@@ -156,6 +156,12 @@ fn hints_are_delivered_in_few_round_trips_beside_a_single_request() {
     scene.run(f, get("other"));
     scene.up(f, c);
     scene.sync_pair(f, c);
+    assert!((1_200..1_300).contains(&scene.hints(f, c)), "only about 1 MiB is sent before the client latency is known");
+    for peer in scene.primaries() {
+        scene.deliver(f, peer);
+        scene.deliver(peer, f);
+    }
+    scene.sync_pair(f, c);
     assert_eq!(scene.hints(f, c), 0);
 }
 
@@ -187,13 +193,13 @@ fn handoff_yields_to_the_clients_of_another_node_but_finishes() {
     serve(&mut scene, 2, 600);
     scene.up(f, c);
     let at_first = serve(&mut scene, 2, 110);
-    assert!((300..1_400).contains(&at_first), "{at_first} hints were delivered beside busy clients");
+    assert!((250..500).contains(&at_first), "{at_first} hints were delivered beside busy clients");
     assert_eq!(scene.event_count(f, NodeEvent::TransfersBackedOff), 0);
     serve(&mut scene, 4, 700);
     assert!(scene.event_count(f, NodeEvent::TransfersBackedOff) >= 3);
     let at_last = serve(&mut scene, 4, 100);
     assert!((25..75).contains(&at_last), "{at_last} hints were delivered beside slowed clients");
-    serve(&mut scene, 4, 5_000);
+    serve(&mut scene, 4, 6_000);
     assert_eq!(scene.hints(f, c), 0);
     scene.wait(1_000);
     scene.settle();
