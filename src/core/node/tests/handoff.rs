@@ -371,3 +371,16 @@ fn redirected_hint_is_kept_until_the_change_ends_or_is_reverted() {
         assert_eq!(scene.hints(holder, old), 0);
     }
 }
+
+#[test]
+fn new_owner_refuses_a_hint_while_its_layout_can_be_reverted() {
+    let mut scene = Scene::of(4);
+    let (first, [a, b, c], [f]) = (scene.first_layout(), scene.primaries(), scene.fallbacks());
+    let versions = vec![Arc::clone(&first), Arc::new(scene.next_layout(&first, &[a, b, f]))];
+    scene.set_layouts(f, LiveLayouts { versions, ..LiveLayouts::single(first) });
+    scene.down(a, c);
+    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    scene.settle();
+    assert!(scene.outcome(request).is_none());
+    assert_eq!((scene.report(b).keys, scene.report(f).keys), (1, 0));
+}

@@ -3,12 +3,14 @@
 use super::strict;
 use crate::control::LiveLayouts;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
-use crate::replication::{Failure, ListCommand, Options, Outcome};
+use crate::replication::{AntiEntropyMessage, Failure, ListCommand, Message, Options, Outcome};
 use crate::store::KeyQuery;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
-use dunlin_model::ring::Layout;
+use dunlin_model::ring::{Layout, PartitionId};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Starts the change to `after` on all its nodes. Reads still use the first layout.
 fn start_change(scene: &mut Scene, after: &Arc<Layout>) {
@@ -90,4 +92,30 @@ fn wiped_next_owner_bootstraps_from_the_other_next_owners() {
     synchronize_without(&mut scene, &dead);
     assert!(scene.is_complete(b));
     assert_eq!(scene.report(b).keys, 1);
+}
+
+#[test]
+fn partition_without_a_surviving_owner_does_not_wait_for_other_transfers() {
+    let mut scene = Scene::new(512, &[1; 6]);
+    let (first, survivors, dead) = (scene.first_layout(), [1, 2, 3].map(NodeId), [4, 5, 6].map(NodeId));
+    let lacks_owner = |partition: &PartitionId| first.primaries(*partition).iter().all(|owner| dead.contains(owner));
+    scene.set_anti_entropy_interval(Duration::from_millis(100));
+    survivors.into_iter().for_each(|node| scene.restart(node));
+    let after = scene.next_layout(&first, &survivors).declaring_dead(dead).unwrap().forced();
+    start_change(&mut scene, &Arc::new(after));
+    let mut urgent = BTreeSet::from_iter(first.partitioning.all().filter(lacks_owner));
+    assert!(!urgent.is_empty());
+    // No log is flushed, so the first sessions keep their slots.
+    for _ in 0..30 {
+        scene.wait(30);
+        for (from, to) in [(1, 2), (1, 3), (2, 1), (3, 1)] {
+            for packet in scene.lose(NodeId(from), NodeId(to)) {
+                if let (1, Message::AntiEntropy(AntiEntropyMessage::Pull(pull))) = (from, &packet.message) {
+                    urgent.remove(&pull.partition);
+                }
+                scene.deliver_packet(packet);
+            }
+        }
+    }
+    assert_eq!(urgent, BTreeSet::new(), "these partitions got no session");
 }
