@@ -3,7 +3,7 @@
 //! A replica removes expired versions with an ordinary delete whose context covers only those versions. Every replica
 //! schedules each TTL, a little later than the replica before it, and retries until the version is gone. So the duty
 //! passes on whatever keeps a replica from performing it. A sweep over all keys finds the TTLs that the schedule has
-//! lost in a restart or an overflow.
+//! lost in a restart or an overflow, or has postponed because the cluster time moved back.
 
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
@@ -55,6 +55,8 @@ pub(crate) struct Expiry {
     max_scheduled: usize,
     /// The earliest time that the schedule has lost since the last sweep began. The next sweep begins then.
     first_unscheduled: Option<WallTime>,
+    /// The latest time at which a retry was scheduled.
+    last_retry: Option<WallTime>,
     /// The partitions that the current sweep has not finished, each with the key hash at which it continues.
     unswept: VecDeque<(PartitionId, u64)>,
     /// The number of keys that the sweep may read.
@@ -64,8 +66,16 @@ pub(crate) struct Expiry {
 
 impl Expiry {
     pub(crate) fn new(max_scheduled: usize) -> Self {
-        let (schedule, unswept, sweep_budget, last_pass) = Default::default();
-        Self { schedule, max_scheduled, first_unscheduled: Some(WallTime(0)), unswept, sweep_budget, last_pass }
+        let (schedule, last_retry, unswept, sweep_budget, last_pass) = Default::default();
+        Self {
+            schedule,
+            max_scheduled,
+            first_unscheduled: Some(WallTime(0)),
+            last_retry,
+            unswept,
+            sweep_budget,
+            last_pass,
+        }
     }
 
     /// Schedules the committed versions that have a TTL.
@@ -82,6 +92,10 @@ impl Expiry {
         cx.timers.set(self.next_wake_up(cx), Timer::Expiry);
         if !cx.view.time.is_confirmed(cx.now.time) || cx.disk.is_stalled() {
             return;
+        }
+        // If the cluster time has moved back, the scheduled retries are late by that amount.
+        if self.last_retry.take_if(|at| at.0.saturating_sub(cx.now.wall.0) > RETRY_DELAY_MS).is_some() {
+            self.first_unscheduled = Some(WallTime(0));
         }
         let free_slots = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads());
         self.read_due(cx, store, free_slots);
@@ -125,6 +139,7 @@ impl Expiry {
     }
 
     fn retry(&mut self, cx: &Context, hash: u64) {
+        self.last_retry = self.last_retry.max(Some(cx.now.wall));
         self.add(WallTime(cx.now.wall.0.saturating_add(RETRY_DELAY_MS)), hash);
     }
 

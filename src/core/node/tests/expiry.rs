@@ -177,3 +177,23 @@ fn backlog_is_deleted_without_pauses_even_after_a_restart() {
         assert_eq!(keys(&mut scene), [0, 0, 0]);
     }
 }
+
+#[test]
+fn failed_expiry_is_retried_after_the_cluster_time_has_moved_back() {
+    let (mut scene, node) = (Scene::of(1), NodeId(1));
+    scene.run(node, expiring(put("k", "goes"), 10_000));
+    // Let the first sweep finish.
+    scene.wait(3_000);
+    scene.hold_reads(node);
+    scene.set_wall_clock(WallTime(9_000_000));
+    scene.wait(1_500);
+    assert_eq!(scene.reads_waiting(node), 1);
+    scene.fail_reads(node);
+    scene.set_wall_clock(WallTime(2_000_000));
+    for _ in 0..4 {
+        scene.wait(1_000);
+        scene.read(node);
+        scene.settle();
+    }
+    assert_eq!(scene.report(node).keys, 0);
+}
