@@ -4,6 +4,8 @@ use http::HeaderName;
 
 /// The number of replicas that responded, as `count/N`.
 pub const ACKS: HeaderName = HeaderName::from_static("dunlin-acks");
+/// The id of the responding node's cluster. In a request, the id of the only cluster that may handle it.
+pub const CLUSTER: HeaderName = HeaderName::from_static("dunlin-cluster");
 /// How the condition of a write was checked.
 pub const CONDITION: HeaderName = HeaderName::from_static("dunlin-condition");
 /// `strong` if the key is in a strong namespace.

@@ -43,6 +43,8 @@ pub enum Code {
     NotAcceptable,
     /// Method not allowed.
     MethodNotAllowed,
+    /// Request is for another cluster.
+    WrongCluster,
     /// Authentication required.
     Unauthenticated,
     /// Permission denied.
@@ -187,6 +189,7 @@ impl Code {
             Code::NotFound => ("not_found", Status::NOT_FOUND, "Not found"),
             Code::NotAcceptable => ("not_acceptable", Status::NOT_ACCEPTABLE, "Content type not acceptable"),
             Code::MethodNotAllowed => ("method_not_allowed", Status::METHOD_NOT_ALLOWED, "Method not allowed"),
+            Code::WrongCluster => ("wrong_cluster", Status::MISDIRECTED_REQUEST, "Request is for another cluster"),
             Code::Unauthenticated => ("unauthenticated", Status::UNAUTHORIZED, "Authentication required"),
             Code::Forbidden => ("forbidden", Status::FORBIDDEN, "Permission denied"),
             Code::TooManyRequests => ("too_many_requests", Status::TOO_MANY_REQUESTS, "Too many requests"),

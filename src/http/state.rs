@@ -9,6 +9,7 @@ use super::protocol::problem::Problem;
 use super::tls::HttpTls;
 use dunlin_api::Code;
 use dunlin_host::settings::{AllowedOrigin, Durability, HostPattern};
+use dunlin_model::base::ClusterId;
 use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::large::LargeValues;
 use dunlin_runtime::service::KeyValueService;
@@ -25,6 +26,8 @@ use tokio::sync::Notify;
 pub struct HttpState {
     /// The node's name, sent in the `Dunlin-Node` header.
     pub name: String,
+    /// The id of the node's cluster, sent in the `Dunlin-Cluster` header.
+    pub(super) cluster: String,
     /// Executes key-value requests.
     pub service: KeyValueService,
     /// Streams large values and manages uploads.
@@ -53,7 +56,7 @@ pub struct HttpState {
 
 impl HttpState {
     /// Creates the state for plain HTTP without the admin services.
-    pub fn new(name: String, service: KeyValueService, limits: HttpLimits) -> HttpState {
+    pub fn new(name: String, cluster: ClusterId, service: KeyValueService, limits: HttpLimits) -> HttpState {
         let body_bytes = limits.max_buffered_body_bytes.max(limits.max_inline_value_bytes()).max(MAX_BATCH_BYTES);
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
@@ -61,6 +64,7 @@ impl HttpState {
             watches: NodeIo::new(service.core().clone()),
             large: LargeValues::new(&service),
             name,
+            cluster: cluster.to_string(),
             service,
             limits,
             bodies: BodyBudget::new(body_bytes),

@@ -112,7 +112,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
         metrics: Arc::clone(&metrics),
     })?;
     let history = ClusterHistory::start(&drivers, cluster.clone(), clock.clone(), Arc::clone(&metrics));
-    let mut state = http_state(&settings, secrets, &clock, &drivers, metrics, &authenticator);
+    let mut state = http_state(&settings, identity.layout.cluster, secrets, &clock, &drivers, metrics, &authenticator);
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
     secure_remote_access(&settings, &identity, &authenticator, &access, &clock).await?;
     state.tls = http_tls;
@@ -447,6 +447,7 @@ fn own_identity(
 
 fn http_state(
     settings: &Settings,
+    cluster: ClusterId,
     secrets: TokenSecrets,
     clock: &ClusterClock,
     drivers: &Drivers,
@@ -466,7 +467,7 @@ fn http_state(
         max_value_bytes: limits.max_value_bytes,
         max_listings: limits.max_listings,
     });
-    let mut state = HttpState::new(settings.node.name.clone(), service, limits);
+    let mut state = HttpState::new(settings.node.name.clone(), cluster, service, limits);
     state.set_durability(settings.storage.durability);
     tokio::spawn(state.large.collect(settings.storage.chunk_grace));
     tokio::spawn(state.large.discard_revoked(drivers.reports.usage()));

@@ -9,6 +9,7 @@ use crate::protocol::problem::Problem;
 use crate::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dunlin_api::header::CLUSTER;
 use dunlin_api::{Code, Role};
 use dunlin_model::base::Tenant;
 use dunlin_runtime::auth::{Caller, Credentials};
@@ -50,6 +51,19 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
         }
         Err(problem) => (Caller::Unauthenticated, Err(problem)),
     }
+}
+
+/// Rejects a request that names another cluster. This node may have taken over the address of one of its nodes.
+pub(crate) fn check_cluster(state: &HttpState, headers: &HeaderMap) -> Result<(), Problem> {
+    if headers.get_all(CLUSTER).iter().all(|named| named.as_bytes().eq_ignore_ascii_case(state.cluster.as_bytes())) {
+        return Ok(());
+    }
+    let detail = format!(
+        "node {} belongs to cluster {}, but the Dunlin-Cluster header names another; check the URL, and whether the node \
+         has started without its data directory",
+        state.name, state.cluster
+    );
+    Err(Problem::transient(Code::WrongCluster, detail))
 }
 
 /// Rejects a request that a web page of another site may have caused.

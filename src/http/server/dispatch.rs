@@ -13,7 +13,7 @@ use crate::state::HttpState;
 use crate::{compat, connections, kv, uploads, watch};
 use axum::response::IntoResponse;
 use dunlin_api::Role;
-use dunlin_api::header::NODE;
+use dunlin_api::header::{CLUSTER, NODE};
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, TRANSFER_ENCODING, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
@@ -37,14 +37,19 @@ pub(super) async fn handle(api: &Api, state: &Arc<HttpState>, request: Request<I
 
 async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
     let started = Instant::now();
-    let (mut head, body) = request.into_parts();
+    let (mut head, mut body) = request.into_parts();
     cors::mark_request(&state.allowed_origins, &mut head, peer);
     // Nearly all requests are for one key. They bypass the router, which costs several allocations per request. The router's
     // future is boxed so that it does not enlarge theirs.
-    let (mut response, endpoint) = match head.uri.path().strip_prefix("/kv/") {
-        Some(raw_key) => dispatch_key(api, state, peer, &head, raw_key, body).await,
-        None => Box::pin(dispatch_routed(api, state, peer, &head, body)).await,
+    let (mut response, endpoint) = if let Err(problem) = admission::check_cluster(state, &head.headers) {
+        drain(&head, &mut body, problem.status()).await;
+        (problem.into_response(), None)
+    } else if let Some(raw_key) = head.uri.path().strip_prefix("/kv/") {
+        dispatch_key(api, state, peer, &head, raw_key, body).await
+    } else {
+        Box::pin(dispatch_routed(api, state, peer, &head, body)).await
     };
+    response::set(&mut response, CLUSTER, state.cluster.as_str());
     response::set(&mut response, NODE, state.name.as_str());
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the
     // connection prevents request smuggling (RFC 9112, section 6.1).

@@ -19,11 +19,13 @@ const COMMON_ERRORS: &[Code] = &[
     Code::Unauthenticated,
     Code::Forbidden,
     Code::TooManyRequests,
+    Code::WrongCluster,
 ];
 
 /// The headers that every route can return.
 const COMMON_HEADERS: &[ResponseHeader] = &[
     ResponseHeader { name: "Dunlin-Node", statuses: &[], description: "Name of the node that sent the response" },
+    ResponseHeader { name: "Dunlin-Cluster", statuses: &[], description: "Id of the cluster that sent the response" },
     ResponseHeader { name: "Retry-After", statuses: &[423, 429, 503], description: "Seconds to wait before retrying" },
     ResponseHeader { name: "WWW-Authenticate", statuses: &[401], description: "The supported authentication schemes" },
 ];

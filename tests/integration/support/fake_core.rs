@@ -4,7 +4,7 @@ use dunlin_core::replication::{Command, NewContent, Operation, Options, Outcome,
 use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_http::{HttpLimits, HttpState};
-use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::base::{ClusterId, HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
 use dunlin_runtime::auth::Authenticator;
 use dunlin_runtime::cluster::clock::ClusterClock;
@@ -52,7 +52,7 @@ pub(crate) fn http_state(
         max_value_bytes: limits.max_value_bytes,
         max_listings: limits.max_listings,
     });
-    let mut state = HttpState::new("n1".into(), service, limits);
+    let mut state = HttpState::new("n1".into(), ClusterId(0xc1), service, limits);
     state.allowed_hosts.extend(["a", "n", "x"].iter().filter_map(|name| name.parse().ok()));
     state
 }
