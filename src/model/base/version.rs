@@ -12,6 +12,8 @@ impl ClusterVersion {
     pub const V1: Self = Self(1);
     /// Records and checkpoints have no dot counters, and the messages of reads and writes have one-byte tags.
     pub const V2: Self = Self(2);
+    /// Users and namespaces merge per field, the policy document is larger, and values can have stored HTTP headers.
+    pub const V3: Self = Self(3);
 }
 
 impl Default for ClusterVersion {
@@ -31,7 +33,7 @@ pub struct VersionRange {
 
 impl VersionRange {
     /// The range of this binary.
-    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V1, newest: ClusterVersion::V2 };
+    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V1, newest: ClusterVersion::V3 };
 
     /// Returns the versions in ascending order.
     pub fn iter(self) -> impl Iterator<Item = ClusterVersion> {
