@@ -60,6 +60,7 @@ pub(super) struct DevDirectory {
     ports: Vec<ReservedPort>,
     consistency: Consistency,
     durability: Durability,
+    partitioning: Option<Partitioning>,
 }
 
 #[derive(PartialEq)]
@@ -83,13 +84,25 @@ impl DevDirectory {
     }
 
     fn at(directory: PathBuf, keep: Keep) -> Self {
-        Self { directory, keep, ports: Vec::new(), consistency: Consistency::Eventual, durability: Durability::Fsync }
+        Self {
+            directory,
+            keep,
+            ports: Vec::new(),
+            consistency: Consistency::Eventual,
+            durability: Durability::Fsync,
+            partitioning: None,
+        }
     }
 
     /// Sets the storage mode of a cluster that [`Self::prepare`] creates. An existing cluster is refused if it lacks the
     /// requested in-memory mode.
     pub(super) fn set_durability(&mut self, durability: Durability) {
         self.durability = durability;
+    }
+
+    /// Sets the number of partitions of a cluster that [`Self::prepare`] creates.
+    pub(super) fn set_partitioning(&mut self, partitioning: Partitioning) {
+        self.partitioning = Some(partitioning);
     }
 
     /// Sets the consistency of a cluster that [`Self::prepare`] creates.
@@ -133,11 +146,15 @@ impl DevDirectory {
         self.ports = reserve(addresses)?;
         let http: Vec<SocketAddr> = self.ports.iter().map(ReservedPort::address).collect();
         if self.found() == 0 {
-            let mut plan = Plan { consistency: self.consistency, durability: self.durability, ..plan(&http)? };
+            let mut plan = plan(&http, self.partitioning.unwrap_or_default())?;
+            plan.consistency = self.consistency;
+            plan.durability = self.durability;
             if let Some(file) = sharding {
                 plan.set_shards(file);
             }
             create(&plan, &self.directory)?;
+        } else if self.partitioning.is_some() {
+            eprintln!("dunlin dev: the cluster in {} keeps its number of partitions", self.directory.display());
         }
         http.into_iter()
             .enumerate()
@@ -226,8 +243,8 @@ fn with_http_address(text: &str, http: SocketAddr) -> String {
     text.lines().map(line).collect()
 }
 
-fn plan(http: &[SocketAddr]) -> Result<Plan> {
-    let mut plan = Plan::new(REPLICAS.min(http.len()), Partitioning::default());
+fn plan(http: &[SocketAddr], partitioning: Partitioning) -> Result<Plan> {
+    let mut plan = Plan::new(REPLICAS.min(http.len()), partitioning);
     // The reservations linger after they are dropped, long enough to write and reload the directory.
     let free_udp = |_| ReservedPort::for_udp().map_err(|error| anyhow!("no free UDP port on 127.0.0.1: {error}"));
     let ports: Vec<ReservedPort> = (0..2 * http.len()).map(free_udp).collect::<Result<_, _>>()?;

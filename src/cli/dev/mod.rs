@@ -20,6 +20,7 @@ use anyhow::{Result, anyhow};
 use directory::{DevDirectory, DevNode};
 use dunlin_api::Consistency;
 use dunlin_host::settings::Durability;
+use dunlin_model::ring::Partitioning;
 pub(super) use local::LocalCluster;
 pub(super) use namespace::DEFAULT_STRONG_PREFIX;
 use process::{Exited, Processes};
@@ -43,6 +44,9 @@ pub(super) struct Dev {
     /// Number of nodes [default: 3, or the number already in DIR]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_NODES))]
     nodes: Option<u64>,
+    /// Number of partitions, a power of two. A cluster with fewer starts faster [default: 1024, or the number in DIR]
+    #[arg(long)]
+    partitions: Option<u32>,
     /// Keep the cluster in this directory and reuse it on the next run [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -68,6 +72,9 @@ impl Dev {
             return Err(usage(format!("a development cluster can have at most {MAX_NODES} nodes")));
         }
         let mut home = DevDirectory::open(self.data)?;
+        if let Some(count) = self.partitions {
+            home.set_partitioning(Partitioning::new(count).map_err(usage)?);
+        }
         home.set_consistency(self.consistency.unwrap_or_default());
         home.set_durability(if self.memory { Durability::Memory } else { Durability::Fsync });
         let nodes = match &sharding {
