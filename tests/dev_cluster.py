@@ -55,7 +55,7 @@ def dev_cluster(*options: str) -> Iterator[Cluster]:
     """Runs `dunlin dev` with `options` in a temporary directory. All nodes end with the block."""
     with ExitStack() as cleanup:
         directory = cleanup.enter_context(tempfile.TemporaryDirectory())
-        command = [_binary(), "dev", "--http-port", "0", "--data", directory, *options]
+        command = [_binary(), "dev", "--http-port", "0", "--partitions", "32", "--data", directory, *options]
         dev = cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         cleanup.callback(dev.terminate)
         assert dev.stdout

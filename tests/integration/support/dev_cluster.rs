@@ -26,10 +26,10 @@ impl Cluster {
         cluster
     }
 
-    /// Starts `dunlin dev` on free ports, with the arguments that `configure` adds.
+    /// Starts `dunlin dev` on free ports and with 32 partitions, with the arguments that `configure` adds.
     pub(crate) fn start_with(configure: impl FnOnce(&mut Command)) -> Cluster {
         let mut command = dunlin();
-        command.args(["dev", "--http-port", "0"]);
+        command.args(["dev", "--http-port", "0", "--partitions", "32"]);
         configure(&mut command);
         let mut dev = Process::start(command);
         let urls: Vec<String> = wait_for("dunlin dev to become ready", || {
