@@ -156,10 +156,15 @@ impl PolicyWriter {
     }
 }
 
-/// Loads the policies. A missing file counts as empty and never synchronized.
+/// Loads the policies. If the file and its copy are missing, they count as empty and never synchronized.
 pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     let path = directory.join(POLICIES_FILE);
-    let text = match read_or_copy(&path) {
+    let mut read = read_or_copy(&path);
+    if read.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        // The loss of one file must not turn authentication off.
+        read = std::fs::read_to_string(path.with_extension("json.copy"));
+    }
+    let text = match read {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Ok(SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized });
