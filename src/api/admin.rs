@@ -6,7 +6,9 @@ use super::role::Grant;
 use super::timestamp::Timestamp;
 use dunlin_model::policy::{KeyPrefix, Namespace};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+use utoipa::openapi::schema::AnyOfBuilder;
 use utoipa::openapi::{ArrayBuilder, ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
@@ -30,6 +32,30 @@ pub struct NamespaceRequest {
     /// All other settings.
     #[serde(flatten)]
     pub settings: Namespace,
+}
+
+/// A JSON Merge Patch (RFC 7396) of the settings of a namespace.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NamespacePatch(pub Map<String, Value>);
+
+impl NamespacePatch {
+    /// Returns the JSON of a [`NamespaceRequest`] with the `current` settings and these changes.
+    pub fn applied_to(&self, current: &Namespace) -> Value {
+        let mut settings = json!(current);
+        if let Some(fields) = settings.as_object_mut() {
+            fields.extend(self.0.clone());
+            fields.retain(|_, value| !value.is_null());
+        }
+        settings
+    }
+}
+
+/// Whether clients must authenticate.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Authentication {
+    /// If false, clients without credentials have all permissions on the nodes that allow anonymous access.
+    pub enabled: bool,
 }
 
 /// A prefix with its settings.
@@ -298,6 +324,19 @@ impl ToSchema for NamespaceRequest {}
 impl PartialSchema for NamespaceRequest {
     fn schema() -> RefOr<Schema> {
         namespace_schema().into()
+    }
+}
+
+impl ToSchema for NamespacePatch {}
+
+impl PartialSchema for NamespacePatch {
+    fn schema() -> RefOr<Schema> {
+        let mut patch = ObjectBuilder::new().description(Some("An omitted setting is unchanged."));
+        for (name, setting) in namespace_schema().build().properties {
+            let nullable = AnyOfBuilder::new().item(setting).item(field(Type::Null, "Restores the default"));
+            patch = patch.property(name, Schema::AnyOf(nullable.build()));
+        }
+        patch.into()
     }
 }
 

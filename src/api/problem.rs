@@ -63,6 +63,8 @@ pub enum Code {
     DiskFull,
     /// Namespace quota is exceeded.
     QuotaExceeded,
+    /// Too many users, tokens, namespaces, certificates or tickets.
+    LimitExceeded,
     /// Key is not in a strong namespace.
     NotStrong,
     /// Namespace has keys.
@@ -199,6 +201,7 @@ impl Code {
             Code::OutcomeUnknown => ("outcome_unknown", Status::GATEWAY_TIMEOUT, "Timed out waiting for a quorum"),
             Code::DiskFull => ("disk_full", Status::INSUFFICIENT_STORAGE, "Disk is full"),
             Code::QuotaExceeded => ("quota_exceeded", Status::INSUFFICIENT_STORAGE, "Namespace quota is exceeded"),
+            Code::LimitExceeded => ("limit_exceeded", Status::CONFLICT, "Cluster limit is exceeded"),
             Code::PartMissing => ("part_missing", Status::BAD_REQUEST, "Upload lacks a part"),
             Code::RangeNotSatisfiable => {
                 ("range_not_satisfiable", Status::RANGE_NOT_SATISFIABLE, "Range is outside the value")

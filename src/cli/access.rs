@@ -1,4 +1,4 @@
-//! `dunlin namespace`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
+//! `dunlin namespace`, `dunlin auth`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
 
 use crate::process::consistency::consistency_parser;
 use crate::process::exit::usage;
@@ -9,12 +9,16 @@ use crate::remote::login::Secret;
 use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
-use dunlin_api::{Consistency, Grant, Namespaces, NewToken, TokenRequest, UserInfo, UserRequest, Users};
-use dunlin_client::{Method, escaped};
+use dunlin_api::{
+    Authentication, Consistency, Grant, NamespacePatch, Namespaces, NewToken, TokenRequest, UserInfo, UserRequest,
+    Users,
+};
+use dunlin_client::{Method, StatusCode, escaped};
 use dunlin_core::store::Compression;
 use dunlin_host::settings::parse_duration;
 use dunlin_model::policy::{BlindWrites, Conflicts, KeyPrefix, Namespace};
 use dunlin_runtime::auth::BearerToken;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
@@ -31,12 +35,25 @@ pub(super) enum NamespaceCommand {
     Remove(RemoveNamespace),
 }
 
+/// Turn authentication on or off
+#[derive(Subcommand)]
+pub(super) enum AuthCommand {
+    /// Show whether authentication is on
+    Status(Listed),
+    /// Reject clients without credentials. Creating a user or token also does this
+    Enable(Listed),
+    /// Give clients without credentials all permissions; users and tokens are kept
+    ///
+    /// If no admin is left, authenticate with the admin-token file in the data directory of the node at --url.
+    Disable(Listed),
+}
+
 /// Manage users and their roles
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
     /// Create or update a user, and print the result
     ///
-    /// The first user must be an admin. Once a user exists, the cluster rejects unauthenticated requests.
+    /// The first user must be an admin. The command turns authentication on, until `dunlin auth disable`.
     Add(AddUser),
     /// List all users
     List(Listed),
@@ -180,6 +197,20 @@ pub(super) struct RevokeToken {
     admin: AdminArgs,
 }
 
+impl AuthCommand {
+    pub(super) fn run(self) -> Result<()> {
+        let describe =
+            |state: &Authentication| format!("authentication is {}\n", if state.enabled { "on" } else { "off" });
+        let (admin, state) = match self {
+            Self::Status(Listed { admin }) => return admin.print("/admin/auth", describe),
+            Self::Enable(Listed { admin }) => (admin, Authentication { enabled: true }),
+            Self::Disable(Listed { admin }) => (admin, Authentication { enabled: false }),
+        };
+        admin.request::<()>(Method::PUT, "/admin/auth", Some(json!(state).to_string()))?;
+        admin.show(&state, &describe(&state))
+    }
+}
+
 impl NamespaceCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
@@ -200,8 +231,8 @@ impl SetNamespace {
         let applied = namespaces.into_iter().rfind(|other| prefix.as_bytes().starts_with(other.prefix.as_bytes()));
         let own = applied.as_ref().filter(|applied| applied.prefix == *prefix);
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
-        let set: Value =
-            admin.request(Method::PUT, &namespace_path(prefix), Some(self.changed(&before)?.to_string()))?;
+        let changes = self.patch()?;
+        let set: Value = patch(admin, &namespace_path(prefix), &json!(changes), &changes.applied_to(&before))?;
         if !self.indexes.is_empty() {
             for index in before.indexes.iter().flat_map(|all| all.iter()).filter(|old| !self.indexes.contains(old)) {
                 eprintln!("removed the index {index:?}, because --index names all indexes");
@@ -215,8 +246,8 @@ impl SetNamespace {
         admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))
     }
 
-    /// Applies the options to the current settings.
-    fn changed(&self, current: &Namespace) -> Result<Value> {
+    /// Returns the changes that the options name.
+    fn patch(&self) -> Result<NamespacePatch> {
         let ttl_ms = self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let options = [
             ("conflicts", "conflicts", json!(self.conflicts)),
@@ -230,16 +261,16 @@ impl SetNamespace {
             ("compression", "compression", json!(self.compression)),
             ("index", "indexes", json!(Some(&self.indexes).filter(|indexes| !indexes.is_empty()))),
         ];
-        let mut fields: Map<String, Value> = serde_json::from_value(json!(current))?;
+        let mut fields = Map::new();
         for (option, field, value) in options {
             match (value, self.unset.iter().any(|name| name == option)) {
                 (Value::Null, false) => {}
-                (Value::Null, true) => _ = fields.remove(field),
+                (Value::Null, true) => _ = fields.insert(field.into(), Value::Null),
                 (value, false) => _ = fields.insert(field.into(), value),
                 (_, true) => return Err(usage(format!("--{option} cannot be combined with --unset {option}"))),
             }
         }
-        Ok(fields.into())
+        Ok(NamespacePatch(fields))
     }
 }
 
@@ -251,7 +282,13 @@ impl AddUser {
         let password = if no_password { None } else { Some(password.read()?) };
 
         let has_password = password.is_some() || before.as_ref().is_some_and(|user| user.has_password);
-        set_user(&admin, &name, &UserRequest { password, grants: Some(roles.clone()) })?;
+        let request = UserRequest { password, grants: Some(roles.clone()) };
+        if before.is_some() {
+            // The user may have been removed while the command waited for the password.
+            update_user(&admin, &name, &request)?;
+        } else {
+            admin.request::<()>(Method::PUT, &user_path(&name), Some(json!(request).to_string()))?;
+        }
         for grant in before.iter().flat_map(|user| &user.grants).filter(|old| !roles.contains(old)) {
             eprintln!("removed the role {grant}, because --role names all roles");
         }
@@ -269,7 +306,7 @@ impl UserCommand {
             }
             Self::Remove(RemoveUser { name, admin }) => admin.request(Method::DELETE, &user_path(&name), None),
             Self::Password(SetPassword { name, password, admin }) => {
-                set_user(&admin, &name, &UserRequest { password: Some(password.read()?), grants: None })
+                update_user(&admin, &name, &UserRequest { password: Some(password.read()?), grants: None })
             }
         }
     }
@@ -326,8 +363,17 @@ const NAMESPACE_COLUMNS: [&str; 12] = [
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 6] = ["id", "grants", "created_at", "expires_at", "created_by", "note"];
 
-fn set_user(admin: &AdminArgs, name: &str, request: &UserRequest) -> Result<()> {
-    admin.request(Method::PUT, &user_path(name), Some(json!(request).to_string()))
+fn update_user(admin: &AdminArgs, name: &str, request: &UserRequest) -> Result<()> {
+    patch(admin, &user_path(name), &json!(request), &json!(request))
+}
+
+/// Sends a PATCH with `changes`. A node of version 0.1 lacks that method, and gets a PUT with `replacement`.
+fn patch<T: DeserializeOwned>(admin: &AdminArgs, path: &str, changes: &Value, replacement: &Value) -> Result<T> {
+    let response = admin.send(Method::PATCH, path, Some(changes.to_string()))?;
+    if response.status == StatusCode::METHOD_NOT_ALLOWED {
+        return admin.request(Method::PUT, path, Some(replacement.to_string()));
+    }
+    admin.parse(path, &response)
 }
 
 fn user_path(name: &str) -> String {
@@ -374,7 +420,7 @@ fn cell(value: Option<&Value>) -> String {
 }
 
 /// Parses an enum from the name that it has in the HTTP API.
-fn named<T: serde::de::DeserializeOwned>(text: &str) -> Result<T> {
+fn named<T: DeserializeOwned>(text: &str) -> Result<T> {
     Ok(serde_json::from_value(Value::from(text))?)
 }
 

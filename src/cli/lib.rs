@@ -73,6 +73,8 @@ enum Command {
     #[command(subcommand)]
     Namespace(access::NamespaceCommand),
     #[command(subcommand)]
+    Auth(access::AuthCommand),
+    #[command(subcommand)]
     User(access::UserCommand),
     #[command(subcommand)]
     Token(access::TokenCommand),
@@ -102,6 +104,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Cluster(command) => command.run(),
         Command::Certs(command) => command.run(),
         Command::Namespace(command) => command.run(),
+        Command::Auth(command) => command.run(),
         Command::User(command) => command.run(),
         Command::Token(command) => command.run(),
         Command::Put(args) => return data::put(&args),

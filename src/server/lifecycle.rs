@@ -61,7 +61,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     let identity = NodeIdentity::load(&settings, clock())?;
     let (boot_id, certificates) = (rand::random::<u64>(), CertificateWatcher::new(&settings.tls));
     let tls = load_tls(&settings, identity.node, identity.layout.cluster)?;
-    tls.admission().rules.send_replace(Arc::new(PeerRules::default().with(identity.policies.iter())));
+    tls.admission().rules.send_replace(Arc::new(PeerRules::of(&identity.policies)));
     let disk = open_disk(&settings).inspect(|disk| unknown_files::report(disk))?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
     let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
@@ -113,8 +113,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Out
     })?;
     let history = ClusterHistory::start(&drivers, cluster.clone(), clock.clone(), Arc::clone(&metrics));
     let mut state = http_state(&settings, identity.layout.cluster, secrets, &clock, &drivers, metrics, &authenticator);
-    let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator));
-    secure_remote_access(&settings, &identity, &authenticator, &access, &clock).await?;
+    let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator), clock.clone());
+    secure_remote_access(&settings, &identity, &authenticator, &access).await?;
     state.tls = http_tls;
     let services = &mut state.admin_services;
     services.insert(Arc::new(access));
@@ -213,7 +213,6 @@ async fn secure_remote_access(
     identity: &NodeIdentity,
     authenticator: &Authenticator,
     access: &AccessAdmin,
-    clock: &ClusterClock,
 ) -> Result<(), ServeError> {
     if settings.node.http_address.ip().is_loopback() || settings.tls.allow_insecure_http {
         return Ok(());
@@ -221,7 +220,7 @@ async fn secure_remote_access(
     if settings.tls.http_certificate.is_none() {
         tracing::warn!("HTTP on this non-loopback address is not encrypted; set tls.http_certificate to use HTTPS");
     }
-    if authenticator.rules().requires_authentication {
+    if authenticator.rules().requires_authentication || authenticator.rules().has_credentials() {
         return Ok(());
     }
     if identity.layout.nodes.iter().any(|node| node.id != identity.node) {
@@ -235,7 +234,7 @@ async fn secure_remote_access(
     }
     let grants = vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }];
     let request = TokenRequest { grants, ttl_ms: None, note: "generated at startup".into() };
-    let created = access.create_token(request, None, clock.now()).await;
+    let created = access.create_token(request, None).await;
     let token = created.map_err(|error| ServeError::Failed(format!("cannot create an admin token: {error}")))?.token;
     // Not a log event, so that the log level cannot suppress it.
     eprintln!(

@@ -1,10 +1,11 @@
-//! An operator who sets and removes policies at random nodes.
+//! Sets, updates and removes policies at random nodes.
 
 use crate::config::RunConfig;
 use crate::engine::{Event, Phase, Stream};
 use crate::node::POLICY_NAMES;
 use crate::world::World;
 use dunlin_core::control::{ControlInput, PolicyInput};
+use dunlin_model::policy::PolicyEdit;
 use std::time::Duration;
 
 /// Changes policies during the safety phase.
@@ -27,9 +28,15 @@ impl PolicyOperator {
         let random = world.cx.stream(Stream::Layout);
         let node = random.below(world.nodes.len() as u64) as usize;
         let name = POLICY_NAMES[random.below(POLICY_NAMES.len() as u64) as usize].to_owned();
-        let value = random.chance(0.7).then(|| request.to_string());
-        world.cx.record(node, "policy", request, u64::from(value.is_some()));
-        world.send_control(node, ControlInput::Policies(PolicyInput::Write { request, name, value }));
+        let edit = if !random.chance(0.7) {
+            PolicyEdit::Remove
+        } else if request.is_multiple_of(4) {
+            PolicyEdit::Set(request.to_string())
+        } else {
+            PolicyEdit::Upsert([((request % 3).to_string(), request.into())].into_iter().collect())
+        };
+        world.cx.record(node, "policy", request, u64::from(edit != PolicyEdit::Remove));
+        world.send_control(node, ControlInput::Policies(PolicyInput::Write { request, edits: vec![(name, edit)] }));
         let delay = world.cx.interval(Stream::Layout, self.mean_interval);
         world.cx.after(delay, Event::ChangePolicy);
     }

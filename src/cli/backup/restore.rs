@@ -130,18 +130,29 @@ impl VerifiedBackup {
             return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
         }
 
-        let StoredCredentials { mut users, mut tokens, certificates } = manifest.credentials;
+        let mut credentials = manifest.credentials;
         if existing == Existing::Refuse {
-            keep_existing("user", &mut users, &target.credentials.users);
-            keep_existing("token", &mut tokens, &target.credentials.tokens);
+            keep_existing("user", &mut credentials.users, &target.credentials.users);
+            keep_existing("token", &mut credentials.tokens, &target.credentials.tokens);
         }
-        let credentials = StoredCredentials { users, tokens, certificates };
         send_json(session, Method::POST, "/admin/restore/complete", &credentials).await.map_err(incomplete)?;
-        let is_open = |stored: &StoredCredentials| stored.users.is_empty() && stored.tokens.is_empty();
-        if is_open(&target.credentials) && !is_open(&credentials) {
-            eprintln!("the cluster now requires authentication; use a user or token from the backup");
-        }
+        report_access(&target.credentials, &credentials);
         Ok(summary)
+    }
+}
+
+/// Reports how the `restored` credentials have changed the access to a cluster that had the `present` ones.
+fn report_access(present: &StoredCredentials, restored: &StoredCredentials) {
+    if present.enables_authentication() {
+        // These users may have been removed or demoted on purpose since the backup.
+        for (name, user) in restored.users.iter().filter(|(name, user)| present.users.get(*name) != Some(user)) {
+            let roles = Vec::from_iter(user.grants.iter().map(ToString::to_string)).join(" ");
+            eprintln!("user {name:?} now has the password and roles from the backup: {roles}");
+        }
+    } else if restored.requires_authentication {
+        eprintln!("the cluster now requires authentication; use the admin-token file in a node's data directory");
+    } else if restored.enables_authentication() {
+        eprintln!("the cluster now requires authentication; use a user or token from the backup");
     }
 }
 

@@ -217,7 +217,7 @@ impl DevDirectory {
 fn without_revoked(mut nodes: Vec<DevNode>) -> Vec<DevNode> {
     let (data, mut policies) = (|node: &DevNode| node.directory.join(DATA_DIRECTORY), Policies::default());
     nodes.iter().flat_map(|node| load_policies(&data(node))).for_each(|saved| policies.merge(&saved.policies));
-    let revoked = PeerRules::default().with(policies.iter()).revoked;
+    let revoked = PeerRules::of(&policies).revoked;
     nodes.retain(|node| !matches!(load_node_id(&data(node)), Ok(Some((id, _))) if revoked.contains_key(&id)));
     nodes
 }

@@ -423,6 +423,7 @@ impl Control {
 
     fn run_policies(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<ControlEffect>) {
         let mut from_policies = std::mem::take(&mut self.from_policies);
+        self.policies.set_cluster_version(self.view.layouts.newest().cluster_version);
         self.policies.handle(now, input, &mut from_policies);
         for effect in from_policies.drain(..) {
             if let PolicyEffect::Publish(policies) = &effect {

@@ -175,8 +175,8 @@ fn only_namespace_changes_publish_a_view_and_only_once_durable() {
     let mut pair = Pair::new();
     pair.pass(2);
     for (name, new_views) in [("user/a", 0), ("namespace/logs/", 1)] {
-        let (before, value) = (pair.views, Some(r#"{"ttl_ms":5}"#.into()));
-        pair.input(ControlInput::Policies(PolicyInput::Write { request: 1, name: name.into(), value }));
+        let (before, value) = (pair.views, Some(r#"{"ttl_ms":5}"#.to_owned()));
+        pair.input(ControlInput::Policies(PolicyInput::Write { request: 1, edits: vec![(name.into(), value.into())] }));
         assert_eq!(pair.views, before, "{name}");
         pair.input(ControlInput::Policies(PolicyInput::Persisted));
         assert_eq!(pair.views, before + new_views, "{name}");

@@ -1,8 +1,7 @@
 //! Messages for gossiping the policy document. See docs/internals/policies.md.
 
-use dunlin_model::policy::{Policies, PolicyEntry};
+use dunlin_model::policy::{Policies, PolicyEntries};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A policy message between nodes. The protocol tolerates loss, delay, duplication and reordering.
@@ -10,8 +9,8 @@ use std::sync::Arc;
 pub enum PolicyMessage {
     /// The hash of the sender's document. The receiver responds with its document if its hash differs.
     Digest(u64),
-    /// Entries that have just changed on the sender.
-    Delta(BTreeMap<String, PolicyEntry>),
+    /// Entries that have just changed on the sender, or that the receiver's document lacked.
+    Delta(PolicyEntries),
     /// The sender's whole document.
     Document(Arc<Policies>),
     /// Requests the receiver's document. Sent during the initial sync.

@@ -40,13 +40,13 @@ settings! {
         /// is 0.0.0.0 or [::]. Defaults to peer_address.
         advertise_address: Option<HostPort> = "", Bounds::NONE;
         "Set it if peer_address is 0.0.0.0 or [::], or behind NAT."
-        /// Further host names by which clients may address this node while the cluster has no users or tokens. IP
+        /// Further host names by which clients may address this node while authentication is off. IP
         /// addresses, localhost, the node's name, the host of advertise_address and the names in tls.http_certificate
         /// are always accepted. Other names are refused (403) to prevent DNS rebinding.
         allowed_hosts: Vec<HostPattern> = "", Bounds::between(0, 64);
         "Set it if clients without credentials use a proxy, a load balancer or a DNS alias."
-        /// The origins of the web pages that may use the API from a browser (CORS). While the cluster has no users or
-        /// tokens, these pages have full access, and * gives it to every website.
+        /// The origins of the web pages that may use the API from a browser (CORS). While authentication is
+        /// off, these pages have full access, and * gives it to every website.
         allowed_origins: Vec<AllowedOrigin> = "", Bounds::between(0, 64);
         "Set it if a web application calls the node directly."
         /// The node's failure domain, such as a rack or region. Nodes with the same value are in the same zone.
@@ -262,8 +262,8 @@ settings! {
         /// case. It is disabled on a node that created or joined its cluster without http_certificate.
         require_https: bool = "true", Bounds::NONE;
         "Disable it behind a proxy that provides TLS."
-        /// Allows plain HTTP on a non-loopback address. It also allows anonymous access there until the cluster has a
-        /// user or token.
+        /// Allows plain HTTP on a non-loopback address. It also allows anonymous access there while
+        /// authentication is off.
         allow_insecure_http: bool = "false", Bounds::NONE;
         "Enable it only on a fully trusted network, or behind a proxy that provides TLS and authentication."
     }

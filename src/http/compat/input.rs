@@ -70,7 +70,7 @@ impl Input {
         let CompatRequest { key, value, finish_value, user } = serde_json::from_slice(&body.value)
             .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
         let (service, mut caller) = (&request.state.service, request.caller.clone());
-        let has_users = !service.authenticator().rules().users.is_empty();
+        let has_users = !service.authenticator().is_open() && !service.authenticator().rules().users.is_empty();
         if let Some(user) = user.as_ref().filter(|_| has_users) {
             let basic = Some((user.user_id.as_str(), user.password_hash.as_bytes()));
             let credentials = Credentials { basic, origin: Some(&request.origin), ..Credentials::default() };

@@ -22,7 +22,7 @@ pub(crate) fn check_host(state: &HttpState, head: &Parts) -> Result<(), Problem>
     let is_known = |value: &HeaderValue| value.to_str().is_ok_and(|value| is_allowed(state, without_port(value)));
     let Some(unknown) = head.headers.get_all(HOST).iter().find(|value| !is_known(value)) else { return Ok(()) };
     let detail = format!(
-        "the Host header {unknown:?} is not a name of this node. To prevent DNS rebinding, a node without users or tokens \
+        "the Host header {unknown:?} is not a name of this node. To prevent DNS rebinding, a node without authentication \
          accepts only localhost, IP addresses and its configured names. Add the name to the node.allowed_hosts setting, \
          or create a user"
     );

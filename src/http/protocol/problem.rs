@@ -291,12 +291,16 @@ fn sibling_limit(limit: usize, unit: &str) -> Problem {
 impl From<AccessError> for Problem {
     fn from(error: AccessError) -> Problem {
         let code = match &error {
-            AccessError::NotFound(_) => Code::NotFound,
+            AccessError::NotFound(_) | AccessError::Policy(PolicyError::Removed) => Code::NotFound,
             AccessError::Invalid(_) | AccessError::Policy(PolicyError::Name(_) | PolicyError::Value(_)) => {
                 Code::ParameterInvalid
             }
             AccessError::LastAdmin(_) => Code::PreconditionFailed,
-            AccessError::Policy(PolicyError::Full | PolicyError::DiskFull) => Code::DiskFull,
+            AccessError::Policy(full @ (PolicyError::TooMany(_) | PolicyError::TooLarge(_) | PolicyError::Full(_))) => {
+                let problem = Problem::new(Code::LimitExceeded, error.to_string());
+                return problem.with(|details| details.limit = full.exceeded_limit().map(Limit::Number));
+            }
+            AccessError::Policy(PolicyError::DiskFull) => Code::DiskFull,
             AccessError::ShuttingDown => Code::NotReady,
         };
         Problem::new(code, error.to_string())

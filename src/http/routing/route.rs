@@ -48,10 +48,10 @@ impl Route {
     ///
     /// # Panics
     ///
-    /// Panics if the handler's method is not GET, PUT, POST or DELETE.
+    /// Panics if the handler's method is not GET, PUT, POST, PATCH or DELETE.
     pub fn new(endpoint: Endpoint, (schemas, paths, handler): UtoipaMethodRouter) -> Route {
         let operations = paths.paths.into_iter().flat_map(|(path, item)| {
-            [("GET", item.get), ("PUT", item.put), ("POST", item.post), ("DELETE", item.delete)]
+            [("GET", item.get), ("PUT", item.put), ("POST", item.post), ("PATCH", item.patch), ("DELETE", item.delete)]
                 .map(|(method, operation)| Some((path.clone(), method, operation?)))
         });
         let (path, method, operation) = operations.flatten().next().expect("a handler has a supported method");

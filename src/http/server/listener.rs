@@ -189,7 +189,7 @@ async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
     };
     let sweep_tokens = async {
         if let Ok(access) = state.admin_service::<AccessAdmin>() {
-            access.sweep_expired_tokens(state.service.clock()).await;
+            access.sweep_expired_tokens().await;
         }
     };
     let (service, authenticator) = (&state.service, state.service.authenticator());

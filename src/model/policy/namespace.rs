@@ -83,7 +83,7 @@ pub fn namespace_entry_name(prefix: &KeyPrefix) -> String {
 /// Parses all namespaces in `policies`. An entry whose value cannot be parsed is skipped, and its name and error are
 /// passed to `on_invalid`. Unknown JSON fields are ignored.
 pub fn parse_namespaces(policies: &Policies, mut on_invalid: impl FnMut(&str, &serde_json::Error)) -> Namespaces {
-    PrefixMap::new(policies.iter().filter_map(|(name, text)| {
+    PrefixMap::new(policies.with_prefix(ENTRY_PREFIX).filter_map(|(name, text)| {
         let prefix = name.strip_prefix(ENTRY_PREFIX)?.parse().ok()?;
         let namespace = serde_json::from_str(text).inspect_err(|error| on_invalid(name, error)).ok()?;
         Some((prefix, namespace))

@@ -1,5 +1,6 @@
 //! The policy entries that decide which nodes may connect. See docs/internals/wire-protocol.md.
 
+use super::Policies;
 use crate::base::{NodeId, WallTime};
 use crate::ring::Layout;
 use serde::de::DeserializeOwned;
@@ -89,6 +90,12 @@ pub struct StoredTicket {
 }
 
 impl PeerRules {
+    /// Parses the entries about peers, without visiting the users and tokens.
+    pub fn of(policies: &Policies) -> Self {
+        let kinds = ["node/", "revoked/", "ticket/", "owner/", "rotation/", "salt/"];
+        Self::default().with(kinds.into_iter().flat_map(|kind| policies.with_prefix(kind)))
+    }
+
     /// Adds policy entries, given as names and values. Ignores entries of other kinds and invalid ones.
     #[must_use]
     pub fn with<'a>(mut self, entries: impl Iterator<Item = (&'a str, &'a str)>) -> Self {

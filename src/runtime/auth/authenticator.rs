@@ -35,7 +35,7 @@ pub struct Authenticator {
     uses_saved_rules: AtomicBool,
 }
 
-/// Whether clients without credentials are admitted while the cluster has no users or tokens.
+/// Whether clients without credentials are admitted while authentication is off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnonymousAccess {
     /// They have all permissions. Used for a loopback listener or with `tls.allow_insecure_http`.
@@ -138,7 +138,7 @@ impl Authenticator {
 
     /// Replaces the rules.
     pub fn publish(&self, policies: &Policies) {
-        self.rules.store(Arc::new(AccessRules::of(policies)));
+        self.rules.store(Arc::new(self.rules.load().updated(policies)));
     }
 
     /// Returns the current rules.
@@ -149,6 +149,11 @@ impl Authenticator {
     /// Returns whether a client without credentials can use more than the public endpoints.
     pub fn admits_anonymous_clients(&self) -> bool {
         self.admits_anonymous(&self.rules.load())
+    }
+
+    /// Returns whether this node admits clients without credentials while authentication is off.
+    pub fn anonymous_access(&self) -> AnonymousAccess {
+        self.anonymous_access
     }
 
     /// Returns whether every client has all permissions, regardless of its credentials.

@@ -5,13 +5,13 @@ use dunlin_model::base::Tenant;
 use dunlin_model::policy::KeyPrefix;
 use std::sync::Arc;
 
-/// The name of the clients of a cluster without users and tokens.
+/// The name of the clients of a cluster whose authentication is off.
 pub(super) const ANONYMOUS: &str = "anonymous";
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// Any client of a cluster that has no users or tokens and allows anonymous access. Has all permissions.
+    /// Any client of a node that allows anonymous access, while authentication is off. Has all permissions.
     Unrestricted,
     /// Would be [`Unrestricted`](Self::Unrestricted), but the node has just started and its peers may have users that it has not
     /// received yet. Has only the `metrics` role until then.

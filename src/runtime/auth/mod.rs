@@ -20,7 +20,10 @@ pub use caller::{AccessDenied, Caller};
 pub use compression::NamespaceCompression;
 pub use dunlin_host::data_dir::ADMIN_TOKEN_FILE;
 pub use password::{LoginOrigin, MAX_PASSWORD_BYTES, PasswordHash};
+pub(super) use rules::{
+    AUTHENTICATION_DISABLED, RESTORE_POLICY, policies_of_certificate, policy_of_removed_user, policy_of_token,
+    policy_of_user,
+};
 pub use rules::{AccessRules, Certificate, Token, User};
-pub(super) use rules::{RESTORE_POLICY, policies_of_certificate, policy_of_token, policy_of_user};
 pub use setup::{create_authenticator, write_admin_token};
 pub use token::BearerToken;

@@ -6,10 +6,13 @@ use dunlin_api::{Grant, Role};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_host::tls::inspect::is_signed_by;
 use dunlin_model::base::WallTime;
-use dunlin_model::policy::{KeyPrefix, Namespaces, PeerRules, Policies, PolicyVersion, parse_namespaces};
+use dunlin_model::policy::{
+    AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyEntry, PolicyVersion, parse_namespaces,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The name prefixes of user and token policies.
 const USER: &str = "user/";
@@ -19,6 +22,12 @@ const TOKEN: &str = "token/";
 /// overwrite it by recording the certificate.
 const CERTIFICATE: &str = "certificate/";
 const REVOKED_CERTIFICATE: &str = "revoked-certificate/";
+
+/// The name prefix of the records of removed users. Unlike tombstones, they are not displaced by revoked tokens.
+const REMOVED_USER: &str = "removed-user/";
+
+/// The name of the policy that turns authentication off, until a user or token is written.
+pub(crate) const AUTHENTICATION_DISABLED: &str = "authentication-disabled";
 
 /// The name of the policy that holds the id of a backup while it is being restored.
 pub(crate) const RESTORE_POLICY: &str = "restore";
@@ -31,12 +40,10 @@ pub struct AccessRules {
     /// Users by name.
     pub users: BTreeMap<String, User>,
     /// Tokens by id.
-    pub tokens: BTreeMap<String, Token>,
+    pub tokens: BTreeMap<Arc<str>, Arc<Token>>,
     /// Recorded and revoked client certificates by fingerprint.
     pub certificates: BTreeMap<String, Certificate>,
-    /// The removal time of each user whose tombstone still exists.
-    pub(crate) removed_users: BTreeMap<String, WallTime>,
-    /// Whether any user or token policy exists, including one that could not be parsed.
+    /// Whether authentication is on. The first user or token turns it on, and only an admin turns it off.
     pub requires_authentication: bool,
     /// The id of the backup whose restore has started but not completed.
     pub restoring: Option<String>,
@@ -124,34 +131,72 @@ impl AccessRules {
 
     /// Parses the policies. An invalid user or token has no permissions, and an invalid namespace is ignored.
     pub fn of(policies: &Policies) -> AccessRules {
-        let restoring = policies.get(RESTORE_POLICY).map(str::to_owned);
-        let mut rules = AccessRules { restoring, policies: policies.clone(), ..AccessRules::default() };
-        let peers = PeerRules::default().with(policies.iter());
-        rules.authorities = peers.generation().map(|_| peers.authorities().into_values().collect());
-        for (name, text) in policies.iter() {
-            rules.requires_authentication |= name.starts_with(USER) || name.starts_with(TOKEN);
+        AccessRules::default().updated(policies)
+    }
+
+    /// Like [`Self::of`], but parses only the credentials that differ from these rules.
+    pub(super) fn updated(&self, policies: &Policies) -> AccessRules {
+        let peers = PeerRules::of(policies);
+        let namespaces =
+            parse_namespaces(policies, |name, error| tracing::warn!(name, %error, "ignoring an invalid namespace"));
+        let has_quotas = namespaces.iter().any(|(_, namespace)| namespace.max_bytes.is_some());
+        let mut rules = AccessRules {
+            namespaces,
+            users: self.users.clone(),
+            tokens: self.tokens.clone(),
+            certificates: self.certificates.clone(),
+            requires_authentication: requires_authentication(policies),
+            restoring: policies.get(RESTORE_POLICY).map(str::to_owned),
+            has_quotas,
+            policies: policies.clone(),
+            authorities: peers.generation().map(|_| peers.authorities().into_values().collect()),
+        };
+        for (name, entry) in policies.differences(&self.policies) {
+            if &**name == AUTHENTICATION_ENTRY {
+                continue;
+            }
             if let Some(user) = name.strip_prefix(USER) {
-                rules.users.extend(parse_policy(name, text).map(|value| (unescaped(user), value)));
+                replace(&mut rules.users, unescaped(user), entry.and_then(|entry| parse_user(name, entry)));
             } else if let Some(id) = name.strip_prefix(TOKEN) {
-                rules.tokens.extend(parse_policy(name, text).map(|value| (unescaped(id), value)));
+                let token = entry.and_then(|entry| parse_policy(name, entry.value()?));
+                replace(&mut rules.tokens, unescaped(id).into(), token);
             } else if let Some(id) = name.strip_prefix(CERTIFICATE).or(name.strip_prefix(REVOKED_CERTIFICATE)) {
-                // The names are sorted, so a revocation replaces the other entry.
-                rules.certificates.extend(parse_policy(name, text).map(|value| (id.to_owned(), value)));
+                let [recorded, revoked] = policies_of_certificate(id);
+                let text = policies.get(&revoked).or(policies.get(&recorded));
+                replace(&mut rules.certificates, id.to_owned(), text.and_then(|text| parse_policy(name, text)));
             }
         }
-        let removed_user = |(name, at): (&str, WallTime)| Some((unescaped(name.strip_prefix(USER)?), at));
-        rules.removed_users = policies.removals().filter_map(removed_user).collect();
-        rules.namespaces =
-            parse_namespaces(policies, |name, error| tracing::warn!(name, %error, "ignoring an invalid namespace"));
-        rules.has_quotas = rules.namespaces.iter().any(|(_, namespace)| namespace.max_bytes.is_some());
         rules
+    }
+
+    /// Returns whether there is any user or token.
+    pub fn has_credentials(&self) -> bool {
+        !self.users.is_empty() || !self.tokens.is_empty()
+    }
+
+    /// Returns when the last user with this name was removed, if that is still recorded.
+    pub(crate) fn user_removed_at(&self, name: &str) -> Option<WallTime> {
+        let recorded = self.policies.version(&policy_of_removed_user(name)).map(|version| version.time.wall());
+        recorded.max(self.policies.removed_at(&policy_of_user(name)))
+    }
+
+    /// Returns the names of the policies that record removed users, newest first.
+    pub(crate) fn removed_user_policies(&self) -> Vec<&str> {
+        let mut names = Vec::from_iter(self.policies.with_prefix(REMOVED_USER).map(|(name, _)| name));
+        names.sort_by_cached_key(|name| std::cmp::Reverse(self.policies.version(name)));
+        names
+    }
+
+    /// Returns whether this cluster has revoked the token, and still has its tombstone.
+    pub(crate) fn has_revoked_token(&self, id: &str) -> bool {
+        self.policies.removed_at(&policy_of_token(id)).is_some()
     }
 
     /// Returns the version of the user or token of a credential, or of its removal.
     pub(super) fn version_of(&self, credential: &str) -> Option<PolicyVersion> {
         match split_credential(credential).0.split_once(' ')? {
-            ("user", name) => self.policies.version(&policy_of_user(name)),
-            ("token", id) => self.policies.version(&policy_of_token(id)),
+            ("user", name) => self.policies.modified(&policy_of_user(name)),
+            ("token", id) => self.policies.modified(&policy_of_token(id)),
             _ => None,
         }
     }
@@ -164,24 +209,67 @@ impl AccessRules {
     /// Returns whether there is an admin user or a non-expiring admin token other than the policy named `except`.
     pub(crate) fn has_other_admin(&self, except: &str) -> bool {
         let is_admin = |grants: &[Grant]| grants.iter().any(|grant| grant.allows(Role::Admin, b""));
-        let users = self.users.iter().filter(|(name, user)| policy_of_user(name) != except && is_admin(&user.grants));
-        let tokens = self.tokens.iter().filter(|(id, token)| {
-            policy_of_token(id) != except && token.expires_at.is_none() && is_admin(&token.grants)
-        });
-        users.count() + tokens.count() > 0
+        let is_permanent_admin = |token: &Token| token.expires_at.is_none() && is_admin(&token.grants);
+        self.users.iter().any(|(name, user)| is_admin(&user.grants) && policy_of_user(name) != except)
+            || self.tokens.iter().any(|(id, token)| is_permanent_admin(token) && policy_of_token(id) != except)
     }
 
-    /// Returns the ids of the tokens that expired before `before`, oldest first. Returns none if there is no permanent
-    /// admin, because removing the last token would open the cluster to anonymous clients.
-    pub(crate) fn expired_tokens(&self, before: WallTime) -> Vec<String> {
-        if !self.has_other_admin("") {
-            return Vec::new();
+    /// Returns the policy names of the tokens and certificates that expired before `before`, oldest first.
+    pub(crate) fn expired_policies(&self, before: WallTime) -> Vec<String> {
+        let mut expired = Vec::new();
+        for (id, token) in &self.tokens {
+            if let Some(at) = token.expires_at.filter(|at| *at < before) {
+                expired.push((at, policy_of_token(id)));
+            }
         }
-        let expired = self.tokens.iter().filter_map(|(id, token)| Some((token.expires_at?, id)));
-        let mut expired: Vec<_> = expired.filter(|(at, _)| *at < before).collect();
+        for (id, certificate) in self.certificates.iter().filter(|(_, certificate)| certificate.expires_at < before) {
+            expired.extend(policies_of_certificate(id).map(|name| (certificate.expires_at, name)));
+        }
         expired.sort_unstable();
-        expired.into_iter().map(|(_, id)| id.clone()).collect()
+        expired.into_iter().map(|(_, name)| name).collect()
     }
+}
+
+/// Besides [`AUTHENTICATION_ENTRY`], every user and token counts, even an invalid one. Older binaries create them without
+/// that entry, and a node that has not learned that authentication is off does not write it again.
+fn requires_authentication(policies: &Policies) -> bool {
+    let disabled = policies.get(AUTHENTICATION_DISABLED).and(policies.version(AUTHENTICATION_DISABLED));
+    policies.with_prefix(USER).chain(policies.with_prefix(TOKEN)).any(|(name, _)| policies.modified(name) > disabled)
+}
+
+fn replace<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+}
+
+/// After concurrent changes of its grants, a user has only the permissions that all of them give, so that no change undoes
+/// a demotion that it has not seen.
+fn parse_user(name: &str, entry: &PolicyEntry) -> Option<User> {
+    let mut user: User = parse_policy(name, entry.value()?)?;
+    for text in entry.updates_of("grants") {
+        let concurrent: Vec<Grant> = parse_policy(name, text)?;
+        if concurrent != user.grants {
+            user.grants = intersection(&user.grants, &concurrent);
+        }
+    }
+    Some(user)
+}
+
+/// Returns grants that allow exactly what both lists allow.
+fn intersection(grants: &[Grant], others: &[Grant]) -> Vec<Grant> {
+    let mut common: Vec<Grant> = Vec::new();
+    for (inner, outer) in [(grants, others), (others, grants)] {
+        for Grant { role, prefix } in inner {
+            let covering = outer.iter().filter(|grant| prefix.as_bytes().starts_with(grant.prefix.as_bytes()));
+            let Some(role) = covering.map(|grant| grant.role.min(*role)).max() else { continue };
+            if !common.iter().any(|grant| grant.allows(role, prefix.as_bytes())) {
+                common.push(Grant { role, prefix: prefix.clone() });
+            }
+        }
+    }
+    common
 }
 
 fn parse_policy<T: DeserializeOwned>(name: &str, text: &str) -> Option<T> {
@@ -201,6 +289,11 @@ pub(crate) fn policy_of_user(name: &str) -> String {
     format!("{USER}{}", KeyPrefix::new(name))
 }
 
+/// Returns the name of the policy that records the removal of a user.
+pub(crate) fn policy_of_removed_user(name: &str) -> String {
+    format!("{REMOVED_USER}{}", KeyPrefix::new(name))
+}
+
 /// Returns the names of the policies that store a client certificate before and after its revocation.
 pub(crate) fn policies_of_certificate(fingerprint: &str) -> [String; 2] {
     [CERTIFICATE, REVOKED_CERTIFICATE].map(|kind| format!("{kind}{fingerprint}"))
@@ -214,7 +307,8 @@ pub(crate) fn policy_of_token(id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::base::NodeId;
+    use dunlin_model::base::{ClusterVersion, NodeId};
+    use dunlin_model::policy::PolicyEdit;
 
     fn policies(entries: &[(&str, &str)]) -> Policies {
         let mut policies = Policies::default();
@@ -234,20 +328,46 @@ mod tests {
     }
 
     #[test]
-    fn expired_tokens_are_swept_only_if_a_permanent_admin_remains() {
+    fn expired_tokens_are_listed_oldest_first() {
         let token = |grant: &str, expires_at: u64| {
             format!(r#"{{"hash":"","grants":[{{"role":"{grant}"}}],"created_at":1,"expires_at":{expires_at}}}"#)
         };
         let (late, early, admin) = (token("read", 9), token("read", 5), token("admin", 7));
-        let mut entries = vec![("token/a", &*late), ("token/b", &early), ("token/c", &admin)];
-        assert!(
-            AccessRules::of(&policies(&entries)).expired_tokens(WallTime(99)).is_empty(),
-            "sweeping these would open the cluster"
-        );
-        entries.push(("user/root", r#"{"grants":[{"role":"admin"}]}"#));
-        let rules = AccessRules::of(&policies(&entries));
-        assert_eq!(rules.expired_tokens(WallTime(99)), ["b", "c", "a"]);
-        assert_eq!(rules.expired_tokens(WallTime(9)), ["b", "c"]);
+        let rules = AccessRules::of(&policies(&[("token/a", &late), ("token/b", &early), ("token/c", &admin)]));
+        assert_eq!(rules.expired_policies(WallTime(99)), ["token/b", "token/c", "token/a"]);
+        assert_eq!(rules.expired_policies(WallTime(9)), ["token/b", "token/c"]);
+    }
+
+    #[test]
+    fn credential_that_is_written_after_disabling_turns_authentication_on() {
+        let (user, disabled) = (("user/a", r#"{"grants":[]}"#), (AUTHENTICATION_DISABLED, "true"));
+        assert!(!AccessRules::of(&policies(&[user, disabled])).requires_authentication);
+        assert!(AccessRules::of(&policies(&[disabled, user])).requires_authentication);
+    }
+
+    #[test]
+    fn concurrent_changes_of_grants_leave_their_intersection() {
+        let parse = |text: &str| Vec::from_iter(text.split_whitespace().map(|grant| grant.parse::<Grant>().unwrap()));
+        let grant = |policies: &Policies, writer, text| {
+            let fields = [("grants".into(), serde_json::json!(parse(text)))].into_iter().collect();
+            let edits = [("user/a".into(), PolicyEdit::Update(fields))];
+            policies.edited(WallTime(writer), NodeId(writer), ClusterVersion::V3, &edits).unwrap()
+        };
+        let start = policies(&[("user/a", r#"{"grants":[{"role":"admin"}]}"#)]);
+        let cases = [
+            ("read", "admin", "read"),
+            ("write:a/b read:c", "read:a/", "read:a/b"),
+            ("write:a", "write:b", ""),
+            ("read write:a", "read write:a", "read write:a"),
+        ];
+        for (earlier, later, expected) in cases {
+            let mut merged = grant(&start, 2, earlier);
+            merged.merge(&grant(&start, 3, later));
+            let rules = AccessRules::of(&merged);
+            assert_eq!(rules.users["a"].grants, parse(expected));
+            assert_eq!(rules.updated(&grant(&merged, 4, "admin")).users["a"].grants, parse("admin"));
+            assert!(rules.updated(&Policies::default()).users.is_empty());
+        }
     }
 
     #[test]

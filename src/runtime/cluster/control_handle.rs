@@ -1,7 +1,7 @@
 //! The channel from shard drivers and admin requests to the control thread.
 
 use dunlin_core::control::{ApplyError, ControlInput, RunInput, TransferMode};
-use dunlin_model::policy::PolicyError;
+use dunlin_model::policy::{PolicyChange, PolicyEdit, PolicyError};
 use dunlin_model::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,10 +35,10 @@ pub enum ControlRequest {
         /// Receives the result once the change is durable.
         response: oneshot::Sender<Result<(), ApplyError>>,
     },
-    /// Sets or removes policies atomically.
-    SetPolicies {
-        /// The name of each policy, with its new value or `None` to remove it.
-        entries: Vec<(String, Option<String>)>,
+    /// Changes policies atomically.
+    EditPolicies {
+        /// The name of each policy, with its change.
+        edits: Vec<(String, PolicyEdit)>,
         /// Receives the result.
         response: oneshot::Sender<Result<(), PolicyError>>,
     },
@@ -103,15 +103,15 @@ impl ControlHandle {
         receiver.await.ok()
     }
 
-    /// Sets a policy, or removes it if `value` is `None`. Returns `None` if the control thread has exited.
-    pub(crate) async fn set_policy(&self, name: String, value: Option<String>) -> Option<Result<(), PolicyError>> {
-        self.set_policies(vec![(name, value)]).await
+    /// Sets or removes policies atomically. Returns `None` if the control thread has exited.
+    pub async fn set_policies(&self, changes: Vec<PolicyChange>) -> Option<Result<(), PolicyError>> {
+        self.edit_policies(changes.into_iter().map(|(name, value)| (name, value.into())).collect()).await
     }
 
-    /// Like [`Self::set_policy`], for several policies that change together or not at all.
-    pub async fn set_policies(&self, entries: Vec<(String, Option<String>)>) -> Option<Result<(), PolicyError>> {
+    /// Like [`Self::set_policies`], for any kind of edit.
+    pub(crate) async fn edit_policies(&self, edits: Vec<(String, PolicyEdit)>) -> Option<Result<(), PolicyError>> {
         let (response, receiver) = oneshot::channel();
-        self.messages.send(ControlRequest::SetPolicies { entries, response }).await.ok()?;
+        self.messages.send(ControlRequest::EditPolicies { edits, response }).await.ok()?;
         receiver.await.ok()
     }
 }

@@ -2,8 +2,8 @@
 
 use super::attributes::MAX_TTL_MS;
 use crate::auth::{
-    AccessRules, Authenticator, BearerToken, Certificate, MAX_PASSWORD_BYTES, PasswordHash, RESTORE_POLICY, Token,
-    User, policies_of_certificate, policy_of_token, policy_of_user,
+    AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, MAX_PASSWORD_BYTES, PasswordHash,
+    RESTORE_POLICY, Token, User, policies_of_certificate, policy_of_removed_user, policy_of_token, policy_of_user,
 };
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
@@ -11,8 +11,9 @@ use dunlin_api::{Grant, NewToken, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::WallTime;
 use dunlin_model::filter::Pointer;
-use dunlin_model::policy::{KeyPrefix, Namespace, PolicyError, namespace_entry_name};
+use dunlin_model::policy::{AUTHENTICATION_ENTRY, KeyPrefix, Namespace, PolicyEdit, PolicyError, namespace_entry_name};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,8 +35,14 @@ const EXPIRED_TOKEN_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Interval between sweeps for expired tokens.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Maximum number of tokens removed per sweep. Each removal is replicated to every node.
-const MAX_TOKENS_PER_SWEEP: usize = 64;
+/// Maximum number of expired entries that one change removes.
+const MAX_EXPIRIES_PER_CHANGE: usize = 1000;
+
+/// Maximum number of times that a refused change removes expired entries to make room. Enough to remove all of them.
+const MAX_EVICTIONS: usize = 32;
+
+/// Maximum number of removed users that are recorded, so that a new user of that name rejects their certificates.
+const MAX_REMOVED_USERS: usize = 4096;
 
 /// Limits on the unrevoked certificates that are recorded at their first use, in total and per user. They keep clients
 /// from filling the policy document.
@@ -49,8 +56,9 @@ const MAX_NOTE_BYTES: usize = 200;
 /// nodes within seconds.
 #[derive(Debug)]
 pub struct AccessAdmin {
-    /// Held while a certificate is recorded, so that concurrent requests cannot exceed the limits.
-    recording: Mutex<()>,
+    /// Held from a check of the rules until the change that depends on it is durable.
+    checking: Mutex<()>,
+    clock: ClusterClock,
     control: ControlHandle,
     authenticator: Arc<Authenticator>,
 }
@@ -69,7 +77,29 @@ pub struct StoredCredentials {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub certificates: BTreeMap<String, Certificate>,
+    /// True if authentication is on although there are no users or tokens.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub requires_authentication: bool,
 }
+
+impl StoredCredentials {
+    /// Returns the credentials of `rules`.
+    pub fn of(rules: &AccessRules) -> StoredCredentials {
+        StoredCredentials {
+            users: rules.users.clone(),
+            tokens: rules.tokens.iter().map(|(id, token)| (id.to_string(), Token::clone(token))).collect(),
+            certificates: rules.certificates.clone(),
+            requires_authentication: rules.requires_authentication && !rules.has_credentials(),
+        }
+    }
+
+    /// Returns whether restoring these credentials turns authentication on.
+    pub fn enables_authentication(&self) -> bool {
+        self.requires_authentication || !self.users.is_empty() || !self.tokens.is_empty()
+    }
+}
+
+type Edits = Vec<(String, PolicyEdit)>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lifetime {
@@ -99,8 +129,8 @@ pub enum AccessError {
 
 impl AccessAdmin {
     /// Creates the service, which changes policies through `control`.
-    pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>) -> AccessAdmin {
-        AccessAdmin { recording: Mutex::new(()), control, authenticator }
+    pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>, clock: ClusterClock) -> AccessAdmin {
+        AccessAdmin { checking: Mutex::new(()), clock, control, authenticator }
     }
 
     /// Checks the limits of a namespace's settings.
@@ -124,42 +154,104 @@ impl AccessAdmin {
         Ok(())
     }
 
-    /// Replaces the settings for the keys with `prefix`.
-    pub async fn set_namespace(&self, prefix: &KeyPrefix, namespace: &Namespace) -> Result<(), AccessError> {
-        Self::check_namespace(namespace)?;
-        self.set(namespace_entry_name(prefix), namespace).await
+    /// Sets the given settings for the keys with `prefix`, and resets those that are null. Creates the namespace if
+    /// necessary. The caller must have checked the result with [`Self::check_namespace`].
+    pub async fn update_namespace(&self, prefix: &KeyPrefix, fields: Map<String, Value>) -> Result<(), AccessError> {
+        self.apply(vec![(namespace_entry_name(prefix), PolicyEdit::Upsert(fields))]).await
     }
 
     /// Removes the settings for the keys with `prefix`.
     pub async fn remove_namespace(&self, prefix: &KeyPrefix) -> Result<(), AccessError> {
-        self.remove(namespace_entry_name(prefix), || format!("namespace {prefix:?}")).await
+        let policy = namespace_entry_name(prefix);
+        self.check_exists(&policy, || format!("namespace {prefix:?}"))?;
+        self.apply(vec![(policy, PolicyEdit::Remove)]).await
     }
 
     /// Creates or updates a user.
     pub async fn set_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
         check_user_name(name)?;
-        let UserRequest { password, grants } = request;
-        let before = self.authenticator.rules().users.get(name).cloned();
-        let grants = grants.or_else(|| before.as_ref().map(|user| user.grants.clone()));
-        let grants = grants.ok_or_else(|| AccessError::Invalid("a new user needs grants: [{\"role\": ...}]".into()))?;
-        self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
-        let removed_at = self.authenticator.rules().removed_users.get(name).copied();
-        let certificates_from = before.as_ref().map_or(removed_at, |user| user.certificates_from);
-        let password = match password {
-            Some(password) => {
-                Some(hash_password(password, before.as_ref().and_then(|user| user.password.clone())).await?)
-            }
-            None => before.and_then(|user| user.password),
-        };
-        self.set(policy_of_user(name), &User { password, grants, certificates_from }).await
+        if self.authenticator.rules().users.contains_key(name) {
+            return self.update_user(name, request).await;
+        }
+        if request.grants.is_none() {
+            let reason = format!("user {name:?} does not exist, and a new user needs grants: [{{\"role\": ...}}]");
+            return Err(AccessError::Invalid(reason));
+        }
+        self.write_user(name, request, PolicyEdit::Upsert).await
+    }
+
+    /// Changes the given fields of a user. Fails if the user does not exist, or is removed first.
+    pub async fn update_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
+        match self.write_user(name, request, PolicyEdit::Update).await {
+            Err(AccessError::Policy(PolicyError::Removed)) => Err(AccessError::NotFound(format!("user {name:?}"))),
+            result => result,
+        }
+    }
+
+    async fn write_user(
+        &self,
+        name: &str,
+        request: UserRequest,
+        edit: fn(Map<String, Value>) -> PolicyEdit,
+    ) -> Result<(), AccessError> {
+        let mut fields = Map::new();
+        if let Some(password) = request.password {
+            let current = self.authenticator.rules().users.get(name).and_then(|user| user.password.clone());
+            fields.insert("password".into(), json!(hash_password(password, current).await?));
+        }
+        let _checking = self.checking.lock().await;
+        if let Some(grants) = request.grants {
+            self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
+            fields.insert("grants".into(), json!(grants));
+        }
+        if let Some(removed_at) = self.authenticator.rules().user_removed_at(name) {
+            fields.insert("certificates_from".into(), json!(removed_at));
+        }
+        self.apply(self.with_authentication_on(vec![(policy_of_user(name), edit(fields))])).await
     }
 
     /// Removes a user, and revokes its recorded certificates.
     pub async fn remove_user(&self, name: &str) -> Result<(), AccessError> {
+        let _checking = self.checking.lock().await;
         let policy = policy_of_user(name);
+        self.check_exists(&policy, || format!("user {name:?}"))?;
         self.check_last_admin(&policy, name)?;
-        self.remove(policy, || format!("user {name:?}")).await?;
-        self.revoke_certificates(|_, certificate| certificate.user == name).await
+        let mut edits = self.certificate_revocations(|_, certificate| certificate.user == name)?;
+        for oldest in self.authenticator.rules().removed_user_policies().into_iter().skip(MAX_REMOVED_USERS - 1) {
+            edits.push((oldest.to_owned(), PolicyEdit::Expire));
+        }
+        edits.push((policy, PolicyEdit::Remove));
+        edits.push((policy_of_removed_user(name), PolicyEdit::Set(String::new())));
+        self.apply(self.with_authentication_kept(edits)).await
+    }
+
+    /// Turns authentication on. Without an admin, only the admin token of a node can then create one.
+    pub async fn enable_authentication(&self) -> Result<(), AccessError> {
+        self.apply(switch(AUTHENTICATION_ENTRY, AUTHENTICATION_DISABLED)).await
+    }
+
+    /// Turns authentication off, until it is enabled or a user or token is written. Users and tokens are kept.
+    pub async fn disable_authentication(&self) -> Result<(), AccessError> {
+        let _checking = self.checking.lock().await;
+        self.apply(switch(AUTHENTICATION_DISABLED, AUTHENTICATION_ENTRY)).await
+    }
+
+    /// Adds the edits that save that authentication is on, unless that is already saved.
+    fn with_authentication_on(&self, mut edits: Edits) -> Edits {
+        let rules = self.authenticator.rules();
+        if !rules.has_policy(AUTHENTICATION_ENTRY) || rules.has_policy(AUTHENTICATION_DISABLED) {
+            edits.extend(switch(AUTHENTICATION_ENTRY, AUTHENTICATION_DISABLED));
+        }
+        edits
+    }
+
+    /// Keeps `removals` from turning authentication off in a cluster whose credentials an older binary has created.
+    fn with_authentication_kept(&self, removals: Edits) -> Edits {
+        if self.authenticator.rules().requires_authentication {
+            self.with_authentication_on(removals)
+        } else {
+            removals
+        }
     }
 
     /// Records a client certificate that has authenticated a request, unless it is known or a limit has been reached.
@@ -174,13 +266,13 @@ impl AccessAdmin {
         if !is_needed() {
             return Ok(());
         }
-        let _recording = self.recording.lock().await;
+        let _checking = self.checking.lock().await;
         if is_needed() { self.register_certificate(&used.fingerprint, &used.into()).await } else { Ok(()) }
     }
 
     /// Stores a client certificate. A revoked one stays revoked.
     pub async fn register_certificate(&self, fingerprint: &str, certificate: &Certificate) -> Result<(), AccessError> {
-        self.set_all(certificate_entries(fingerprint, certificate)?).await
+        self.apply(certificate_entries(fingerprint, certificate)?).await
     }
 
     /// Revokes a stored client certificate.
@@ -188,23 +280,22 @@ impl AccessAdmin {
         if !self.authenticator.rules().certificates.contains_key(fingerprint) {
             return Err(AccessError::NotFound(format!("certificate {fingerprint:?}")));
         }
-        self.revoke_certificates(|id, _| id == fingerprint).await
+        self.apply(self.certificate_revocations(|id, _| id == fingerprint)?).await
     }
 
-    async fn revoke_certificates(&self, matches: impl Fn(&str, &Certificate) -> bool) -> Result<(), AccessError> {
+    fn certificate_revocations(&self, matches: impl Fn(&str, &Certificate) -> bool) -> Result<Edits, AccessError> {
         let mut entries = Vec::new();
         for (id, stored) in self.authenticator.rules().certificates.iter().filter(|(id, stored)| matches(id, stored)) {
             entries.extend(certificate_entries(id, &Certificate { revoked: true, ..stored.clone() })?);
         }
-        self.set_all(entries).await
+        Ok(entries)
     }
 
-    /// Creates a token. Its lifetime starts at `now`.
+    /// Creates a token. Its lifetime starts now.
     pub async fn create_token(
         &self,
         request: TokenRequest,
         created_by: Option<String>,
-        now: WallTime,
     ) -> Result<NewToken, AccessError> {
         let TokenRequest { grants, ttl_ms, note } = request;
         if note.len() > MAX_NOTE_BYTES {
@@ -213,77 +304,95 @@ impl AccessAdmin {
         let token = BearerToken::generate();
         let lifetime = if ttl_ms.is_none() { Lifetime::Permanent } else { Lifetime::Expiring };
         self.check_grants(&policy_of_token(token.id()), &grants, lifetime)?;
+        let now = self.clock.now();
         let expires_at = ttl_ms.map(|ttl_ms| WallTime(now.0.saturating_add(ttl_ms)));
         let stored =
             Token { hash: token.hash().to_hex().to_string(), grants, created_at: now, created_by, expires_at, note };
-        self.set(policy_of_token(token.id()), &stored).await?;
+        let edits = vec![(policy_of_token(token.id()), PolicyEdit::Set(to_text(&stored)?))];
+        self.apply(self.with_authentication_on(edits)).await?;
         Ok(NewToken { id: token.id().into(), token: token.reveal() })
     }
 
     /// Revokes a token.
     pub async fn revoke_token(&self, id: &str) -> Result<(), AccessError> {
+        let _checking = self.checking.lock().await;
         let policy = policy_of_token(id);
+        if policy == AUTHENTICATION_ENTRY || !self.authenticator.rules().has_policy(&policy) {
+            return Err(AccessError::NotFound(format!("token {id:?}")));
+        }
         self.check_last_admin(&policy, id)?;
-        self.remove(policy, || format!("token {id:?}")).await
+        self.apply(self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
     }
 
     /// Records that the backup with this id is being restored, so that an interrupted restore can be recognized.
     pub async fn start_restore(&self, backup: String) -> Result<(), AccessError> {
-        Ok(self.control.set_policy(RESTORE_POLICY.into(), Some(backup)).await.ok_or(AccessError::ShuttingDown)??)
+        self.apply(vec![(RESTORE_POLICY.into(), PolicyEdit::Set(backup))]).await
     }
 
-    /// Adds or replaces `credentials` and ends the restore, in one atomic change. Other users and tokens are kept.
+    /// Adds or replaces `credentials` and ends the restore, in one atomic change. Other users and tokens are kept. Tokens
+    /// that have expired, or that this cluster has revoked, are left out.
     pub async fn complete_restore(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
-        let mut entries = vec![(RESTORE_POLICY.to_owned(), None)];
-        for (name, user) in &credentials.users {
-            check_user_name(name)?;
-            check_grant_list(&user.grants)?;
-            entries.push((policy_of_user(name), Some(to_text(user)?)));
-        }
-        for (id, token) in &credentials.tokens {
-            check_grant_list(&token.grants)?;
-            entries.push((policy_of_token(id), Some(to_text(token)?)));
+        let _checking = self.checking.lock().await;
+        let before = Arc::clone(&self.authenticator.rules());
+        let mut edits = vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Remove)];
+        if credentials.enables_authentication() {
+            edits = self.with_authentication_on(edits);
         }
         let mut after = AccessRules::default();
-        (after.users, after.tokens) = {
-            let before = self.authenticator.rules();
-            (before.users.clone(), before.tokens.clone())
-        };
-        after.users.extend(credentials.users);
-        after.tokens.extend(credentials.tokens);
-        if entries.len() > 1 && !after.has_other_admin("") {
+        after.users.clone_from(&before.users);
+        after.tokens.clone_from(&before.tokens);
+        for (name, user) in credentials.users {
+            check_user_name(&name)?;
+            // Concurrent changes can leave a user without grants.
+            if !user.grants.is_empty() {
+                check_grant_list(&user.grants)?;
+            }
+            edits.push((policy_of_user(&name), PolicyEdit::Set(to_text(&user)?)));
+            after.users.insert(name, user);
+        }
+        let now = self.clock.confirmed_now();
+        for (id, token) in credentials.tokens {
+            check_grant_list(&token.grants)?;
+            let has_expired = token.expires_at.zip(now).is_some_and(|(at, now)| at <= now);
+            if !has_expired && !before.has_revoked_token(&id) {
+                edits.push((policy_of_token(&id), PolicyEdit::Set(to_text(&token)?)));
+                after.tokens.insert(id.into(), Arc::new(token));
+            }
+        }
+        if (after.users != before.users || after.tokens != before.tokens) && !after.has_other_admin("") {
             return Err(AccessError::Invalid("the cluster would have no admin; create an admin user first".into()));
         }
         for (id, certificate) in &credentials.certificates {
-            entries.extend(certificate_entries(id, certificate)?);
+            edits.extend(certificate_entries(id, certificate)?);
         }
-        self.set_all(entries).await
+        self.apply(edits).await
     }
 
     /// Periodically removes tokens and certificates that expired more than a day ago. Never returns. Every node runs this;
     /// a removal by one node replicates to the others.
-    pub async fn sweep_expired_tokens(&self, clock: &ClusterClock) {
+    pub async fn sweep_expired_tokens(&self) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             due.tick().await;
-            let Some(now) = clock.confirmed_now() else { continue };
-            let retention_ms = u64::try_from(EXPIRED_TOKEN_RETENTION.as_millis()).unwrap_or(u64::MAX);
-            let before = WallTime(now.0.saturating_sub(retention_ms));
-            let expired = self.authenticator.rules().expired_tokens(before);
-            for id in expired.into_iter().take(MAX_TOKENS_PER_SWEEP) {
-                if let Err(error) = self.remove(policy_of_token(&id), || format!("token {id:?}")).await {
-                    tracing::debug!(id, %error, "failed to remove an expired token");
-                }
-            }
-            let rules = Arc::clone(&self.authenticator.rules());
-            let expired = rules.certificates.iter().filter(|(_, certificate)| certificate.expires_at < before);
-            let names = expired.take(MAX_TOKENS_PER_SWEEP).flat_map(|(id, _)| policies_of_certificate(id));
-            let removals = names.map(|name| (name, None)).collect();
-            if let Err(error) = self.set_all(removals).await {
-                tracing::debug!(%error, "failed to remove expired certificates");
+            if let Err(error) = self.remove_expired(EXPIRED_TOKEN_RETENTION).await {
+                tracing::debug!(%error, "failed to remove expired tokens and certificates");
             }
         }
+    }
+
+    /// Removes the oldest tokens and certificates that expired more than `retention` ago. Returns whether there were any.
+    async fn remove_expired(&self, retention: Duration) -> Result<bool, AccessError> {
+        let Some(now) = self.clock.confirmed_now() else { return Ok(false) };
+        let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+        let mut expired = self.authenticator.rules().expired_policies(WallTime(now.0.saturating_sub(retention_ms)));
+        if expired.is_empty() {
+            return Ok(false);
+        }
+        expired.truncate(MAX_EXPIRIES_PER_CHANGE);
+        let removals = expired.into_iter().map(|name| (name, PolicyEdit::Expire)).collect();
+        self.submit(self.with_authentication_kept(removals)).await?;
+        Ok(true)
     }
 
     /// Validates the grants. The first user or token must be a permanent admin, because creating it ends anonymous
@@ -306,31 +415,42 @@ impl AccessAdmin {
 
     fn check_last_admin(&self, policy: &str, name: &str) -> Result<(), AccessError> {
         let rules = self.authenticator.rules();
-        let others = rules.users.len() + rules.tokens.len() > 1;
-        if others && rules.has_policy(policy) && !rules.has_other_admin(policy) {
-            Err(AccessError::LastAdmin(name.into()))
-        } else {
-            Ok(())
+        let now = self.clock.now();
+        let valid_tokens = rules.tokens.values().filter(|token| token.expires_at.is_none_or(|at| now < at));
+        let is_last_admin = !rules.has_other_admin(policy) && rules.has_other_admin("");
+        if is_last_admin && rules.users.len() + valid_tokens.count() > 1 {
+            return Err(AccessError::LastAdmin(name.into()));
         }
+        Ok(())
     }
 
-    async fn set(&self, name: String, value: &impl Serialize) -> Result<(), AccessError> {
-        Ok(self.control.set_policy(name, Some(to_text(value)?)).await.ok_or(AccessError::ShuttingDown)??)
+    fn check_exists(&self, policy: &str, describe: impl FnOnce() -> String) -> Result<(), AccessError> {
+        if self.authenticator.rules().has_policy(policy) { Ok(()) } else { Err(AccessError::NotFound(describe())) }
     }
 
-    async fn set_all(&self, entries: Vec<(String, Option<String>)>) -> Result<(), AccessError> {
-        if entries.is_empty() {
-            return Ok(());
+    /// Makes all edits or none. If they exceed a limit, expired entries make room.
+    async fn apply(&self, edits: Edits) -> Result<(), AccessError> {
+        for _ in 0..MAX_EVICTIONS {
+            match self.submit(edits.clone()).await {
+                Err(AccessError::Policy(error)) if error.exceeded_limit().is_some() => {}
+                result => return result,
+            }
+            if !self.remove_expired(Duration::ZERO).await? {
+                break;
+            }
         }
-        Ok(self.control.set_policies(entries).await.ok_or(AccessError::ShuttingDown)??)
+        // A concurrent request may have made room.
+        self.submit(edits).await
     }
 
-    async fn remove(&self, name: String, describe: impl FnOnce() -> String) -> Result<(), AccessError> {
-        if !self.authenticator.rules().has_policy(&name) {
-            return Err(AccessError::NotFound(describe()));
-        }
-        Ok(self.control.set_policy(name, None).await.ok_or(AccessError::ShuttingDown)??)
+    async fn submit(&self, edits: Edits) -> Result<(), AccessError> {
+        Ok(self.control.edit_policies(edits).await.ok_or(AccessError::ShuttingDown)??)
     }
+}
+
+/// Returns the edits that replace the policy `off` by the policy `on`.
+fn switch(on: &str, off: &str) -> Edits {
+    vec![(off.to_owned(), PolicyEdit::Remove), (on.to_owned(), PolicyEdit::Set("true".into()))]
 }
 
 fn to_text(value: &impl Serialize) -> Result<String, AccessError> {
@@ -338,15 +458,17 @@ fn to_text(value: &impl Serialize) -> Result<String, AccessError> {
 }
 
 /// Returns the policy changes that store `certificate`.
-fn certificate_entries(
-    fingerprint: &str,
-    certificate: &Certificate,
-) -> Result<Vec<(String, Option<String>)>, AccessError> {
+fn certificate_entries(fingerprint: &str, certificate: &Certificate) -> Result<Edits, AccessError> {
     check_user_name(&certificate.user)?;
     let hash = blake3::Hash::from_hex(fingerprint)
         .map_err(|_| AccessError::Invalid("a fingerprint must be 64 hexadecimal digits".into()))?;
-    let ([recorded, revoked], text) = (policies_of_certificate(&hash.to_hex()), Some(to_text(certificate)?));
-    Ok(if certificate.revoked { vec![(recorded, None), (revoked, text)] } else { vec![(recorded, text)] })
+    let [recorded, revoked] = policies_of_certificate(&hash.to_hex());
+    let store = PolicyEdit::Set(to_text(certificate)?);
+    Ok(if certificate.revoked {
+        vec![(recorded, PolicyEdit::Remove), (revoked, store)]
+    } else {
+        vec![(recorded, store)]
+    })
 }
 
 fn check_grant_list(grants: &[Grant]) -> Result<(), AccessError> {

@@ -46,7 +46,7 @@ impl AdmissionService {
     }
 
     pub(crate) fn rules(&self) -> PeerRules {
-        PeerRules::default().with(self.snapshot().policies.iter())
+        PeerRules::of(&self.snapshot().policies)
     }
 
     /// Makes all changes durable on this node, or none.

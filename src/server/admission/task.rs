@@ -53,7 +53,7 @@ impl AdmissionTask {
         loop {
             let snapshot = Arc::clone(&cluster.borrow_and_update());
             if !Arc::ptr_eq(&parsed, &snapshot.policies) {
-                (parsed, rules) = (Arc::clone(&snapshot.policies), PeerRules::default().with(snapshot.policies.iter()));
+                (parsed, rules) = (Arc::clone(&snapshot.policies), PeerRules::of(&snapshot.policies));
             }
             self.apply_salts(&rules);
             let mut changes = self.membership_changes(&rules, &snapshot.view, &mut due_since);
@@ -199,7 +199,7 @@ pub(crate) async fn revocation(
         // After a readmission, the report may come from a peer that has missed it.
         let snapshot = service.snapshot();
         let name = PeerRules::revocation_name(snapshot.view.me);
-        if links.borrow().is_empty() || snapshot.policies.removals().all(|(removed, _)| removed != name) {
+        if links.borrow().is_empty() || snapshot.policies.removed_at(&name).is_none() {
             break;
         }
         admission.is_revoked.send_replace(false);

@@ -289,10 +289,10 @@ impl ControlTask {
             ControlRequest::Apply { expected, layout, response } => {
                 ControlInput::Apply { request: self.register(response), expected, layout }
             }
-            ControlRequest::SetPolicies { entries, response } => {
+            ControlRequest::EditPolicies { edits, response } => {
                 self.last_request += 1;
                 self.policy_requests.insert(self.last_request, response);
-                ControlInput::Policies(PolicyInput::WriteAll { request: self.last_request, entries })
+                ControlInput::Policies(PolicyInput::Write { request: self.last_request, edits })
             }
             ControlRequest::SetTransfers { mode, response } => {
                 ControlInput::SetTransfers { request: self.register(response), mode }

@@ -205,7 +205,7 @@ impl LayoutService {
         next: &Layout,
         after: AfterRemoval,
     ) -> Result<(), LayoutServiceError> {
-        let changes = PeerRules::default().with(self.members().policies.iter()).prepare_removals(current, next, after);
+        let changes = PeerRules::of(&self.members().policies).prepare_removals(current, next, after);
         if changes.is_empty() {
             return Ok(());
         }
@@ -482,7 +482,7 @@ fn waiting_nodes(members: &ClusterSnapshot) -> Vec<LayoutNode> {
     let reachable = members.members.values().filter(|member| member.state.is_reachable());
     let mut nodes: Vec<LayoutNode> = reachable.map(|member| layout_node(&member.identity)).collect();
     nodes.retain(|node| node.capacity > 0 && layout.node(node.id).is_none() && !layout.departed.contains(&node.id));
-    let revoked = PeerRules::default().with(members.policies.iter()).revoked;
+    let revoked = PeerRules::of(&members.policies).revoked;
     nodes.retain(|node| !revoked.contains_key(&node.id));
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     nodes
@@ -492,7 +492,7 @@ fn waiting_nodes(members: &ClusterSnapshot) -> Vec<LayoutNode> {
 fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> Result<LayoutNode, LayoutServiceError> {
     let id = name.parse::<NodeId>().ok();
     let mut all: Vec<_> = members.members.values().collect();
-    let revoked = PeerRules::default().with(members.policies.iter()).revoked;
+    let revoked = PeerRules::of(&members.policies).revoked;
     all.sort_by_key(|member| (revoked.contains_key(&member.identity.node), !member.state.is_reachable()));
     let all: Vec<&Identity> = all.into_iter().map(|member| &*member.identity).collect();
     let fits = |identity: &Identity| identity.name == name || Some(identity.node) == id;

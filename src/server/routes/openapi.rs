@@ -35,7 +35,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
     info(
         title = "Dunlin",
         description = "A leaderless, Dynamo-style key-value store. Any node accepts any request. \
-                       Authentication is required once the cluster has a user or token."
+                       The first user or token turns authentication on."
     ),
     servers((url = "/")),
     components(schemas(DeletedKey, ProblemDetails, Siblings)),

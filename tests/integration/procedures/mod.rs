@@ -1,5 +1,6 @@
 //! Procedures from the guides on real nodes: backup, restore and import, and restarts in the middle of a procedure.
 
+mod access;
 mod backup;
 mod commands;
 mod everyday;

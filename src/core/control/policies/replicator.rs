@@ -2,8 +2,8 @@
 
 use super::initial_sync::{InitialSync, document_of};
 use crate::replication::PolicyMessage;
-use dunlin_model::base::{NodeId, Now, Random, Time};
-use dunlin_model::policy::{PeerRules, Policies, PolicyError};
+use dunlin_model::base::{ClusterVersion, NodeId, Now, Random, Time};
+use dunlin_model::policy::{PeerRules, Policies, PolicyEdit, PolicyError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const MAX_FANOUT: usize = 16;
 
 /// Maximum number of entries pushed as a delta. A larger change means that this node was catching up, so a digest is
 /// sent instead.
-const MAX_DELTA_ENTRIES: usize = 64;
+const MAX_DELTA_ENTRIES: usize = 1024;
 
 /// Replicates the policy document on one node. Deterministic: the same inputs at the same times produce the same
 /// effects.
@@ -24,6 +24,7 @@ const MAX_DELTA_ENTRIES: usize = 64;
 pub struct PolicyReplicator {
     me: NodeId,
     random: Random,
+    cluster_version: ClusterVersion,
     /// The working copy, which may not be durable yet.
     state: Arc<Policies>,
     /// The durable copy. Only this copy is sent and published.
@@ -62,22 +63,13 @@ pub enum PolicyInput {
         /// The message.
         message: PolicyMessage,
     },
-    /// An operator's request to set or remove an entry. Gets exactly one [`PolicyEffect::Written`] unless the process
-    /// exits first.
+    /// An operator's request to change entries. Either all edits become durable on this node, or none. Gets exactly one
+    /// [`PolicyEffect::Written`] unless the process exits first.
     Write {
         /// A request id chosen by the driver, unique among requests in flight.
         request: u64,
-        /// The entry's name.
-        name: String,
-        /// The new value, or `None` to remove the entry.
-        value: Option<String>,
-    },
-    /// Like [`PolicyInput::Write`], for several entries. Either all of them become durable on this node, or none.
-    WriteAll {
-        /// A request id chosen by the driver, unique among requests in flight.
-        request: u64,
-        /// The name of each entry, with its new value or `None` to remove it.
-        entries: Vec<(String, Option<String>)>,
+        /// The name of each entry, with its change.
+        edits: Vec<(String, PolicyEdit)>,
     },
     /// The last [`PolicyEffect::Persist`] is durable.
     Persisted,
@@ -124,6 +116,7 @@ impl PolicyReplicator {
         Self {
             me,
             random,
+            cluster_version: ClusterVersion::V1,
             state: Arc::clone(&saved),
             saved_hash: saved.hash(),
             saved,
@@ -143,6 +136,11 @@ impl PolicyReplicator {
         self
     }
 
+    /// Selects the format and the limits of later writes.
+    pub(crate) fn set_cluster_version(&mut self, version: ClusterVersion) {
+        self.cluster_version = version;
+    }
+
     /// Returns whether the initial sync has completed or was not needed.
     pub fn is_synced(&self) -> bool {
         self.initial_sync.is_none()
@@ -157,8 +155,7 @@ impl PolicyReplicator {
     pub fn handle(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<PolicyEffect>) {
         match input {
             PolicyInput::Message { from, message } => self.screen(now.time, from, message, effects),
-            PolicyInput::Write { request, name, value } => self.write(now, request, vec![(name, value)], effects),
-            PolicyInput::WriteAll { request, entries } => self.write(now, request, entries, effects),
+            PolicyInput::Write { request, edits } => self.write(now, request, &edits, effects),
             PolicyInput::Persisted => self.persisted(effects),
             PolicyInput::DiskFull => self.on_disk_full(effects),
             PolicyInput::Peers(peers) => self.set_peers(peers, effects),
@@ -197,25 +194,39 @@ impl PolicyReplicator {
         match message {
             PolicyMessage::Digest(hash) if hash == self.saved_hash => {}
             PolicyMessage::Digest(_) => self.send_document(from, effects),
+            PolicyMessage::Delta(delta) if self.state.contains(&delta) => {}
             PolicyMessage::Delta(delta) => self.update(|state| state.merge_entries(&delta)),
             PolicyMessage::Request => self.defer(Deferred::SendDocument(from)),
             PolicyMessage::Document(theirs) => {
-                self.merge(from, &theirs);
+                self.update(|state| state.merge(&theirs));
+                self.send_missing(from, &theirs, effects);
                 if self.initial_sync.is_some() {
                     self.defer(Deferred::Synced);
                 }
             }
             PolicyMessage::UnsyncedDocument(theirs) => {
-                self.merge(from, &theirs);
+                self.update(|state| state.merge(&theirs));
+                if self.state != theirs {
+                    self.defer(Deferred::SendDocument(from));
+                }
                 self.initial_sync.iter_mut().for_each(|sync| sync.on_starting_peer(now, from));
             }
         }
     }
 
-    fn merge(&mut self, from: NodeId, theirs: &Policies) {
-        self.update(|state| state.merge(theirs));
-        if *self.state != *theirs {
-            self.defer(Deferred::SendDocument(from));
+    /// Sends the durable changes that a peer's document lacks. If each document were answered with a document, two nodes
+    /// would keep exchanging them for as long as policies are being written.
+    fn send_missing(&mut self, peer: NodeId, theirs: &Policies, effects: &mut Vec<PolicyEffect>) {
+        let mut merged = theirs.clone();
+        merged.merge(&self.saved);
+        let delta = merged.changes_since(theirs);
+        let mut updated = theirs.clone();
+        updated.merge_entries(&delta);
+        if updated != merged {
+            // Only a whole document conveys removals whose tombstones have been pruned.
+            self.defer(Deferred::SendDocument(peer));
+        } else if !delta.is_empty() {
+            send(vec![peer], PolicyMessage::Delta(delta), effects);
         }
     }
 
@@ -226,16 +237,9 @@ impl PolicyReplicator {
         }
     }
 
-    fn write(
-        &mut self,
-        now: Now,
-        request: u64,
-        entries: Vec<(String, Option<String>)>,
-        effects: &mut Vec<PolicyEffect>,
-    ) {
-        let mut changed = Policies::clone(&self.state);
-        match entries.into_iter().try_for_each(|(name, value)| changed.write(now.wall, self.me, &name, value)) {
-            Ok(()) => {
+    fn write(&mut self, now: Now, request: u64, edits: &[(String, PolicyEdit)], effects: &mut Vec<PolicyEffect>) {
+        match self.state.edited(now.wall, self.me, self.cluster_version, edits) {
+            Ok(changed) => {
                 self.state = Arc::new(changed);
                 self.deferred.push(Deferred::Written(request));
             }
@@ -257,6 +261,8 @@ impl PolicyReplicator {
             return;
         }
         if self.state == self.saved {
+            // Later comparisons then take constant time.
+            self.state = Arc::clone(&self.saved);
             let deferred = std::mem::take(&mut self.deferred);
             return self.release(deferred, effects);
         }

@@ -3,8 +3,12 @@
 use super::{PolicyEffect, PolicyInput, PolicyReplicator};
 use crate::replication::PolicyMessage;
 use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
-use dunlin_model::policy::Policies;
+use dunlin_model::policy::{Policies, PolicyEdit};
 use std::collections::{BTreeSet, VecDeque};
+
+fn write(request: u64, name: &str, value: Option<&str>) -> PolicyInput {
+    PolicyInput::Write { request, edits: vec![(name.into(), value.map(str::to_owned).into())] }
+}
 
 struct Cluster {
     replicators: Vec<PolicyReplicator>,
@@ -72,7 +76,7 @@ impl Cluster {
 
     fn write(&mut self, node: usize, name: &str, value: Option<&str>) {
         let request = self.written.len() as u64;
-        self.input(node, PolicyInput::Write { request, name: name.into(), value: value.map(str::to_owned) });
+        self.input(node, write(request, name, value));
         assert_eq!(self.written.last(), Some(&request));
     }
 
@@ -108,7 +112,7 @@ fn full_disk_refuses_a_local_write_but_not_a_change_from_a_peer() {
         [input, PolicyInput::DiskFull].into_iter().for_each(|input| node.handle(now, input, &mut effects));
         effects
     };
-    let effects = on_full_disk(PolicyInput::Write { request: 7, name: "local".into(), value: Some("x".into()) });
+    let effects = on_full_disk(write(7, "local", Some("x")));
     let refusal = PolicyEffect::Written { request: 7, result: Err(dunlin_model::policy::PolicyError::DiskFull) };
     assert_eq!(effects[1..], [refusal]);
     on_full_disk(PolicyInput::Message { from: NodeId(1), message });
@@ -215,8 +219,7 @@ fn write_is_not_visible_before_it_is_durable() {
         (std::mem::take(&mut effects), replicator.policies().get("a").is_some())
     };
     handle(PolicyInput::Peers([NodeId(1), NodeId(2)].into()));
-    let (write_effects, published) =
-        handle(PolicyInput::Write { request: 5, name: "a".into(), value: Some("1".into()) });
+    let (write_effects, published) = handle(write(5, "a", Some("1")));
     assert!(matches!(write_effects[..], [PolicyEffect::Persist(_)]) && !published, "{write_effects:?}");
     let (meanwhile, _) = handle(PolicyInput::Message { from: NodeId(2), message: PolicyMessage::Digest(7) });
     let [PolicyEffect::Send { message: PolicyMessage::Document(sent), .. }] = &meanwhile[..] else {
@@ -231,9 +234,10 @@ fn write_is_not_visible_before_it_is_durable() {
 fn several_entries_are_written_together_or_not_at_all() {
     let mut replicator = PolicyReplicator::new(NodeId(1), Policies::default(), Random::from_seed(1));
     let mut write = |names: [&str; 2]| {
-        let (mut effects, entries) = (Vec::new(), names.map(|name| (name.into(), Some("1".into()))).to_vec());
+        let mut effects = Vec::new();
+        let edits = names.map(|name| (name.into(), PolicyEdit::Set("1".into()))).to_vec();
         let now = Now { time: Time(1), wall: WallTime(1) };
-        replicator.handle(now, PolicyInput::WriteAll { request: 5, entries }, &mut effects);
+        replicator.handle(now, PolicyInput::Write { request: 5, edits }, &mut effects);
         effects
     };
     let refused = write(["a", ""]);

@@ -1,9 +1,9 @@
-//! `/admin/namespaces`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
+//! `/admin/auth`, `/admin/namespaces`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
 
 use super::strong;
 use dunlin_api::{
-    CertificateInfo, CertificateRequest, Certificates, Code, NamespaceInfo, NamespaceRequest, Namespaces, NewToken,
-    Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo, UserRequest, Users,
+    Authentication, CertificateInfo, CertificateRequest, Certificates, Code, NamespaceInfo, NamespacePatch,
+    NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo, UserRequest, Users,
 };
 use dunlin_core::replication::Failure;
 use dunlin_http::audit::with_change;
@@ -11,8 +11,9 @@ use dunlin_http::protocol::path;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
+use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::{KeyPrefix, Namespace};
-use dunlin_runtime::auth::Certificate;
+use dunlin_runtime::auth::{AnonymousAccess, Certificate};
 use dunlin_runtime::service::AccessAdmin;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
@@ -44,16 +45,43 @@ pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
     responses((status = 200, description = "The new settings", body = NamespaceInfo)),
 )]
 pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
-    let prefix = prefix(&request)?;
+    let mut patch: NamespacePatch = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
+    for field in Namespace::FIELDS {
+        patch.0.entry(field).or_insert(Value::Null);
+    }
+    patch_namespace(&request, patch).await
+}
+
+/// Change settings of a namespace
+///
+/// Like PUT, but changes only the given settings, and restores the default of those that are null. Concurrent changes of
+/// different settings all take effect.
+#[utoipa::path(
+    patch, path = "/admin/namespaces/{prefix}", tag = "access",
+    params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
+    request_body(content = NamespacePatch, example = json!({"ttl_ms": null, "compression": "lz4"})),
+    responses((status = 200, description = "The new settings", body = NamespaceInfo)),
+)]
+pub(super) async fn update_namespace(request: ApiRequest) -> Result<Response, Problem> {
+    let patch = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
+    patch_namespace(&request, patch).await
+}
+
+async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Result<Response, Problem> {
+    let prefix = prefix(request)?;
+    let current = || {
+        let rules = request.state.service.authenticator().rules();
+        let own = rules.namespaces.iter().find(|(other, _)| **other == prefix);
+        own.map(|(_, settings)| settings.clone()).unwrap_or_default()
+    };
     // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
-    let fields: Map<String, Value> = parse_json(&body.value)?;
     let known = [&Namespace::FIELDS[..], &["consistency"]].concat();
-    if let Some(unknown) = fields.keys().find(|name| !known.contains(&name.as_str())) {
+    if let Some(unknown) = patch.0.keys().find(|name| !known.contains(&name.as_str())) {
         let detail = format!("unknown namespace setting {unknown:?}");
         return Err(Problem::new(Code::ParameterUnknown, detail).allowed(known));
     }
-    let NamespaceRequest { consistency, settings } = parse_json(&body.value)?;
+    let NamespaceRequest { consistency, settings } = serde_json::from_value(patch.applied_to(&current()))
+        .map_err(|error| Problem::new(Code::RequestMalformed, error.to_string()))?;
     // An impossible quorum would make every request in the namespace fail.
     let replicas = request.state.service.core().status().replicas;
     if [settings.r, settings.w].into_iter().flatten().any(|quorum| quorum.of(replicas).is_none()) {
@@ -61,8 +89,10 @@ pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Probl
     }
     // The switch to strong consistency is permanent, so the settings are validated before it.
     AccessAdmin::check_namespace(&settings)?;
-    strong::set_consistency(&request, &prefix, consistency, &settings).await?;
-    admin.set_namespace(&prefix, &settings).await?;
+    strong::set_consistency(request, &prefix, consistency, &settings).await?;
+    patch.0.remove("consistency");
+    admin(request)?.update_namespace(&prefix, patch.0).await?;
+    let settings = current();
     let mut change = Map::from_iter([("namespace".into(), json!(prefix)), ("rules".into(), json!(settings))]);
     change.extend(consistency.map(|consistency| ("consistency".into(), json!(consistency))));
     let info = strong::namespace_info(&request.state.service, prefix, settings);
@@ -82,6 +112,52 @@ pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Pr
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"namespace": prefix, "removed": true})))
 }
 
+/// Get whether authentication is on
+#[utoipa::path(get, path = "/admin/auth", tag = "access", responses(
+    (status = 200, description = "The setting of the cluster", body = Authentication),
+))]
+pub(super) async fn get_authentication(request: ApiRequest) -> Response {
+    let enabled = request.state.service.authenticator().rules().requires_authentication;
+    response::json(StatusCode::OK, &Authentication { enabled })
+}
+
+/// Turn authentication on or off
+///
+/// Users and tokens are kept while it is off. Creating or changing one turns it on again.
+#[utoipa::path(
+    put, path = "/admin/auth", tag = "access",
+    request_body(content = Authentication, example = json!({"enabled": true})),
+    responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
+)]
+pub(super) async fn set_authentication(request: ApiRequest) -> Result<Response, Problem> {
+    let Authentication { enabled } = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
+    let admin = credential_admin(&request)?;
+    if enabled {
+        admin.enable_authentication().await?;
+    } else {
+        check_can_disable(&request)?;
+        admin.disable_authentication().await?;
+    }
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"authentication": enabled})))
+}
+
+/// Fails if clients would still need credentials.
+fn check_can_disable(request: &ApiRequest) -> Result<(), Problem> {
+    let service = &request.state.service;
+    if service.authenticator().anonymous_access() == AnonymousAccess::Denied {
+        let detail = "this node always requires credentials; for anonymous access, it must have no tls.http_client_ca, and \
+                      either listen on a loopback address or have tls.allow_insecure_http = true";
+        return Err(Problem::new(Code::PreconditionFailed, detail));
+    }
+    let version = ClusterVersion(service.core().status().cluster_version);
+    if version < ClusterVersion::V3 && service.authenticator().rules().has_credentials() {
+        let detail = "nodes of older releases require authentication while users or tokens exist; remove all of them, or \
+                      run `dunlin cluster upgrade` first";
+        return Err(Problem::new(Code::PreconditionFailed, detail));
+    }
+    Ok(())
+}
+
 /// List users
 #[utoipa::path(get, path = "/admin/users", tag = "access", responses(
     (status = 200, description = "All users, without their passwords", body = Users),
@@ -98,7 +174,7 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
 
 /// Create or update a user
 ///
-/// The first user or token must be an admin. Once it exists, the cluster requires authentication.
+/// The first user or token must be an admin. The request turns authentication on.
 #[utoipa::path(
     put, path = "/admin/users/{name}", tag = "access",
     params(("name" = String, Path, description = "User name", example = "alice")),
@@ -110,6 +186,23 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let (name, user): (String, UserRequest) = (name(&request)?, parse_json(&body.value)?);
     let change = json!({"user": name, "set": user.redacted()});
     admin.set_user(&name, user).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+}
+
+/// Update a user
+///
+/// Like PUT, but never creates the user.
+#[utoipa::path(
+    patch, path = "/admin/users/{name}", tag = "access",
+    params(("name" = String, Path, description = "User name", example = "alice")),
+    request_body(content = UserRequest, example = json!({"password": "correct horse battery staple"})),
+    responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
+)]
+pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem> {
+    let user: UserRequest = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
+    let name = name(&request)?;
+    let change = json!({"user": name, "set": user.redacted()});
+    credential_admin(&request)?.update_user(&name, user).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
@@ -132,7 +225,7 @@ pub(super) async fn remove_user(request: ApiRequest) -> Result<Response, Problem
 pub(super) async fn list_tokens(request: ApiRequest) -> Response {
     let rules = request.state.service.authenticator().rules();
     let tokens = rules.tokens.iter().map(|(id, token)| TokenInfo {
-        id: id.clone(),
+        id: id.to_string(),
         grants: token.grants.clone(),
         note: token.note.clone(),
         created_at: Timestamp(token.created_at),
@@ -151,8 +244,7 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
 pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
     let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
     let settings: TokenRequest = parse_json(&body.value)?;
-    let token =
-        admin.create_token(settings.clone(), Some(request.caller.name().into()), request.state.service.now()).await?;
+    let token = admin.create_token(settings.clone(), Some(request.caller.name().into())).await?;
     let mut response = response::json(StatusCode::CREATED, &token);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     Ok(with_change(response, json!({"token": token.id, "created": settings})))

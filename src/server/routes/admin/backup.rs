@@ -13,7 +13,7 @@ use hyper::header::CACHE_CONTROL;
 use serde_json::json;
 
 /// Large enough for a full policy document.
-const MAX_CREDENTIALS_BYTES: usize = 2 * MAX_DOCUMENT_BYTES;
+const MAX_CREDENTIALS_BYTES: usize = MAX_DOCUMENT_BYTES;
 
 const MAX_RESTORE_REQUEST_BYTES: usize = 1 << 10;
 
@@ -24,12 +24,7 @@ const MAX_RESTORE_REQUEST_BYTES: usize = 1 << 10;
     (status = 200, description = "All users and tokens in their stored form", body = StoredCredentials),
 ))]
 pub(super) async fn export_credentials(request: ApiRequest) -> Response {
-    let rules = request.state.service.authenticator().rules();
-    let credentials = StoredCredentials {
-        users: rules.users.clone(),
-        tokens: rules.tokens.clone(),
-        certificates: rules.certificates.clone(),
-    };
+    let credentials = StoredCredentials::of(&request.state.service.authenticator().rules());
     let mut response = response::json(StatusCode::OK, &credentials);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     with_change(response, json!({"exported": "credentials"}))
@@ -62,7 +57,8 @@ pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Probl
 
 /// Complete a restore
 ///
-/// Adds or replaces the given users and tokens in one atomic change, and keeps all others.
+/// Adds or replaces the given users and tokens in one atomic change, and keeps all others. Tokens that have expired,
+/// or that this cluster has revoked, are left out.
 #[utoipa::path(
     post, path = "/admin/restore/complete", tag = "access",
     request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),

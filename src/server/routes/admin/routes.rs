@@ -15,11 +15,14 @@ const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
 
 const LAYOUT_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed];
 const PERSIST_ERRORS: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
-const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull];
+const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull, Code::LimitExceeded];
 const STRONG_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::PreconditionFailed, Code::OutcomeUnknown];
 const NODE_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 const NAME_ERRORS: &[Code] = &[Code::KeyEncoding];
 const REMOVE_ADMIN_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
+const NAMESPACE_ERRORS: &[&[Code]] =
+    &[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS, &[Code::NamespaceNotEmpty]];
+const USER_ERRORS: &[&[Code]] = &[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS, &[Code::NotFound]];
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -35,7 +38,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(Endpoint { parameters: &[KEY], ..DISCOVERY }, routes!(status::get_key_placement))
             .errors(&[KEY_ERRORS]),
         Route::new(CLUSTER, routes!(status::get_partitions)),
-        Route::new(ADMIN, routes!(layout::create_ticket)).errors(&[BODY_ERRORS, LAYOUT_ERRORS, &[Code::DiskFull]]),
+        Route::new(ADMIN, routes!(layout::create_ticket)).errors(&[BODY_ERRORS, LAYOUT_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(admission::list_tickets)),
         Route::new(ADMIN, routes!(admission::revoke_ticket)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(admission::list_revoked_nodes)),
@@ -53,16 +56,18 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(layout::upgrade_cluster)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(strong::force_recovery)).errors(&[BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS]),
         Route::new(ADMIN, routes!(access::list_namespaces)),
-        Route::new(ADMIN, routes!(access::set_namespace)).errors(&[
-            NAME_ERRORS,
+        Route::new(ADMIN, routes!(access::set_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(ADMIN, routes!(access::update_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(ADMIN, routes!(access::remove_namespace)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
+        Route::new(ADMIN, routes!(access::get_authentication)),
+        Route::new(ADMIN, routes!(access::set_authentication)).errors(&[
             BODY_ERRORS,
             POLICY_ERRORS,
-            STRONG_ERRORS,
-            &[Code::NamespaceNotEmpty],
+            &[Code::PreconditionFailed],
         ]),
-        Route::new(ADMIN, routes!(access::remove_namespace)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(access::list_users)),
-        Route::new(ADMIN, routes!(access::set_user)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(access::set_user)).errors(USER_ERRORS),
+        Route::new(ADMIN, routes!(access::update_user)).errors(USER_ERRORS),
         Route::new(ADMIN, routes!(access::remove_user)).errors(&[NAME_ERRORS, POLICY_ERRORS, REMOVE_ADMIN_ERRORS]),
         Route::new(ADMIN, routes!(access::list_tokens)),
         Route::new(ADMIN, routes!(access::create_token)).errors(&[BODY_ERRORS, POLICY_ERRORS]),

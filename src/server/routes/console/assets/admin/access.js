@@ -17,7 +17,7 @@ export const AccessPage = () => html`
     description="The users and tokens of the cluster. Changes reach all nodes within seconds." />
   ${isAnonymous() && html`
     <${Notice} tone="info">
-      <strong>Authentication is off.</strong> Once the first user or token exists, every client needs credentials.
+      <strong>Authentication is off.</strong> Creating a user or token turns it on for every client.
     <//>`}
   <${Users} />
   <${Tokens} />`;
@@ -139,11 +139,17 @@ function useGrants(initial = [{ role: isAnonymous() ? 'admin' : 'read' }]) {
 
 function UserForm({ user, all, onSaved }) {
   const [grants, grantControls] = useGrants(user?.grants);
+  const [initialGrants] = useState(grants);
   async function save({ name = user.name, password }) {
     if (!user && all.some((other) => other.name === name)) throw new Error('This user already exists.');
     // Without the new password, the next request of the console would be rejected.
     const needsSignIn = password && (isAnonymous() || (isCaller(`user ${name}`) && sendsCredentials()));
-    await send('PUT', `admin/users/${encodeURIComponent(name)}`, { password: password || undefined, grants });
+    // Another admin may have changed the roles, or removed the user, since the form was opened.
+    const keepsGrants = user && JSON.stringify(grants) === JSON.stringify(initialGrants);
+    await send(user ? 'PATCH' : 'PUT', `admin/users/${encodeURIComponent(name)}`, {
+      password: password || undefined,
+      grants: keepsGrants ? undefined : grants,
+    });
     if (needsSignIn) await signIn({ name, password });
     toast(`Saved user ${name}`);
     onSaved();

@@ -10,6 +10,7 @@ import { Badge, Button, Card, Empty, Field, Loaded, Notice, PageHeader, Select, 
 
 const REFRESH_MS = 5000;
 const DEFAULT = ['', 'Default'];
+const TEXT_SETTINGS = ['r', 'w', 'conflicts', 'blind_writes', 'compression'];
 
 /** Stands for the empty JSON Pointer, which indexes the whole value. */
 const WHOLE_VALUE = '""';
@@ -94,13 +95,17 @@ function NamespaceForm({ namespace, all, onSaved }) {
       .split('\n')
       .map((line) => line.trim())
       .filter(Boolean);
-    await send('PUT', pathOf(prefix), {
-      ...Object.fromEntries(Object.entries(settings).filter(([, value]) => value)),
-      ttl_ms: parseDuration(ttl),
-      max_bytes: quota ? Number(quota) : undefined,
-      sloppy: sloppy ? sloppy === 'true' : undefined,
-      indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : undefined,
-    });
+    const wanted = {
+      ...Object.fromEntries(TEXT_SETTINGS.map((name) => [name, settings[name] || null])),
+      consistency: consistency || null,
+      ttl_ms: parseDuration(ttl) ?? null,
+      max_bytes: quota ? Number(quota) : null,
+      sloppy: sloppy ? sloppy === 'true' : null,
+      indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : null,
+    };
+    // Another admin may have changed the other settings since the form was opened.
+    const isChanged = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? null);
+    await send('PATCH', pathOf(prefix), Object.fromEntries(Object.entries(wanted).filter(isChanged)));
     toast('Saved the namespace');
     onSaved();
   }

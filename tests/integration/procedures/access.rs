@@ -1,0 +1,151 @@
+//! The saved state of authentication, concurrent changes of users and namespaces, and the limit on tokens.
+
+use super::commands::{fails, path, succeeds};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
+use crate::support::process::wait_for;
+use crate::support::requests::{expect, expect_problem, with_header};
+use dunlin_client::{Method, Request, Response};
+use dunlin_model::base::ClusterVersion;
+use dunlin_model::policy::KindLimit;
+use serde_json::{Map, Value, json};
+
+/// A node, used with its admin token.
+struct Admin {
+    node: Node,
+    token: String,
+}
+
+impl Admin {
+    fn start(cluster: &Cluster, name: &str) -> Admin {
+        let node = cluster.serve(name, &[]);
+        // The node writes the token before it serves HTTP.
+        node.url();
+        let token = std::fs::read_to_string(cluster.home().join(name).join("data/admin-token")).unwrap();
+        Admin { node, token: token.trim().to_owned() }
+    }
+
+    #[track_caller]
+    fn run(&self, command: &str) -> String {
+        let line = format!("{command} --url {} --token {}", self.node.url(), self.token);
+        succeeds(&Vec::from_iter(line.split(' '))).trim().to_owned()
+    }
+
+    fn send(&self, request: Request) -> Response {
+        self.node.send(with_header(request, "authorization", &format!("Bearer {}", self.token)))
+    }
+
+    fn list(&self, kind: &str) -> Value {
+        self.send(Request::raw(Method::GET, format!("/admin/{kind}"))).json().unwrap()[kind].take()
+    }
+}
+
+#[test]
+fn authentication_stays_on_until_it_is_disabled() {
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
+    let admin = Admin::start(&cluster, "a");
+    let token = admin.run("token create --role admin");
+    let (with_token, without_token) = (path(&cluster, "with"), path(&cluster, "without"));
+    admin.node.wait_ready();
+    admin.run(&format!("backup --to {with_token}"));
+    admin.run(&format!("token revoke {token}"));
+    admin.run(&format!("restore --force {with_token}"));
+    admin.run(&format!("backup --to {without_token}"));
+    expect(404, admin.send(Request::raw(Method::DELETE, "/admin/tokens/authentication-required")));
+    drop(admin);
+    std::fs::remove_file(cluster.home().join("a/data/policies.json")).unwrap();
+
+    let admin = Admin::start(&cluster, "a");
+    let url = admin.node.wait_ready().url();
+    fails(&["token", "list", "--url", &url, "--token", &token], "401");
+    fails(&["token", "create", "--role", "admin", "--url", &url], "401");
+    fails(&["auth", "disable", "--url", &url], "401");
+    assert_eq!(admin.list("tokens"), json!([]));
+    let steps = [
+        ("auth disable", 404),
+        ("user add root --role admin --no-password", 401),
+        ("auth disable", 404),
+        ("auth enable", 401),
+        ("auth disable", 404),
+        ("user remove root", 404),
+    ];
+    for (command, status) in steps {
+        admin.run(command);
+        assert_eq!(admin.node.send(Request::get(b"k")).status, status, "after {command}");
+    }
+
+    let (_other, restored) = single_node(&[]);
+    succeeds(&["restore", &without_token, "--url", &restored.url()]);
+    expect(401, restored.send(Request::get(b"k")));
+}
+
+#[test]
+fn changes_on_separated_nodes_merge_and_keep_removals_and_demotions() {
+    let cluster = Cluster::init(&[("a", free_port_pair()), ("b", free_port_pair())]);
+    let [a, b] = ["a", "b"].map(|name| Admin::start(&cluster, name));
+    for name in ["demoted", "regranted", "removed", "root"] {
+        a.run(&format!("user add {name} --role admin --no-password"));
+    }
+    a.run("namespace set old/ --r 1");
+    a.run("namespace set removed/ --r 1");
+    wait_for("b to have the policies", || (b.list("namespaces") == a.list("namespaces")).then_some(()));
+    drop(b);
+    a.run("user remove removed");
+    a.run("user add demoted --role read --no-password");
+    a.run("user add regranted --role read --no-password");
+    a.run("namespace set old/ --ttl 1s --unset r");
+    a.run("namespace set new/ --ttl 1s");
+    a.run("namespace remove removed/");
+    drop(a);
+
+    let b = Admin::start(&cluster, "b");
+    b.run("user password removed --password secret");
+    b.run("user password demoted --password secret");
+    b.run("user add regranted --role admin --no-password");
+    for prefix in ["old/", "new/", "removed/"] {
+        b.run(&format!("namespace set {prefix} --max-bytes 9"));
+    }
+
+    let a = Admin::start(&cluster, "a");
+    wait_for("the policies to merge", || (a.list("users") == b.list("users")).then_some(()));
+    let users = json!([
+        {"name": "demoted", "grants": [{"role": "read"}], "has_password": true},
+        {"name": "regranted", "grants": [{"role": "read"}], "has_password": false},
+        {"name": "root", "grants": [{"role": "admin"}], "has_password": false},
+    ]);
+    assert_eq!(b.list("users"), users);
+    let namespaces = ["new/", "old/"].map(|prefix| json!({"prefix": prefix, "ttl_ms": 1000, "max_bytes": 9}));
+    assert_eq!(b.list("namespaces"), json!(namespaces));
+
+    // The removal normally completes while the password is being hashed. It must win in any order.
+    std::thread::scope(|scope| {
+        scope.spawn(|| a.send(Request::raw(Method::PUT, "/admin/users/demoted").json(&json!({"password": "other"}))));
+        expect(204, a.send(Request::raw(Method::DELETE, "/admin/users/demoted")));
+    });
+    assert_eq!(a.list("users")[0]["name"], "regranted");
+}
+
+#[test]
+fn expired_tokens_make_room_and_live_tokens_block_nothing_else() {
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
+    let admin = Admin::start(&cluster, "a");
+    admin.node.wait_ready();
+    admin.run("user add root --role admin --no-password");
+    let limit = KindLimit::of("token/", ClusterVersion::V3).unwrap().entries;
+    let token = json!({"hash": "0".repeat(64), "grants": [{"role": "read"}], "created_at": 1});
+    let mut tokens = Map::from_iter((0..limit).map(|number| (format!("{number:016x}"), token.clone())));
+    tokens["0000000000000000"]["expires_at"] = json!(2);
+    let restore = Request::raw(Method::POST, "/admin/restore/complete").json(&json!({"users": {}, "tokens": tokens}));
+    expect(204, admin.send(restore));
+
+    admin.run("token create --role read --expires 1ms");
+    let last = admin.run("token create --role read");
+    let create = Request::raw(Method::POST, "/admin/tokens").json(&json!({"grants": [{"role": "read"}]}));
+    let problem = expect_problem(409, "limit_exceeded", admin.send(create.clone()));
+    assert_eq!(problem["limit"], limit);
+    assert!(problem["detail"].as_str().unwrap().contains("16384 tokens"), "{problem}");
+    for command in ["user add eve --role read --no-password", "namespace set a/", "cluster invite", "cluster rotate"] {
+        admin.run(command);
+    }
+    admin.run(&format!("token revoke {last}"));
+    expect(201, admin.send(create));
+}
