@@ -59,7 +59,7 @@ pub(super) fn check_progress(simulation: &mut Simulation, nodes: &[usize], situa
 
 fn round(prefix: &str) -> Vec<ClientRequest> {
     let keys = (0..KEYS).map(|number| key(&format!("{prefix}{number}")));
-    let content = NewContent { ttl_ms: Some(TTL_MS), ..NewContent::default() };
+    let content = NewContent { expiry: Some(TTL_MS).into(), ..NewContent::default() };
     let put = |condition| Operation::Write { content: Some(content.clone()), seen: None, condition };
     let mut probes = vec![list(prefix)];
     for key in keys.clone() {

@@ -318,7 +318,7 @@ impl Workload {
             value,
             content_type: "application/octet-stream".into(),
             metadata: Vec::new(),
-            ttl_ms,
+            expiry: ttl_ms.into(),
             chunks: None,
         }
     }

@@ -84,7 +84,13 @@ impl StrongKeys {
         let value = self.bytes_of(self.last_value);
         (
             Some(self.last_value),
-            Some(NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms, chunks: None }),
+            Some(NewContent {
+                value,
+                content_type: String::new(),
+                metadata: Vec::new(),
+                expiry: ttl_ms.into(),
+                chunks: None,
+            }),
         )
     }
 

@@ -53,7 +53,7 @@ impl<S: ObjectStore> NamedUpload<S> {
         }
         self.upload.add_part(self.parts + 1, part).await?;
         let ttl_ms = Some(self.upload.settings().idle_ms);
-        let record = NewContent { ttl_ms, ..encode(&(self.upload.id(), self.parts + 1)) };
+        let record = NewContent { expiry: ttl_ms.into(), ..encode(&(self.upload.id(), self.parts + 1)) };
         apply(&self.store, Attempts::Many, write(self.record.clone(), Some(record), None, Quorum::Majority)).await
     }
 

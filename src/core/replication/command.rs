@@ -54,11 +54,52 @@ pub struct NewContent {
     pub content_type: String,
     /// The `Dunlin-Meta-*` headers as (name, value), sorted by name.
     pub metadata: Vec<(String, String)>,
-    /// Time to live in milliseconds, counted from the write.
-    pub ttl_ms: Option<u64>,
+    /// When the value expires.
+    pub expiry: NewExpiry,
     /// Where a large value is stored. The write fails unless its upload is open (open-upload rule).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chunks: Option<Box<ChunkList>>,
+}
+
+/// How the expiry time of a new version is chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum NewExpiry {
+    /// A time to live in milliseconds, counted from the write. With `None` the version does not expire.
+    Ttl(Option<u64>),
+    /// The expiry time of the superseded version, which may have none. Requires cluster version 3.
+    Keep(IfAbsent),
+}
+
+/// Applies instead of [`NewExpiry::Keep`] if the key has no value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IfAbsent {
+    /// As in [`NewExpiry::Ttl`].
+    pub ttl_ms: Option<u64>,
+}
+
+impl NewExpiry {
+    /// Returns the expiry time of a version that is written at `wall`, and that replaces the unexpired `previous`.
+    pub fn time(self, wall: WallTime, previous: Option<&Content>) -> Option<WallTime> {
+        match (self, previous) {
+            (NewExpiry::Keep(_), Some(previous)) => previous.expires_at,
+            (NewExpiry::Keep(IfAbsent { ttl_ms }), None) | (NewExpiry::Ttl(ttl_ms), _) => {
+                ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)))
+            }
+        }
+    }
+}
+
+impl Default for NewExpiry {
+    fn default() -> Self {
+        NewExpiry::Ttl(None)
+    }
+}
+
+impl From<Option<u64>> for NewExpiry {
+    fn from(ttl_ms: Option<u64>) -> Self {
+        NewExpiry::Ttl(ttl_ms)
+    }
 }
 
 impl Operation {
@@ -69,10 +110,15 @@ impl Operation {
 }
 
 impl NewContent {
-    /// Adds the write timestamp, and turns the TTL into an absolute expiry time (expiry rule).
-    pub(crate) fn stamp(self, written_at: HybridTime, wall: WallTime) -> Content {
-        let NewContent { value, content_type, metadata, ttl_ms, chunks } = self;
-        let expires_at = ttl_ms.map(|ttl| WallTime(wall.0.saturating_add(ttl)));
+    /// Returns whether the expiry time depends on the superseded version.
+    pub(crate) fn keeps_expiry(&self) -> bool {
+        matches!(self.expiry, NewExpiry::Keep(_))
+    }
+
+    /// Adds the write timestamp and the absolute expiry time (expiry rule). See [`NewExpiry::time`] for `previous`.
+    pub(crate) fn stamp(self, written_at: HybridTime, wall: WallTime, previous: Option<&Content>) -> Content {
+        let NewContent { value, content_type, metadata, expiry, chunks } = self;
+        let expires_at = expiry.time(wall, previous);
         Content { value, content_type, metadata, written_at, expires_at, mode: WriteMode::WithContext, chunks }
     }
 
@@ -333,6 +379,16 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ttl_has_the_encoding_of_cluster_version_1_and_keep_has_another() {
+        for ttl_ms in [None, Some(1), Some(u64::MAX)] {
+            assert_eq!(rmp_serde::to_vec(&NewExpiry::Ttl(ttl_ms)).unwrap(), rmp_serde::to_vec(&ttl_ms).unwrap());
+            for expiry in [NewExpiry::Ttl(ttl_ms), NewExpiry::Keep(IfAbsent { ttl_ms })] {
+                assert_eq!(rmp_serde::from_slice::<NewExpiry>(&rmp_serde::to_vec(&expiry).unwrap()).unwrap(), expiry);
+            }
+        }
+    }
 
     #[test]
     fn namespace_overrides_only_the_options_that_it_sets() {

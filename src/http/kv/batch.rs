@@ -139,9 +139,7 @@ pub(super) fn parse(
         BatchOperation::Increment { by, ttl, .. } => key.and_then(|key| {
             Ok(Operation::Update(key, options, Update::Increment(by.unwrap_or(1), ttl.map(parse_ttl).transpose()?)))
         }),
-        BatchOperation::Touch { ttl, .. } => {
-            key.and_then(|key| Ok(Operation::Update(key, options, Update::Touch(parse_ttl(ttl)?))))
-        }
+        BatchOperation::Touch { ttl, .. } => key.and_then(|key| Ok(Operation::Update(key, options, touch(ttl)?))),
         BatchOperation::Delete { context, if_match, if_none_match, .. } => key.and_then(|key| {
             let preconditions = preconditions(context, if_match, if_none_match)?;
             Ok(Operation::Delete(WriteRequest { key, options, preconditions }))
@@ -191,6 +189,14 @@ fn preconditions(
         if_match: tags("if_match", if_match)?,
         if_none_match: tags("if_none_match", if_none_match)?,
     })
+}
+
+fn touch(ttl: TimeToLive) -> Result<Update, Problem> {
+    match parse_ttl(ttl)? {
+        Ttl::Millis(ttl_ms) => Ok(Update::Touch(Some(ttl_ms))),
+        Ttl::Unlimited => Ok(Update::Touch(None)),
+        Ttl::Keep => Err(Problem::invalid_parameter("ttl", "of a touch must set an expiry", &["a duration", "none"])),
+    }
 }
 
 pub(crate) fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {

@@ -95,7 +95,8 @@ const TTL: Parameter = query(
     "ttl",
     Kind::Ttl,
     Value("10m"),
-    "Time to live from 1ms to 100 years. A bare number is in seconds. `none` overrides the default of the namespace.",
+    "Time to live from 1ms to 100 years. A bare number is in seconds. `none` overrides the default of the namespace. \
+     `keep` keeps the expiry of the value that the write supersedes.",
 );
 const LOCK_ID: Parameter =
     query("ID", Kind::Text, Value("4f1c"), "Ignored. OpenTofu and Terraform add it while they hold a lock.");

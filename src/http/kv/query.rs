@@ -62,9 +62,13 @@ pub(super) fn set_option(options: &mut RequestOptions, name: &str, value: &str) 
     Ok(())
 }
 
-/// Parses a time to live: a duration or `none`. A bare number is in seconds.
+/// Parses a time to live: a duration, `none` or `keep`. A bare number is in seconds.
 pub(super) fn ttl(name: &str, value: &str) -> Result<Ttl, Problem> {
-    if value == "none" { Ok(Ttl::Unlimited) } else { duration_ms(name, value, "s", MAX_TTL_MS).map(Ttl::Millis) }
+    match value {
+        "none" => Ok(Ttl::Unlimited),
+        "keep" => Ok(Ttl::Keep),
+        _ => duration_ms(name, value, "s", MAX_TTL_MS).map(Ttl::Millis),
+    }
 }
 
 /// Parses a decimal number. Unlike `str::parse`, this rejects a leading `+`.

@@ -68,7 +68,7 @@ pub enum Kind {
     Boolean,
     /// A duration such as `2s`.
     Duration,
-    /// A duration, or `none`.
+    /// A duration, `none` or `keep`.
     Ttl,
     /// An integer with an inclusive minimum and maximum.
     Integer(usize, usize),

@@ -165,6 +165,9 @@ impl From<ServiceError> for Problem {
             ServiceError::QuorumOfStrongKey(name) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
+            ServiceError::UpgradeRequired { parameter, .. } => {
+                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(parameter))
+            }
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::Quota(QuotaError::Exceeded { .. }) => Problem::new(Code::QuotaExceeded, detail),
 ServiceError::Quota(QuotaError::Unmeasured(_)) => Problem::transient(Code::NotReady, detail),

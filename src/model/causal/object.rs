@@ -161,6 +161,16 @@ impl<C: Clone> Clone for Filled<C> {
 pub type Outline = Filled<()>;
 
 impl Content {
+    /// Returns whether readers see this version and `other` as one value. See [`WriteMode`].
+    pub fn merges_with(&self, other: &Content) -> bool {
+        self.mode != WriteMode::Conditional && self.merge_key() == other.merge_key()
+    }
+
+    /// Returns a sort key that is equal for versions that readers merge.
+    pub fn merge_key(&self) -> impl Ord {
+        (self.mode == WriteMode::Conditional, &self.value, &self.chunks, &self.content_type, &self.metadata)
+    }
+
     /// Returns the value, or `None` if it is stored in chunks.
     pub fn inline_value(&self) -> Option<&[u8]> {
         self.chunks.is_none().then_some(&*self.value)

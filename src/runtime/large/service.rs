@@ -105,7 +105,7 @@ impl LargeValues {
         put: &PreparedPut<'_>,
         attributes: ValueAttributes,
     ) -> Result<(StreamedUpload, ChunkWriter), ServiceError> {
-        let settings = self.admit_upload(put.caller(), put.key().clone(), put.empty_content(attributes)).await?;
+        let settings = self.admit_upload(put.caller(), put.key().clone(), put.empty_content(attributes)?).await?;
         let settings = UploadSettings { idle_ms: STREAM_LEASE.as_millis() as u64, retention_ms: 0, ..settings };
         let upload = Upload::begin(self.store.clone(), settings).await?;
         let writer = self.writer(put.caller(), &upload, put.options().w);
@@ -134,7 +134,7 @@ impl LargeValues {
         timeout_ms: Option<u64>,
     ) -> Result<UploadId, ServiceError> {
         caller.authorize(Role::Write, key.as_bytes())?;
-        let attributes = service.empty_content(&key, attributes);
+        let attributes = service.empty_content(&key, attributes)?;
         let settings = self.admit_upload(caller, key, attributes).await?;
         Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings).await?.id())
     }
@@ -175,7 +175,9 @@ impl LargeValues {
             UploadState::Open(upload) => {
                 let put = prepare(upload.settings().key.clone())?;
                 let mut attributes = upload.settings().attributes.clone();
-                attributes.ttl_ms = ttl.map_or(attributes.ttl_ms, Ttl::millis);
+                if let Some(ttl) = ttl {
+                    attributes.expiry = put.expiry(ttl)?;
+                }
                 self.join_parts(put, &upload, upload.consecutive_parts().await?, attributes).await
             }
             UploadState::Completed(key, result) => {
@@ -214,7 +216,7 @@ impl LargeValues {
             let Some(named) = NamedUpload::find(self.store.clone(), name.as_bytes(), &key).await? else {
                 return Ok(self.put(put, attributes, last).await);
             };
-            let (upload, attributes) = (named.upload(), put.empty_content(attributes));
+            let (upload, attributes) = (named.upload(), put.empty_content(attributes)?);
             let mut parts = upload.consecutive_parts().await?;
             // A further part belongs to a request that failed, and that its client has not repeated.
             parts.truncate(named.parts().into());

@@ -1,7 +1,10 @@
 //! The content type, metadata and time to live that are stored with a value.
 
+use super::core_handle::CoreHandle;
+use super::error::ServiceError;
 use bytes::Bytes;
-use dunlin_core::replication::NewContent;
+use dunlin_core::replication::{IfAbsent, NewContent, NewExpiry};
+use dunlin_model::base::ClusterVersion;
 use std::collections::BTreeMap;
 
 /// Maximum length of a content type in bytes. The content type is stored in every record.
@@ -35,6 +38,8 @@ pub enum Ttl {
     Millis(u64),
     /// The value does not expire.
     Unlimited,
+    /// The value has the expiry of the value that it supersedes. Without one, the default of the namespace applies.
+    Keep,
 }
 
 /// The reason that the attributes of a value are invalid.
@@ -55,12 +60,30 @@ pub enum AttributeError {
 }
 
 impl Ttl {
-    /// Returns the time to live in milliseconds, or `None` if it is unlimited.
-    pub fn millis(self) -> Option<u64> {
+    /// Returns the time to live in milliseconds of a key that has no value yet, or `None` if it is unlimited.
+    pub(super) fn of_new_key(self, default_ttl_ms: Option<u64>) -> Option<u64> {
         match self {
             Ttl::Millis(ttl_ms) => Some(ttl_ms),
             Ttl::Unlimited => None,
+            Ttl::Keep => default_ttl_ms,
         }
+    }
+
+    /// Converts the time to live for the core. Fails if older nodes could not decode the result.
+    pub(super) fn expiry(self, default_ttl_ms: Option<u64>, core: &CoreHandle) -> Result<NewExpiry, ServiceError> {
+        let ttl_ms = self.of_new_key(default_ttl_ms);
+        if self != Ttl::Keep {
+            return Ok(NewExpiry::Ttl(ttl_ms));
+        }
+        let version = ClusterVersion::V3;
+        if !has_version(core, version) {
+            return Err(ServiceError::UpgradeRequired {
+                parameter: "ttl".into(),
+                feature: "keeping the expiry",
+                version,
+            });
+        }
+        Ok(NewExpiry::Keep(IfAbsent { ttl_ms }))
     }
 }
 
@@ -82,11 +105,24 @@ impl ValueAttributes {
         Ok(ValueAttributes { content_type: content_type.into(), metadata: normalize_metadata(metadata)?, ttl })
     }
 
-    pub(super) fn into_content(self, value: Bytes, default_ttl_ms: Option<u64>) -> NewContent {
+    pub(super) fn into_content(
+        self,
+        value: Bytes,
+        default_ttl_ms: Option<u64>,
+        core: &CoreHandle,
+    ) -> Result<NewContent, ServiceError> {
         let ValueAttributes { content_type, metadata, ttl } = self;
-        let ttl_ms = ttl.map_or(default_ttl_ms, Ttl::millis);
-        NewContent { value, content_type, metadata, ttl_ms, chunks: None }
+        let expiry = match ttl {
+            Some(ttl) => ttl.expiry(default_ttl_ms, core)?,
+            None => NewExpiry::Ttl(default_ttl_ms),
+        };
+        Ok(NewContent { value, content_type, metadata, expiry, chunks: None })
     }
+}
+
+/// Returns whether the cluster version has reached `version` (version rule).
+fn has_version(core: &CoreHandle, version: ClusterVersion) -> bool {
+    ClusterVersion(core.status().cluster_version) >= version
 }
 
 fn normalize_metadata(metadata: BTreeMap<String, String>) -> Result<Vec<(String, String)>, AttributeError> {

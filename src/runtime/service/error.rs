@@ -5,6 +5,7 @@ use crate::auth::AccessDenied;
 use crate::usage::QuotaError;
 use dunlin_core::large::UploadError;
 use dunlin_core::replication::Failure;
+use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::TokenError;
 use dunlin_model::filter::PatternError;
 
@@ -32,6 +33,19 @@ pub enum ServiceError {
     /// An operation of a one-shot transaction has a context or a condition.
     #[error("an operation of a transaction cannot have context, if_match or if_none_match; add a comparison to \"if\"")]
     ConditionInBranch,
+    /// The request uses a feature that older nodes may not support. Nothing was written.
+    #[error(
+        "{parameter}: {feature} requires cluster version {version}; install this release on all nodes, and run \
+         `dunlin cluster upgrade`"
+    )]
+    UpgradeRequired {
+        /// The parameter or header that selects the feature.
+        parameter: String,
+        /// A description of the feature.
+        feature: &'static str,
+        /// The first cluster version that has it.
+        version: ClusterVersion,
+    },
     /// The value exceeds the size limit.
     #[error("the value exceeds the limit of {limit} bytes")]
     ValueTooLarge {

@@ -1,6 +1,6 @@
 //! Get, put, delete, list and batch.
 
-use super::attributes::ValueAttributes;
+use super::attributes::{Ttl, ValueAttributes};
 use super::consistency::{Mode, StrongCandidates, expiry_time};
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
@@ -20,7 +20,7 @@ use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    self, Command, Condition, Explanation, Failure, NewContent, Options, Outcome, Quorum, ReadResult,
+    self, Command, Condition, Explanation, Failure, NewContent, NewExpiry, Options, Outcome, Quorum, ReadResult,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -232,8 +232,8 @@ impl KeyValueService {
     }
 
     /// Returns an empty value with `attributes` and the defaults of the key's namespace.
-    pub(crate) fn empty_content(&self, key: &Key, attributes: ValueAttributes) -> NewContent {
-        attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms)
+    pub(crate) fn empty_content(&self, key: &Key, attributes: ValueAttributes) -> Result<NewContent, ServiceError> {
+        attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms, self.core())
     }
 
     /// Returns whether the entity tag `tag` stands for the state that `read` has found.
@@ -438,8 +438,13 @@ impl PreparedPut<'_> {
     }
 
     /// Returns an empty value with `attributes` and the defaults of the namespace.
-    pub(crate) fn empty_content(&self, attributes: ValueAttributes) -> NewContent {
-        attributes.into_content(Bytes::new(), self.write.default_ttl_ms)
+    pub(crate) fn empty_content(&self, attributes: ValueAttributes) -> Result<NewContent, ServiceError> {
+        attributes.into_content(Bytes::new(), self.write.default_ttl_ms, self.service.core())
+    }
+
+    /// Returns the expiry that `ttl` stands for in the key's namespace.
+    pub(crate) fn expiry(&self, ttl: Ttl) -> Result<NewExpiry, ServiceError> {
+        ttl.expiry(self.write.default_ttl_ms, self.service.core())
     }
 
     /// Returns the command that stores `content` outside any transaction. The caller executes it and passes the outcome
@@ -459,7 +464,10 @@ impl PreparedPut<'_> {
         if value.len() > limit {
             return ServiceError::ValueTooLarge { limit }.into();
         }
-        let content = attributes.into_content(value, self.write.default_ttl_ms);
+        let content = match self.empty_content(attributes) {
+            Ok(empty) => NewContent { value, ..empty },
+            Err(error) => return error.into(),
+        };
         let _charges = match self.service.quotas.admit(&self.caller, &[(self.key(), content.bytes())]).await {
             Ok(charges) => charges,
             Err(error) => return ServiceError::from(error).into(),

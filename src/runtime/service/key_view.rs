@@ -43,9 +43,9 @@ impl KeyView {
         let mut values: Vec<Sibling> =
             unexpired.map(|Version { dot, content }| Sibling { dot, content, dots: [dot].into() }).collect();
         let visible = values.len();
-        values.sort_by(|one, other| one.identity().cmp(&other.identity()));
+        values.sort_by(|one, other| one.content.merge_key().cmp(&other.content.merge_key()));
         values.dedup_by(|next, kept| {
-            let same = !next.is_conditional() && next.identity() == kept.identity();
+            let same = next.content.merges_with(&kept.content);
             if same {
                 *kept = kept.clone().merge(next.clone());
             }
@@ -92,16 +92,6 @@ impl Sibling {
     /// Returns whether `id` names one of the versions that this sibling stands for.
     pub(super) fn has_id(&self, id: &str) -> bool {
         self.dots.iter().any(|dot| dot.to_string() == id)
-    }
-
-    fn is_conditional(&self) -> bool {
-        self.content.mode == WriteMode::Conditional
-    }
-
-    /// Returns the fields that decide whether two versions are merged.
-    fn identity(&self) -> impl Ord {
-        let Content { value, chunks, content_type, metadata, .. } = &*self.content;
-        (self.is_conditional(), value, chunks, content_type, metadata)
     }
 
     fn recency(&self) -> (HybridTime, Dot) {

@@ -81,8 +81,8 @@ pub enum Operation {
 pub enum Update {
     /// Adds to a decimal value. The TTL, or else that of the namespace, applies if the key is created.
     Increment(i64, Option<Ttl>),
-    /// Changes only the expiry.
-    Touch(Ttl),
+    /// Changes only the expiry, to a TTL in milliseconds or to none.
+    Touch(Option<u64>),
 }
 
 /// A listing of keys in byte order.

@@ -253,9 +253,9 @@ impl<'a> Transactions<'a> {
                 let operation = match update {
                     Update::Increment(by, ttl) => KeyOperation::Increment {
                         by,
-                        ttl_ms: ttl.map_or(self.service.namespace(&key).ttl_ms, Ttl::millis),
+                        ttl_ms: ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.namespace(&key).ttl_ms),
                     },
-                    Update::Touch(ttl) => KeyOperation::Touch(ttl.millis()),
+                    Update::Touch(ttl_ms) => KeyOperation::Touch(ttl_ms),
                 };
                 (Role::Write, key, Preconditions::default(), operation)
             }
@@ -264,7 +264,8 @@ impl<'a> Transactions<'a> {
                 if value.len() > limit {
                     return Err(ServiceError::ValueTooLarge { limit });
                 }
-                let content = attributes.into_content(value, self.service.namespace(&put.key).ttl_ms);
+                let content =
+                    attributes.into_content(value, self.service.namespace(&put.key).ttl_ms, self.service.core())?;
                 (Role::Write, put.key, put.preconditions, KeyOperation::Put(content))
             }
         };

@@ -99,7 +99,7 @@ impl FakeCore {
         let dot = Dot { actor: Actor(1), counter: self.writes };
         let written_at = HybridTime::from_wall(WallTime(1_000_000_000_000 + self.writes * 1000));
         let created = state.versions.is_empty();
-        let expires_at = content.as_ref().and_then(|content| content.ttl_ms).map(|ttl_ms| WallTime(now.0 + ttl_ms));
+        let expires_at = content.as_ref().and_then(|content| content.expiry.time(now, None));
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
         let mode = condition.write_mode(seen.as_ref());
         let content = content.map(|NewContent { value, content_type, metadata, .. }| {

@@ -64,7 +64,7 @@ async fn upload(store: &SimStore, settings: ChunkedWorkload, key: Key) -> Result
     let settings = UploadSettings {
         owner: UploadOwner::default(),
         key,
-        attributes: NewContent { content_type, ttl_ms, ..NewContent::default() },
+        attributes: NewContent { content_type, expiry: ttl_ms.into(), ..NewContent::default() },
         chunk_bytes: chunk_bytes.try_into().expect("a chunk is not empty"),
         idle_ms: settings.idle.as_millis() as u64,
         retention_ms: RETENTION_MS,

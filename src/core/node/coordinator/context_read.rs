@@ -8,7 +8,7 @@ use super::quorum;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::LocalStore;
 use crate::replication::{
-    Condition, Forwarding, Message, Options, Quorum, ReadReply, ReadRequest, ReadTally, RequestId, Want, WriteId,
+    Forwarding, Message, Options, Quorum, ReadReply, ReadRequest, ReadTally, RequestId, Want, WriteId,
 };
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
 use dunlin_model::ring::PartitionId;
@@ -17,6 +17,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct ContextRead {
     write: WriteId,
+    want: Want,
     tally: ReadTally,
     /// The number of responses that make a majority together with this node's own context.
     majority: usize,
@@ -38,18 +39,30 @@ pub(super) enum ContextProgress {
     Done,
 }
 
+/// The part of the key's state on which a write depends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dependency {
+    /// At most the context. The write can continue with that of fewer replicas.
+    Context,
+    /// The live dots of a majority, for a condition.
+    LiveDots,
+    /// The versions of a majority, for their expiry times.
+    Versions,
+}
+
 impl ContextRead {
-    /// Prepares to read the contexts that a write with `condition` needs, except those that came with `forwarding`.
+    /// Prepares to read the contexts that a write needs, except those that came with `forwarding`.
     pub(super) fn new(
         cx: &Context,
         store: &mut LocalStore,
         (write, partition): (WriteId, PartitionId),
-        (options, condition): (&Options, &Condition),
+        (options, dependency): (&Options, Dependency),
         forwarding: Forwarding,
     ) -> Self {
         let layout = cx.view.layout_of(partition);
-        let r = match (condition, options.r) {
-            (Condition::Always, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
+        let want = if dependency == Dependency::Versions { Want::Values } else { Want::Outline };
+        let r = match (dependency, options.r) {
+            (Dependency::Context, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
             _ => options.r.at_least_majority(layout.copies()),
         };
         let members = quorum::members(layout, partition, r, forwarding.zone_or(cx.view.zone()));
@@ -57,7 +70,11 @@ impl ContextRead {
         let from_peers = |quorum| quorum::size(cx, &members, quorum).unwrap_or(members.len()).saturating_sub(own);
         let mut tally = ReadTally::new(from_peers(r));
         for (node, outline) in forwarding.contexts {
-            if forwarding.layout == layout.version && node != cx.me.node && members.contains(&node) {
+            if want == Want::Outline
+                && forwarding.layout == layout.version
+                && node != cx.me.node
+                && members.contains(&node)
+            {
                 tally.add_response(node, ReadReply::Outline(outline));
             }
         }
@@ -67,6 +84,7 @@ impl ContextRead {
         let timeout_ms = options.timeout_ms;
         Self {
             write,
+            want,
             tally,
             majority: from_peers(Quorum::Majority),
             candidates,
@@ -92,11 +110,8 @@ impl ContextRead {
             cx.peers.on_timed_request(*node, Work::Read, self.write.0, cx.now.time);
         }
         let (request, layout) = (RequestId::Write(self.write), self.layout);
-        cx.send(
-            &to,
-            Message::Read(ReadRequest { request, key: key.clone(), known: None, want: Want::Outline, layout }),
-        );
-        let hedge_at = cx.now.time + cx.hedge_delay(to.first(), self.candidates.last(), Want::Outline, self.timeout_ms);
+        cx.send(&to, Message::Read(ReadRequest { request, key: key.clone(), known: None, want: self.want, layout }));
+        let hedge_at = cx.now.time + cx.hedge_delay(to.first(), self.candidates.last(), self.want, self.timeout_ms);
         cx.timers.set(hedge_at.min(self.give_up_at), CoordinatorTimer::WriteContexts(self.write));
         ContextProgress::Waiting
     }
@@ -109,7 +124,7 @@ impl ContextRead {
         reply: ReadReply,
     ) -> ContextProgress {
         let Some(sent_at) = self.in_flight.remove(&from) else { return ContextProgress::Waiting };
-        cx.peers.record_read_latency(from, Want::Outline, sent_at, cx.now.time);
+        cx.peers.record_read_latency(from, self.want, sent_at, cx.now.time);
         let counted = self.tally.add_response(from, reply);
         if self.tally.is_enough() {
             return ContextProgress::Done;

@@ -8,7 +8,7 @@
 //! response during `Replicating`, once W copies are durable. The write then stays open until every primary has either a
 //! copy or a hint.
 
-use super::context_read::{ContextProgress, ContextRead};
+use super::context_read::{ContextProgress, ContextRead, Dependency};
 use super::copies::{Copies, NewVersion};
 use super::hybrid_clock::HybridClock;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
@@ -37,6 +37,7 @@ pub(super) struct Write {
     /// The client's context. Without one, the write supersedes every version that the coordinator sees.
     seen: Option<DotSet>,
     condition: Condition,
+    dependency: Dependency,
     options: Options,
     deadline: Time,
     /// The layout revision under which the write started.
@@ -77,8 +78,15 @@ impl Write {
         cx.traces.start(id.0, origin, &options, cx.me.node, cx.now.time);
         let copies =
             Copies::new(cx, id, partition, WriteTally::new(quorums, options.sloppiness.of(options.w)), &options);
+        let dependency = if content.as_ref().is_some_and(NewContent::keeps_expiry) {
+            Dependency::Versions
+        } else if condition == Condition::Always {
+            Dependency::Context
+        } else {
+            Dependency::LiveDots
+        };
         let phase =
-            Phase::ReadingContexts(ContextRead::new(cx, store, (id, partition), (&options, &condition), forwarding));
+            Phase::ReadingContexts(ContextRead::new(cx, store, (id, partition), (&options, dependency), forwarding));
         Some(Write {
             id,
             origin: Some(origin),
@@ -87,6 +95,7 @@ impl Write {
             content,
             seen,
             condition,
+            dependency,
             options,
             deadline,
             revision: cx.view.layouts.revision,
@@ -120,14 +129,14 @@ impl Write {
         matches!(self.phase, Phase::Finished)
     }
 
-    /// Sends the first requests. An unconditional write with a client context needs no contexts from other replicas.
+    /// Sends the first requests. A write that depends only on a client's context reads no other replicas.
     pub(super) fn start(
         &mut self,
         cx: &mut Context,
         store: &mut LocalStore,
         clock: &mut HybridClock,
     ) -> Result<(), Failure> {
-        let needs_contexts = self.seen.is_none() || self.condition != Condition::Always;
+        let needs_contexts = self.seen.is_none() || self.dependency != Dependency::Context;
         self.read_contexts(
             cx,
             store,
@@ -171,7 +180,7 @@ impl Write {
         cx.timers.cancel(CoordinatorTimer::WriteContexts(self.id));
         // A plain write continues with the contexts it has. A condition can only be checked against a majority.
         let missing = read.missing_for_majority();
-        if self.condition != Condition::Always && missing > 0 {
+        if self.dependency != Dependency::Context && missing > 0 {
             let required = cx.primaries(self.partition).len() / 2 + 1;
             return Err(Failure::TooFewReplicas { required, reachable: required.saturating_sub(missing) });
         }
@@ -179,11 +188,14 @@ impl Write {
         let base = if self.copies.role() == CopyKind::Primary {
             // A condition may need more than the version's dot, such as its expiry time.
             let supersedes = |dot: Dot| {
-                self.condition == Condition::Always
+                self.dependency == Dependency::Context
                     && dot.actor != Actor::STRONG
                     && self.seen.as_ref().is_none_or(|seen| seen.contains(dot))
             };
             store.prepare_write(cx, self.partition, &self.key, self.id, supersedes)
+        } else if self.dependency == Dependency::Versions {
+            // The expiry times of a fallback's hints are not in memory.
+            return Err(Failure::NotReady);
         } else {
             // A fallback's hints count as one more response, not as its own state. Their values stay on disk, and a
             // state that covered their versions without holding them would erase them.
@@ -236,7 +248,7 @@ impl Write {
             .map(|version| version.content.written_at)
             .chain(superseded.map(|version| version.written_at));
         let written_at = clock.next(cx.now.wall, earlier);
-        let content = self.take_content(written_at, cx.now.wall);
+        let content = self.take_content(written_at, cx.now.wall, &visible, &seen);
         let expires_at = content.as_ref().and_then(|content| content.expires_at);
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
         // A bootstrapping replica may hold versions without their full contexts, so it replicates only the new one.
@@ -260,9 +272,17 @@ impl Write {
     }
 
     /// Adds the write timestamp to the new value, and turns its TTL into an absolute expiry time (expiry rule).
-    fn take_content(&mut self, written_at: HybridTime, wall: WallTime) -> Option<Arc<Content>> {
+    fn take_content(
+        &mut self,
+        written_at: HybridTime,
+        wall: WallTime,
+        visible: &Filled,
+        seen: &DotSet,
+    ) -> Option<Arc<Content>> {
         let mode = self.condition.write_mode(self.seen.as_ref());
-        Some(Arc::new(Content { mode, ..self.content.take()?.stamp(written_at, wall) }))
+        let content = self.content.take()?;
+        let previous = if content.keeps_expiry() { expiry_source(visible, seen, wall) } else { None };
+        Some(Arc::new(Content { mode, ..content.stamp(written_at, wall, previous) }))
     }
 
     /// Checks that the local store can take the write now.
@@ -413,6 +433,18 @@ impl Write {
             options: Options { timeout_ms, ..options },
         })
     }
+}
+
+/// Returns the version whose expiry a write with the context `seen` keeps: the newest unexpired one that it supersedes.
+/// If the context is outdated and covers none, the newest one is the successor of the version that the client has read.
+fn expiry_source<'a>(visible: &'a Filled, seen: &DotSet, wall: WallTime) -> Option<&'a Content> {
+    let unexpired = visible.versions.iter().filter(|version| version.content.expires_at.is_none_or(|at| at > wall));
+    let newest = unexpired
+        .clone()
+        .max_by_key(|version| (seen.contains(version.dot), version.content.written_at, version.dot))?;
+    // Readers see equal versions as one value, which has the latest of their expiry times.
+    let merged = unexpired.filter(|version| version.dot == newest.dot || version.content.merges_with(&newest.content));
+    merged.map(|version| &*version.content).max_by_key(|content| content.expires_at.unwrap_or(WallTime(u64::MAX)))
 }
 
 /// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.

@@ -3,13 +3,23 @@
 use super::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
 use crate::control::{ClusterTime, View};
 use crate::node::{Input, NodeEvent};
-use crate::replication::{Command, Condition, Failure, Operation, Outcome};
+use crate::replication::{Command, Condition, Failure, IfAbsent, NewExpiry, Operation, Outcome, Quorum};
 use dunlin_model::base::{Key, NodeId, Time, WallTime};
 use std::time::Duration;
 
-fn expiring(mut command: Command, ttl_ms: u64) -> Command {
+const DEFAULT_TTL_MS: u64 = 77_000;
+
+fn expiring(command: Command, ttl_ms: u64) -> Command {
+    with_expiry(command, NewExpiry::Ttl(Some(ttl_ms)))
+}
+
+fn keeping(command: Command) -> Command {
+    with_expiry(command, NewExpiry::Keep(IfAbsent { ttl_ms: Some(DEFAULT_TTL_MS) }))
+}
+
+fn with_expiry(mut command: Command, expiry: NewExpiry) -> Command {
     if let Operation::Write { content: Some(content), .. } = &mut command.operation {
-        content.ttl_ms = Some(ttl_ms);
+        content.expiry = expiry;
     }
     command
 }
@@ -196,4 +206,48 @@ fn failed_expiry_is_retried_after_the_cluster_time_has_moved_back() {
         scene.settle();
     }
     assert_eq!(scene.report(node).keys, 0);
+}
+
+#[test]
+fn kept_expiry_is_that_of_a_version_which_the_coordinator_has_missed() {
+    for condition in [Condition::Always, Condition::Exists] {
+        let mut scene = Scene::of(3);
+        let [stale, other, _] = scene.primaries();
+        scene.run(other, expiring(put("k", "old"), 10_000));
+        let request = scene.command(other, expiring(put("k", "new"), 50_000));
+        scene.settle_without(&[stale]);
+        scene.wait(200);
+        scene.settle_without(&[stale]);
+        let missed = written(scene.outcome(request).unwrap());
+        scene.isolate(stale);
+        let entry = if condition == Condition::Always { stale } else { other };
+        let command = keeping(put("k", "kept")).only_if(condition).with(|options| options.r = Quorum::Count(1));
+        assert_eq!(written(scene.run(entry, command)).expires_at, missed.expires_at);
+    }
+}
+
+#[test]
+fn kept_expiry_is_that_of_the_newest_superseded_sibling() {
+    let mut scene = Scene::of(3);
+    let [node, ..] = scene.primaries();
+    let mut write = |command| written(scene.run(node, command));
+    let older = write(expiring(put("k", "older"), 50_000));
+    write(put_sibling("k", "newer".into()));
+    assert_eq!(write(keeping(put("k", "a")).with_context(&older.context)).expires_at, older.expires_at);
+
+    let newest = write(expiring(put_sibling("k", "newest".into()), 20_000));
+    write(expiring(put_sibling("k", "newest".into()), 10_000));
+    assert_eq!(write(keeping(put("k", "b"))).expires_at, newest.expires_at, "equal siblings are one value");
+    let outdated = write(keeping(put("k", "c")).with_context(&older.context));
+    assert_eq!(outdated.expires_at, newest.expires_at);
+}
+
+#[test]
+fn expiry_of_an_expired_version_is_not_kept() {
+    let mut scene = Scene::of(3);
+    let [node, ..] = scene.primaries();
+    scene.run(node, expiring(put("k", "old"), 1));
+    scene.wait(5);
+    let result = written(scene.run(node, keeping(put("k", "new"))));
+    assert_eq!(result.expires_at, Some(WallTime(result.written_at.wall().0 + DEFAULT_TTL_MS)));
 }

@@ -789,7 +789,7 @@ pub(super) fn put(key: &'static str, value: &'static str) -> Command {
         value: value.into(),
         content_type: String::new(),
         metadata: Vec::new(),
-        ttl_ms: None,
+        expiry: None.into(),
         chunks: None,
     };
     write(key, Some(content))
@@ -797,7 +797,8 @@ pub(super) fn put(key: &'static str, value: &'static str) -> Command {
 
 /// Returns a put with an empty context, which adds a sibling to any existing versions.
 pub(super) fn put_sibling(key: &'static str, value: bytes::Bytes) -> Command {
-    let content = NewContent { value, content_type: String::new(), metadata: Vec::new(), ttl_ms: None, chunks: None };
+    let content =
+        NewContent { value, content_type: String::new(), metadata: Vec::new(), expiry: None.into(), chunks: None };
     write(key, Some(content)).with_context(&DotSet::EMPTY)
 }
 

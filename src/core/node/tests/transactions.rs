@@ -27,7 +27,8 @@ fn decision_that_was_not_chosen_does_not_commit() {
     };
     let attempt = Attempt { started: 1, id: 1 };
     let lock = Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: None };
-    let change = KeyChange { revision: 1, content: Some(content.stamp(Default::default(), Default::default()).into()) };
+    let change =
+        KeyChange { revision: 1, content: Some(content.stamp(Default::default(), Default::default(), None).into()) };
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Open));
     scene.settle();
 

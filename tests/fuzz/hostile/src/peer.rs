@@ -66,7 +66,7 @@ fn write(value: &str) -> Operation {
         value: value.to_owned().into(),
         content_type: String::new(),
         metadata: Vec::new(),
-        ttl_ms: None,
+        expiry: None.into(),
         chunks: None,
     };
     Operation::Write { content: Some(content), seen: None, condition: Condition::Always }

@@ -167,7 +167,7 @@ fn expired_value_is_hidden_and_live_value_reports_its_expiry() {
         assert_eq!(status_and_code(&api.get("/kv/x").await), problem(404, "not_found"));
         api.send(Request::put(b"k", "v").header(header("dunlin-ttl"), "60")).await;
         let Operation::Write { content, .. } = api.last_command().operation else { panic!() };
-        assert_eq!(content.unwrap().ttl_ms, Some(60_000));
+        assert_eq!(content.unwrap().expiry, Some(60_000).into());
     });
 }
 

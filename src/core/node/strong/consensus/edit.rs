@@ -148,7 +148,7 @@ impl Edit {
             return StepResult::Written(failed);
         }
         let revision = self.next_revision();
-        let change = KeyChange { revision, content: content.map(|content| stamp(content, self.wall)) };
+        let change = KeyChange { revision, content: content.map(|content| stamp(content, before.as_ref(), self.wall)) };
         let (acks, replicas) = (self.register.head.quorum(), self.register.head.voters.len());
         let written = write_result(before.as_ref(), &change, self.wall);
         self.add_pending(key, revision, Some(change));

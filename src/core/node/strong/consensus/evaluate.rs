@@ -1,8 +1,8 @@
 //! The effects and results of operations on strong keys, given their current values.
 
 use crate::replication::{
-    Comparison, Condition, KeyOperation, NewContent, Outcome, ReadResult, StrongOutcome, Transaction, TransactionError,
-    WriteResult,
+    Comparison, Condition, KeyOperation, NewContent, NewExpiry, Outcome, ReadResult, StrongOutcome, Transaction,
+    TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::MAX_TRANSACTION_BYTES;
 use dunlin_model::base::{HybridTime, Key, KeyPrefix, WallTime};
@@ -59,10 +59,14 @@ pub(crate) fn content_after(
     let content = match (operation, before) {
         (KeyOperation::Get, _) | (KeyOperation::Touch(_), None) => return Ok(None),
         (KeyOperation::Delete, _) => return Ok(Some(None)),
-        (KeyOperation::Put(content), _) => stamp(content.clone(), wall),
+        (KeyOperation::Put(content), _) => stamp(content.clone(), before, wall),
         (KeyOperation::Increment { by, ttl_ms }, None) => {
             let (value, content_type) = (by.to_string().into(), COUNTER_CONTENT_TYPE.into());
-            stamp(NewContent { value, content_type, ttl_ms: *ttl_ms, ..NewContent::default() }, wall)
+            stamp(
+                NewContent { value, content_type, expiry: NewExpiry::Ttl(*ttl_ms), ..NewContent::default() },
+                None,
+                wall,
+            )
         }
         (KeyOperation::Increment { by, .. }, Some(Version { content, .. })) => {
             let sum = str::from_utf8(&content.value).ok().and_then(|text| text.parse::<i64>().ok()?.checked_add(*by));
@@ -105,8 +109,8 @@ pub(crate) fn has_expired(version: &Version, wall: WallTime) -> bool {
     version.content.expires_at.is_some_and(|at| at <= wall)
 }
 
-pub(crate) fn stamp(content: NewContent, wall: WallTime) -> Arc<Content> {
-    Arc::new(content.stamp(HybridTime::from_wall(wall), wall))
+pub(crate) fn stamp(content: NewContent, before: Option<&Version>, wall: WallTime) -> Arc<Content> {
+    Arc::new(content.stamp(HybridTime::from_wall(wall), wall, before.map(|version| &*version.content)))
 }
 
 /// Returns the outcome of a write whose condition is false for the value `current`, or `None` if it is true.

@@ -12,8 +12,9 @@ use crate::node::strong::consensus::evaluate::{
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{
-    Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Operation,
-    OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, Failure, IfAbsent, InteractiveOperation, InteractiveRequest, KeyOperation, NewExpiry,
+    OpenTransaction, Operation, OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction,
+    TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES,
@@ -176,6 +177,27 @@ fn is_small(version: Option<&Version>) -> bool {
     version.is_none_or(|version| version.content.bytes() <= MAX_CACHED_READ_BYTES)
 }
 
+/// Returns the expiry that buffered `operations` give their key. A put that keeps it needs a copy, because the
+/// operations that a put replaces are not part of the commit.
+fn expiry_after(operations: &[KeyOperation], if_absent: IfAbsent) -> NewExpiry {
+    let mut expiry = None;
+    let mut is_deleted = false;
+    for operation in operations {
+        match operation {
+            KeyOperation::Put(content) => expiry = Some(content.expiry),
+            KeyOperation::Touch(ttl_ms) => expiry = Some(NewExpiry::Ttl(*ttl_ms)),
+            // Only the first operation can be a delete.
+            KeyOperation::Delete => is_deleted = true,
+            KeyOperation::Increment { ttl_ms, .. } if expiry.is_none() => {
+                let ttl_ms = *ttl_ms;
+                expiry = Some(if is_deleted { NewExpiry::Ttl(ttl_ms) } else { NewExpiry::Keep(IfAbsent { ttl_ms }) });
+            }
+            KeyOperation::Increment { .. } | KeyOperation::Get => {}
+        }
+    }
+    expiry.unwrap_or(NewExpiry::Ttl(if_absent.ttl_ms))
+}
+
 fn expiry(io: &Io, ttl: Duration) -> WallTime {
     WallTime(io.now().wall.0.saturating_add(ttl.as_millis() as u64))
 }
@@ -322,7 +344,7 @@ impl Interactive {
         &mut self,
         request: &Request,
         key: Key,
-        operation: KeyOperation,
+        mut operation: KeyOperation,
         condition: Condition,
     ) -> Result<Outcome, Failure> {
         request.check_strong(key.as_bytes())?;
@@ -366,6 +388,12 @@ impl Interactive {
                 ..write_result(before.as_ref(), &KeyChange { revision: 0, content }, wall)
             })
         };
+        if let KeyOperation::Put(content) = &mut operation
+            && let NewExpiry::Keep(if_absent) = content.expiry
+            && let Some(replaced) = self.buffered().remove(&key)
+        {
+            content.expiry = expiry_after(&replaced.operations, if_absent);
+        }
         let earlier = self.buffered().remove(&key).filter(|_| !replaces).map(|write| write.operations.clone());
         let operations = earlier.into_iter().flatten().chain([operation]).collect();
         if let Some(level) = self.levels.last_mut() {

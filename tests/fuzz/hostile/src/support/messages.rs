@@ -212,7 +212,7 @@ pub(crate) fn chunk_list() -> ChunkList {
 }
 
 pub(crate) fn new_content() -> NewContent {
-    NewContent { value: b"new"[..].into(), content_type: "a/b".into(), ttl_ms: Some(9), ..NewContent::default() }
+    NewContent { value: b"new"[..].into(), content_type: "a/b".into(), expiry: Some(9).into(), ..NewContent::default() }
 }
 
 fn strong_requests() -> Vec<StrongRequest> {
