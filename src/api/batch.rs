@@ -60,6 +60,9 @@ pub enum BatchOperation {
         /// User metadata by name.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         metadata: BTreeMap<String, String>,
+        /// Stored headers by name: `cache-control`, `content-disposition`, `content-encoding` and `content-language`.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        headers: BTreeMap<String, String>,
         /// Context token from an earlier response.
         #[serde(skip_serializing_if = "Option::is_none")]
         context: Option<String>,
@@ -202,6 +205,9 @@ pub struct BatchResult {
     /// User metadata by name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<String, String>>,
+    /// Stored headers by name: `cache-control`, `content-disposition`, `content-encoding` and `content-language`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<BTreeMap<String, String>>,
     /// The error, if the operation failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Box<ProblemDetails>>,

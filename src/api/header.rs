@@ -1,6 +1,7 @@
 //! The names of Dunlin's HTTP headers.
 
 use http::HeaderName;
+use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE};
 
 /// The number of replicas that responded, as `count/N`.
 pub const ACKS: HeaderName = HeaderName::from_static("dunlin-acks");
@@ -33,3 +34,6 @@ pub const TTL: HeaderName = HeaderName::from_static("dunlin-ttl");
 
 /// The prefix of the headers that carry user metadata.
 pub const META_PREFIX: &str = "dunlin-meta-";
+
+/// The standard headers of a write that are stored and returned with the value, besides `Content-Type`.
+pub const STORED: [HeaderName; 4] = [CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE];

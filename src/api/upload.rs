@@ -24,6 +24,9 @@ pub struct UploadRequest {
     /// User metadata by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
+    /// Stored headers by name: `cache-control`, `content-disposition`, `content-encoding` and `content-language`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
 }
 
 /// A new upload.

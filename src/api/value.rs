@@ -37,6 +37,9 @@ pub struct Sibling {
     /// User metadata by name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<String, String>>,
+    /// Stored headers by name: `cache-control`, `content-disposition`, `content-encoding` and `content-language`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<BTreeMap<String, String>>,
 }
 
 /// The values of a key, newest first.
@@ -109,6 +112,9 @@ pub struct Item {
     /// User metadata by name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<String, String>>,
+    /// Stored headers by name: `cache-control`, `content-disposition`, `content-encoding` and `content-language`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<BTreeMap<String, String>>,
     /// With `values=true`: all values, if the key has more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<Vec<Sibling>>,
@@ -140,6 +146,9 @@ pub struct CompatResponse {
     /// Replaces `value` if the bytes are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<CompatValue>,
+    /// The `Content-Encoding` with which the value was written. The value is not decoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_encoding: Option<String>,
     /// The size in bytes of a value that is omitted because it is above 1 MiB and not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<u64>,

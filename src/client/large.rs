@@ -30,6 +30,8 @@ pub struct UploadOptions {
     pub content_type: Option<String>,
     /// The value's metadata, keyed by name without the `Dunlin-Meta-` prefix.
     pub metadata: BTreeMap<String, String>,
+    /// The value's stored headers, such as `content-encoding`, keyed by lowercase name.
+    pub headers: BTreeMap<String, String>,
     /// The value's time to live from the completion on, such as `10m` or `none`. The default is that of its namespace.
     pub ttl: Option<String>,
 }
@@ -88,9 +90,9 @@ impl Upload {
 
     /// Creates an upload for `key`. Requires write access to the key.
     pub async fn begin(cluster: &Cluster, key: &[u8], options: &UploadOptions) -> Result<Upload, RequestError> {
-        let UploadOptions { content_type, metadata, ttl } = options.clone();
+        let UploadOptions { content_type, metadata, headers, ttl } = options.clone();
         let (key_b64, ttl) = (Some(STANDARD.encode(key)), ttl.map(Into::into));
-        let body = UploadRequest { key: None, key_b64, content_type, ttl, metadata };
+        let body = UploadRequest { key: None, key_b64, content_type, ttl, metadata, headers };
         let unnamed = Upload::resume(cluster, "");
         let response = unnamed.cluster.send(Request::raw(Method::POST, "/uploads").json(&body)).await?;
         Ok(Upload { id: response.parse::<UploadBegun>()?.id, ..unnamed })

@@ -49,6 +49,7 @@ pub(super) fn put(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
         content_type: None,
         ttl: Some(time_to_live(ttl)),
         metadata: BTreeMap::new(),
+        headers: BTreeMap::new(),
         context: None,
         if_match: None,
         if_none_match: None,

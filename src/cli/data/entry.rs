@@ -33,6 +33,7 @@ pub(super) struct Sibling {
     pub(super) content: Content,
     pub(super) content_type: String,
     pub(super) metadata: BTreeMap<String, String>,
+    pub(super) headers: BTreeMap<String, String>,
     pub(super) expires_at: Option<SystemTime>,
 }
 
@@ -56,7 +57,7 @@ pub(crate) struct Part {
     /// The position of the part in the value, in bytes.
     pub(super) offset: u64,
     pub(super) bytes: Vec<u8>,
-    /// The content type and metadata of the value.
+    /// The content type, metadata and stored headers of the value.
     pub(super) options: UploadOptions,
 }
 
@@ -69,6 +70,8 @@ struct EncodedSibling {
     content_type: Option<String>,
     #[serde(default)]
     metadata: BTreeMap<String, String>,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
     expires_at: Option<String>,
 }
 
@@ -80,6 +83,8 @@ struct EncodedPart {
     content_type: Option<String>,
     #[serde(default)]
     metadata: BTreeMap<String, String>,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
 }
 
 impl Line {
@@ -89,10 +94,10 @@ impl Line {
             serde_json::from_slice(without_byte_order_mark(line)).map_err(|error| anyhow!("invalid JSON: {error}"))?;
         let key = key_bytes(&line).context("missing or invalid key")?;
         if let Some(part) = line.get_mut("part").map(Value::take) {
-            let EncodedPart { sibling, offset, bytes_b64, content_type, metadata } =
+            let EncodedPart { sibling, offset, bytes_b64, content_type, metadata, headers } =
                 serde_json::from_value(part).map_err(|error| anyhow!("invalid part field: {error}"))?;
             let bytes = STANDARD.decode(bytes_b64).map_err(|_| anyhow!("bytes_b64 is not base64"))?;
-            let options = UploadOptions { content_type, metadata, ttl: None };
+            let options = UploadOptions { content_type, metadata, headers, ttl: None };
             return Ok(Line::Part(Part { key, sibling, offset, bytes, options }));
         }
         let siblings = line.get_mut("siblings").map(Value::take).context("missing siblings field")?;
@@ -112,7 +117,7 @@ impl Entry {
 
 impl EncodedSibling {
     fn decode(self) -> Result<Sibling> {
-        let EncodedSibling { value_b64, size, incomplete, content_type, metadata, expires_at } = self;
+        let EncodedSibling { value_b64, size, incomplete, content_type, metadata, headers, expires_at } = self;
         let expires_at = expires_at.as_deref().map(humantime::parse_rfc3339).transpose();
         let content = match (value_b64, size) {
             _ if incomplete => Content::Incomplete,
@@ -126,6 +131,7 @@ impl EncodedSibling {
             content,
             content_type: content_type.unwrap_or_default(),
             metadata,
+            headers,
             expires_at: expires_at.map_err(|_| anyhow!("expires_at is not an RFC 3339 timestamp in UTC"))?,
         })
     }
@@ -135,11 +141,23 @@ impl EncodedSibling {
 pub(super) fn versions_of(item: &Item) -> Vec<api::Sibling> {
     // An item has a value of its own if a GET returns one. Importing its other versions would create a conflict.
     let is_conflict = item.value.is_none() && item.value_b64.is_none() && item.truncated.is_none();
-    let Item { value, value_b64, truncated, size, content_type, modified, expires_at, metadata, versions, .. } =
-        item.clone();
+    let Item {
+        value, value_b64, truncated, size, content_type, modified, expires_at, metadata, headers, versions, ..
+    } = item.clone();
     let (id, node) = (String::new(), None);
-    let own =
-        api::Sibling { id, value, value_b64, truncated, size, content_type, modified, expires_at, node, metadata };
+    let own = api::Sibling {
+        id,
+        value,
+        value_b64,
+        truncated,
+        size,
+        content_type,
+        modified,
+        expires_at,
+        node,
+        metadata,
+        headers,
+    };
     versions.filter(|_| is_conflict).unwrap_or_else(|| vec![own])
 }
 
@@ -152,6 +170,7 @@ pub(super) fn encode_version(version: &api::Sibling) -> Map<String, Value> {
         ("value_b64", value_b64.into()),
         ("content_type", json!(version.content_type)),
         ("metadata", json!(version.metadata)),
+        ("headers", json!(version.headers)),
         ("modified", json!(version.modified)),
         ("expires_at", json!(version.expires_at)),
     ])
@@ -167,6 +186,7 @@ pub(super) fn part_line(item: &Item, version: &api::Sibling, position: usize, of
     let part = present([
         ("content_type", json!(version.content_type)),
         ("metadata", json!(version.metadata)),
+        ("headers", json!(version.headers)),
         ("sibling", position.into()),
         ("offset", offset.into()),
         ("bytes_b64", STANDARD.encode(bytes).into()),

@@ -201,7 +201,9 @@ impl<'a> Exporter<'a> {
 /// Converts a read of a strong key into a listing item, in which only a large value has its size. Returns `None` if
 /// the read has failed.
 fn item_of(result: BatchResult) -> Option<Item> {
-    let BatchResult { key, key_b64, revision, context, value, value_b64, truncated, expires_at, metadata, .. } = result;
+    let BatchResult {
+        key, key_b64, revision, context, value, value_b64, truncated, expires_at, metadata, headers, ..
+    } = result;
     Some(Item {
         key,
         key_b64,
@@ -216,6 +218,7 @@ fn item_of(result: BatchResult) -> Option<Item> {
         truncated,
         expires_at,
         metadata,
+        headers,
         versions: None,
     })
 }

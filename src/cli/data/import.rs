@@ -27,7 +27,7 @@ const MAX_REPORTED_PROBLEMS: usize = 1000;
 
 /// Import the output of `dunlin export`, overwriting existing values
 ///
-/// Preserves siblings, content types, metadata and expiry times, whatever the namespace's blind_writes and TTL settings.
+/// Preserves siblings, content types, metadata, headers and expiry times, whatever the namespace's blind_writes and TTL settings.
 /// Repeating an import is safe. Each key that cannot be written is reported.
 ///
 /// Exit status: 0 success, 3 at least one key was not written.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dunlin_api::header;
 use dunlin_client::{Request, Response, StatusCode};
 use dunlin_model::base::limits::MAX_SIBLINGS;
-use dunlin_runtime::service::{MAX_TTL_MS, ValueAttributes};
+use dunlin_runtime::service::{MAX_TTL_MS, StoredHeaders, ValueAttributes};
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
@@ -51,7 +51,8 @@ pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced
     let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.expires_at.is_none_or(|at| at > now)).collect();
     // An upload can be completed only once, so another round would remove its value.
     let max_rounds = if live.iter().all(|one| inline(one).is_some()) { MAX_ROUNDS } else { 1 };
-    for Sibling { content_type, metadata, .. } in &live {
+    for Sibling { content_type, metadata, headers, .. } in &live {
+        StoredHeaders::new(headers.clone()).map_err(|error| ReplaceError::Key(format!("invalid headers: {error}")))?;
         let checked = ValueAttributes::new(Some(content_type), metadata.clone(), None);
         checked.map_err(|error| ReplaceError::Key(format!("the content type or metadata {error}")))?;
     }
@@ -155,11 +156,14 @@ fn put(key: &[u8], sibling: &Sibling) -> Request {
         return upload.completion().query("ttl", &ttl);
     }
     let value = inline(sibling).cloned().unwrap_or_default();
-    let request = Request::put(key, value).query("ttl", &ttl).header(CONTENT_TYPE, &sibling.content_type);
+    let mut request = Request::put(key, value).query("ttl", &ttl).header(CONTENT_TYPE, &sibling.content_type);
     // `replace` has checked that the names are valid.
-    let metadata = sibling.metadata.iter();
-    let headers = metadata.filter_map(|(name, value)| {
-        Some((HeaderName::try_from(format!("{}{name}", header::META_PREFIX)).ok()?, value))
-    });
-    headers.fold(request, |request, (name, value)| request.header(name, value))
+    let metadata =
+        sibling.metadata.iter().map(|(name, value)| (format!("{}{name}", header::META_PREFIX), value.clone()));
+    for (name, value) in metadata.chain(sibling.headers.clone()) {
+        if let Ok(name) = HeaderName::try_from(name) {
+            request = request.header(name, &value);
+        }
+    }
+    request
 }

@@ -52,7 +52,8 @@ pub struct NewContent {
     pub value: Bytes,
     /// The content type, as given by the client.
     pub content_type: String,
-    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name.
+    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name. From cluster version 3, a name that starts with `:`
+    /// is that of a stored standard header.
     pub metadata: Vec<(String, String)>,
     /// When the value expires.
     pub expiry: NewExpiry,

@@ -8,7 +8,7 @@ use dunlin_api::{CompatResponse, CompatValue, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_model::causal::Content;
 use dunlin_runtime::large::ValueReader;
-use dunlin_runtime::service::{ListItem, Listing, ServiceError};
+use dunlin_runtime::service::{ListItem, Listing, ServiceError, stored_header};
 use futures_util::stream::{self, Stream, StreamExt};
 use hyper::StatusCode;
 use percent_encoding::{CONTROLS, percent_encode};
@@ -34,7 +34,16 @@ pub(super) fn value_body(key: &Key, content: &Content, shape: Shape) -> CompatRe
     let shaped =
         |text: String| if shape == Shape::Array { CompatValue::Parts(vec![text]) } else { CompatValue::Whole(text) };
     let (value, value_b64) = text_or_base64(&content.value);
-    CompatResponse { value: value.map(shaped), value_b64: value_b64.map(shaped), ..key_body(key) }
+    CompatResponse {
+        value: value.map(shaped),
+        value_b64: value_b64.map(shaped),
+        content_encoding: encoding_of(content),
+        ..key_body(key)
+    }
+}
+
+fn encoding_of(content: &Content) -> Option<String> {
+    stored_header(content, "content-encoding").map(str::to_owned)
 }
 
 pub(super) fn respond(body: &CompatResponse) -> Response {
@@ -62,12 +71,13 @@ fn streamed(
 pub(super) async fn large_value(
     key: &Key,
     mut reader: ValueReader,
-    size: u64,
+    content: &Content,
     shape: Shape,
 ) -> Result<Response, Problem> {
-    let (mut start, mut pending) = (key_body(key), Vec::new());
+    let mut start = CompatResponse { content_encoding: encoding_of(content), ..key_body(key) };
+    let mut pending = Vec::new();
     let Ok(first) = take_text(&mut pending, &reader.next().await.transpose()?.unwrap_or_default()) else {
-        (start.size, start.truncated) = (Some(size), Some(true));
+        (start.size, start.truncated) = (Some(content.size()), Some(true));
         return Ok(respond(&start));
     };
     let (open, separator, end) = if shape == Shape::Array { ("[\"", "\",\"", "\"]}") } else { ("\"", "", "\"}") };
@@ -123,11 +133,22 @@ fn member(item: &ListItem) -> String {
     let key = item.key.as_bytes();
     let name = text_or_base64(key).0.unwrap_or_else(|| percent_encode(key, CONTROLS).to_string());
     let newest = item.values.as_ref().and_then(|values| values.siblings.first());
+    let content_encoding = newest.and_then(|newest| encoding_of(&newest.content));
     let newest = newest.filter(|newest| !newest.content.is_chunked());
     let value = match newest.map(|newest| text_or_base64(&newest.content.value)) {
-        Some((Some(text), _)) => json!(text),
-        Some((None, encoded)) => json!({"value_b64": encoded}),
-        None => json!({"size": item.size, "truncated": true}),
+        Some((Some(text), _)) if content_encoding.is_none() => json!(text),
+        Some((text, base64)) => json!(CompatResponse {
+            value: text.map(CompatValue::Whole),
+            value_b64: base64.map(CompatValue::Whole),
+            content_encoding,
+            ..CompatResponse::default()
+        }),
+        None => json!(CompatResponse {
+            size: Some(item.size),
+            truncated: Some(true),
+            content_encoding,
+            ..CompatResponse::default()
+        }),
     };
     format!("{}:{value}", json!(name))
 }

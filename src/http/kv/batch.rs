@@ -15,8 +15,8 @@ use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, MAX_BATCH_OPERATIONS, TimeToLive};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_runtime::service::{
-    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, Ttl, Update,
-    ValueAttributes, WriteRequest,
+    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, StoredHeaders,
+    Ttl, Update, ValueAttributes, WriteRequest,
 };
 use hyper::StatusCode;
 use serde_json::json;
@@ -106,7 +106,7 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
 
 fn malformed(reason: &str) -> Problem {
     let allowed = json!({"ops": [
-        {"op": "put", "key": "or key_b64", "value": "or value_b64", "...": "content_type, ttl, metadata, context, if_match, if_none_match"},
+        {"op": "put", "key": "or key_b64", "value": "or value_b64", "...": "content_type, ttl, metadata, headers, context, if_match, if_none_match"},
         {"op": "get", "key": "or key_b64"},
         {"op": "delete", "key": "or key_b64", "...": "context, if_match, if_none_match"},
         {"op": "increment", "key": "or key_b64", "...": "by, ttl"},
@@ -145,14 +145,24 @@ pub(super) fn parse(
             Ok(Operation::Delete(WriteRequest { key, options, preconditions }))
         }),
         BatchOperation::Put {
-            value, value_b64, content_type, ttl, metadata, context, if_match, if_none_match, ..
+            value,
+            value_b64,
+            content_type,
+            ttl,
+            metadata,
+            headers,
+            context,
+            if_match,
+            if_none_match,
+            ..
         } => {
             let value = decode("value", value, value_b64)?;
             key.and_then(|key| {
                 let preconditions = preconditions(context, if_match, if_none_match)?;
                 let attributes =
                     ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(parse_ttl).transpose()?)
-                        .map_err(|error| headers::invalid_attribute(error, "content_type", "metadata"))?;
+                        .map_err(|error| headers::invalid_attribute(error, "content_type", "metadata"))?
+                        .with_headers(StoredHeaders::new(headers)?);
                 Ok(Operation::Put(WriteRequest { key, options, preconditions }, attributes, value.into()))
             })
         }

@@ -3,11 +3,11 @@
 use super::query;
 use crate::protocol::problem::Problem;
 use dunlin_api::Code;
-use dunlin_api::header::{CONTEXT, META_PREFIX, TRANSACTION, TTL};
+use dunlin_api::header::{CONTEXT, META_PREFIX, STORED, TRANSACTION, TTL};
 use dunlin_core::replication::TransactionId;
 use dunlin_runtime::service::{
-    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, RequestOptions, Ttl,
-    ValueAttributes,
+    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, RequestOptions,
+    StoredHeaders, Ttl, ValueAttributes,
 };
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use std::borrow::Cow;
@@ -46,7 +46,7 @@ pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem>
         .ok_or_else(|| Problem::invalid_parameter(name, "is malformed", &["*", "\"<token>\", ..."]))
 }
 
-/// Parses `Content-Type`, `Dunlin-Meta-*` and `Dunlin-TTL`. `query_ttl` is the `ttl` parameter, which excludes the header.
+/// Parses the headers that describe a new value. `query_ttl` is the `ttl` parameter, which excludes `Dunlin-TTL`.
 pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<ValueAttributes, Problem> {
     let mut ttl = query_ttl;
     for value in headers.get_all(TTL) {
@@ -57,8 +57,11 @@ pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<
         ttl = Some(query::ttl("Dunlin-TTL", text(value).trim())?);
     }
     let content_type = headers.get(CONTENT_TYPE).map(text);
-    ValueAttributes::new(content_type.as_deref(), metadata(headers), ttl)
-        .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))
+    let metadata = collect(headers, |name| name.as_str().strip_prefix(META_PREFIX));
+    let stored = collect(headers, |name| STORED.contains(name).then_some(name.as_str()));
+    let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl)
+        .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))?;
+    Ok(attributes.with_headers(StoredHeaders::new(stored)?))
 }
 
 /// Adds the transaction that `Dunlin-Transaction` names to `options`. An invalid id is an error, because the request
@@ -85,18 +88,19 @@ pub(crate) fn invalid_attribute(error: AttributeError, content_type: &str, metad
     }
 }
 
-/// Collects the `Dunlin-Meta-*` headers. The values of a repeated header are joined with commas (RFC 9110, section 5.3).
-fn metadata(headers: &HeaderMap) -> BTreeMap<String, String> {
-    let mut metadata: BTreeMap<String, String> = BTreeMap::new();
+/// Collects the headers for which `select` returns a name. The values of a repeated header are joined with commas
+/// (RFC 9110, section 5.3).
+fn collect(headers: &HeaderMap, select: fn(&HeaderName) -> Option<&str>) -> BTreeMap<String, String> {
+    let mut collected: BTreeMap<String, String> = BTreeMap::new();
     for (name, value) in headers {
-        let Some(name) = name.as_str().strip_prefix(META_PREFIX) else { continue };
+        let Some(name) = select(name) else { continue };
         let value = text(value);
-        metadata
+        collected
             .entry(name.to_owned())
             .and_modify(|joined| joined.extend([", ", &value]))
             .or_insert_with(|| value.into());
     }
-    metadata
+    collected
 }
 
 /// Invalid UTF-8 becomes U+FFFD, which the later validation rejects.

@@ -2,12 +2,14 @@
 
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
-use crate::protocol::values::{inline_value, metadata_of};
+use crate::protocol::values::{headers_of, inline_value, metadata_of};
 use axum::response::IntoResponse;
 use dunlin_api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, SIBLINGS};
 use dunlin_api::{BatchResult, Timestamp};
 use dunlin_model::causal::Content;
-use dunlin_runtime::service::{Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse};
+use dunlin_runtime::service::{
+    Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse, stored_headers, user_metadata,
+};
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName, HeaderValue, LAST_MODIFIED};
 use std::sync::Arc;
@@ -96,6 +98,7 @@ impl KeyResponse {
                 (result.truncated, result.size) = content.is_chunked().then(|| (true, content.size())).unzip();
                 result.content_type = Some(content_type_of(&content).to_owned());
                 result.metadata = metadata_of(&content);
+                result.headers = headers_of(&content);
             }
             Payload::Problem(Problem { details, .. }) => result.problem = Some(details),
             Payload::Empty | Payload::Encoded { .. } => {}
@@ -166,7 +169,12 @@ impl IntoResponse for KeyResponse {
 
 fn value_response(status: StatusCode, content: &Content) -> Response {
     let mut response = response::with_body(status, content_type_of(content), content.value.clone());
-    for (name, value) in &content.metadata {
+    for (name, value) in stored_headers(content) {
+        if let Ok(name) = HeaderName::try_from(name) {
+            response::set(&mut response, name, value);
+        }
+    }
+    for (name, value) in user_metadata(content) {
         if let Ok(name) = HeaderName::try_from(format!("{META_PREFIX}{name}")) {
             response::set(&mut response, name, value);
         }

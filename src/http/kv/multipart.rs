@@ -1,7 +1,7 @@
 //! The `multipart/mixed` encoding of siblings (RFC 2046).
 
 use dunlin_api::Timestamp;
-use dunlin_runtime::service::Sibling;
+use dunlin_runtime::service::{Sibling, stored_headers, user_metadata};
 
 /// Encodes one part per sibling. Returns the content type, which includes the boundary, and the body.
 pub(super) fn encode(siblings: &[&Sibling], boundary_seed: u64) -> (String, Vec<u8>) {
@@ -30,7 +30,10 @@ fn part_headers(sibling: &Sibling) -> String {
     if let Some(expires_at) = content.expires_at {
         headers.push_str(&format!("Dunlin-Expires-At: {}\r\n", Timestamp(expires_at)));
     }
-    for (name, value) in &content.metadata {
+    for (name, value) in stored_headers(content) {
+        headers.push_str(&format!("{name}: {}\r\n", clean(value)));
+    }
+    for (name, value) in user_metadata(content) {
         headers.push_str(&format!("Dunlin-Meta-{}: {}\r\n", clean(name), clean(value)));
     }
     headers

@@ -45,6 +45,10 @@ pub(super) const PUT: Endpoint = per_key(
         IF_NONE_MATCH,
         TTL_HEADER,
         METADATA,
+        CACHE_CONTROL,
+        CONTENT_DISPOSITION,
+        CONTENT_ENCODING,
+        CONTENT_LANGUAGE,
         TRANSACTION,
     ],
 );
@@ -55,7 +59,21 @@ pub(super) const DELETE: Endpoint = per_key(
 );
 /// The generated key can have any prefix, so the caller needs write access to all keys.
 pub(super) const POST: Endpoint = Endpoint {
-    parameters: &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, IF_NONE_MATCH, TTL_HEADER, METADATA],
+    parameters: &[
+        R,
+        W,
+        SLOPPY,
+        TIMEOUT,
+        EXPLAIN,
+        TTL,
+        IF_NONE_MATCH,
+        TTL_HEADER,
+        METADATA,
+        CACHE_CONTROL,
+        CONTENT_DISPOSITION,
+        CONTENT_ENCODING,
+        CONTENT_LANGUAGE,
+    ],
     ..Endpoint::new("post", Role::Write)
 };
 pub(super) const LIST: Endpoint =
@@ -177,6 +195,11 @@ const METADATA: Parameter = header(
     Value("red"),
     "Metadata to store with the value. `*` is any name. Names and values may total 4096 bytes.",
 );
+const CACHE_CONTROL: Parameter = header("Cache-Control", Kind::Text, Value("no-cache"), STORED);
+const CONTENT_DISPOSITION: Parameter = header("Content-Disposition", Kind::Text, Value("attachment"), STORED);
+const CONTENT_ENCODING: Parameter = header("Content-Encoding", Kind::Text, Value("identity"), STORED);
+const CONTENT_LANGUAGE: Parameter = header("Content-Language", Kind::Text, Value("en"), STORED);
+const STORED: &str = "Stored and returned with the value. The stored headers may total 2048 bytes.";
 
 const fn per_key(operation: &'static str, role: Role, parameters: &'static [Parameter]) -> Endpoint {
     Endpoint { operation, role, scope: Scope::PerKey, parameters }

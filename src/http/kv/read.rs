@@ -34,6 +34,12 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
     KeyResponse { acks: read.acks.counted(), revision: read.revision(), ..response }
 }
 
+/// Returns the value that an unconditional read sends as the whole body, if there is one.
+pub(super) fn raw_value<'a>(read: &'a ReadResponse<'_>, accept: &Accept) -> Option<&'a Sibling> {
+    let has_winner = read.selected().len() == 1 || read.view.newest_wins;
+    if has_winner && accept.format() == Format::Raw { read.selected().first() } else { None }
+}
+
 fn representation(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValueService) -> KeyResponse {
     let mut response = match (read.selected(), accept.format(), &read.selection) {
         ([], Format::Envelope, Selection::All) => envelope(read, service),

@@ -43,6 +43,10 @@ pub(crate) fn routes() -> Vec<Route> {
                 EXPIRES_AT,
                 SIBLINGS,
                 METADATA,
+                CACHE_CONTROL,
+                CONTENT_DISPOSITION,
+                CONTENT_ENCODING,
+                CONTENT_LANGUAGE,
                 CONTENT_RANGE,
                 EXPLAIN,
             ]),
@@ -174,6 +178,11 @@ const SIBLINGS: ResponseHeader = header(
 );
 const METADATA: ResponseHeader =
     header("Dunlin-Meta-*", &[200, 206], "Metadata stored with the value. `*` is any name.");
+const CACHE_CONTROL: ResponseHeader =
+    header("Cache-Control", &[200, 206, 304], "As stored with the value, or else `no-cache`");
+const CONTENT_DISPOSITION: ResponseHeader = header("Content-Disposition", &[200, 206], "As stored with the value");
+const CONTENT_ENCODING: ResponseHeader = header("Content-Encoding", &[200, 206], "As stored with the value");
+const CONTENT_LANGUAGE: ResponseHeader = header("Content-Language", &[200, 206], "As stored with the value");
 const CONTENT_RANGE: ResponseHeader =
     header("Content-Range", &[206, 416], "The bytes in the response, and the size of the value");
 const CONDITION: ResponseHeader = header(

@@ -6,9 +6,9 @@ use super::query::KeyQuery;
 use super::{explain, headers, read};
 use crate::protocol::accept::Accept;
 use crate::protocol::endpoint::Endpoint;
-use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
+use crate::protocol::{caching, path};
 use crate::routing::ApiRequest;
 use crate::state::HttpState;
 use crate::streaming;
@@ -86,9 +86,16 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     };
     let mut response = match reply.result {
         Ok(read) => {
-            let mut response = read_response(state, head, &read).await;
+            let accept = Accept::parse(&head.headers);
+            let mut response = read_response(state, head, &read, &accept).await;
             response::set_untrusted(&mut response);
             response::set_revalidate(&mut response);
+            // A cache with a fresh response would answer a long poll at once.
+            if wait.is_none()
+                && let Some(value) = read::raw_value(&read, &accept)
+            {
+                caching::apply_stored(&mut response, &value.content, caller, &head.headers);
+            }
             response
         }
         Err(error) => Problem::from(error).into_response(),
@@ -98,8 +105,8 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     Ok(response)
 }
 
-async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>) -> Response {
-    let rendered = read::render(read, &Accept::parse(&head.headers), &state.service);
+async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>, accept: &Accept) -> Response {
+    let rendered = read::render(read, accept, &state.service);
     let streamed = match &rendered.payload {
         Payload::Value(content) if content.is_chunked() || head.headers.contains_key(RANGE) => content.clone(),
         _ => return rendered.into_response(),
@@ -110,7 +117,8 @@ async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>)
 
 /// Write a key
 ///
-/// The body is stored as the value, together with its `Content-Type`. Without a context or `If-Match`, the write replaces
+/// The body is stored as the value, together with its `Content-Type`, `Content-Encoding`, `Content-Disposition`,
+/// `Content-Language` and `Cache-Control`. Without a context or `If-Match`, the write replaces
 /// the current values. A body above 1 MiB is streamed, and needs a majority of the key's primaries.
 #[utoipa::path(
     put, path = "/kv/{key}", impl_for = PutValue,

@@ -3,6 +3,7 @@
 pub mod accept;
 pub(super) mod body;
 pub(super) mod body_budget;
+pub(super) mod caching;
 pub(super) mod conditions;
 pub mod endpoint;
 pub mod path;

@@ -11,7 +11,7 @@ use dunlin_model::base::limits::{
 };
 use dunlin_model::policy::PolicyError;
 use dunlin_runtime::auth::{AccessDenied, AuthError};
-use dunlin_runtime::service::{AccessError, ServiceError};
+use dunlin_runtime::service::{AccessError, HeaderError, ServiceError};
 use dunlin_runtime::usage::QuotaError;
 use hyper::StatusCode;
 use hyper::header::{RETRY_AFTER, WWW_AUTHENTICATE};
@@ -188,6 +188,17 @@ ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detai
                 Problem::new(Code::OutcomeUnknown, detail).with(|details| details.in_doubt = Some(in_doubt))
             }
         }
+    }
+}
+
+impl From<HeaderError> for Problem {
+    fn from(error: HeaderError) -> Problem {
+        let problem = Problem::new(Code::ParameterInvalid, error.to_string());
+        let (HeaderError::Unknown(name)
+        | HeaderError::Repeated(name)
+        | HeaderError::Value(name)
+        | HeaderError::TooLarge(name)) = error;
+        problem.with(|details| details.parameter = Some(name))
     }
 }
 

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Item, Sibling, Siblings, Timestamp, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, Content};
-use dunlin_runtime::service::{self, ListedValues};
+use dunlin_runtime::service::{self, ListedValues, stored_headers, user_metadata};
 use std::collections::BTreeMap;
 
 /// The name of the node that uses each actor.
@@ -29,7 +29,17 @@ pub(crate) fn inline_value(content: &Content) -> (Option<String>, Option<String>
 
 /// Returns the metadata of a version, or `None` if it has none.
 pub(crate) fn metadata_of(content: &Content) -> Option<BTreeMap<String, String>> {
-    (!content.metadata.is_empty()).then(|| content.metadata.iter().cloned().collect())
+    object_of(user_metadata(content))
+}
+
+/// Returns the stored headers of a version, or `None` if it has none.
+pub(crate) fn headers_of(content: &Content) -> Option<BTreeMap<String, String>> {
+    object_of(stored_headers(content))
+}
+
+fn object_of<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> Option<BTreeMap<String, String>> {
+    let object: BTreeMap<_, _> = entries.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    if object.is_empty() { None } else { Some(object) }
 }
 
 fn sibling_of(sibling: &service::Sibling, encoding: ValueEncoding, nodes: &NodeNames) -> Sibling {
@@ -51,6 +61,7 @@ fn sibling_of(sibling: &service::Sibling, encoding: ValueEncoding, nodes: &NodeN
         expires_at: content.expires_at.map(Timestamp),
         node: nodes.get(&sibling.dot.actor).cloned(),
         metadata: metadata_of(content),
+        headers: headers_of(content),
     }
 }
 
@@ -101,6 +112,7 @@ pub(crate) fn item_of(item: service::ListItem, nodes: &NodeNames) -> Item {
         truncated: only.is_some_and(Content::is_chunked).then_some(true),
         expires_at: only.and_then(|content| content.expires_at).map(Timestamp),
         metadata: only.and_then(metadata_of),
+        headers: only.and_then(headers_of),
         versions,
     }
 }

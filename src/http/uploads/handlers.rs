@@ -13,7 +13,7 @@ use dunlin_core::replication::Quorum;
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::causal::UploadId;
 use dunlin_runtime::large::ClusterStore;
-use dunlin_runtime::service::{ValueAttributes, WriteRequest};
+use dunlin_runtime::service::{StoredHeaders, ValueAttributes, WriteRequest};
 use hyper::StatusCode;
 use hyper::header::LOCATION;
 use serde_json::json;
@@ -32,11 +32,12 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 pub(super) async fn begin_upload(request: ApiRequest) -> Result<Response, Problem> {
     refuse_headers(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
-    let UploadRequest { key, key_b64, content_type, ttl, metadata } =
+    let UploadRequest { key, key_b64, content_type, ttl, metadata, headers } =
         serde_json::from_slice(&body.value).map_err(|error| malformed(&error.to_string()))?;
     let key = kv::decode("key", key, key_b64).map_err(|reason| malformed(&format!("the body {reason}")))?;
     let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(kv::parse_ttl).transpose()?)
-        .map_err(|error| kv::invalid_attribute(error, "content_type", "metadata"))?;
+        .map_err(|error| kv::invalid_attribute(error, "content_type", "metadata"))?
+        .with_headers(StoredHeaders::new(headers)?);
     let (state, key) = (&request.state, path::parse_key(key)?);
     let id = state.large.begin(&state.service, &request.caller, key, attributes, timeout_ms(&request)?).await?;
     let mut response = response::json(StatusCode::CREATED, &UploadBegun { id: id.to_string() });
@@ -145,5 +146,5 @@ fn refuse_headers(request: &ApiRequest) -> Result<(), Problem> {
 
 fn malformed(reason: &str) -> Problem {
     Problem::new(Code::RequestMalformed, format!("invalid upload: {reason}"))
-        .allowed(json!({"key": "or key_b64", "...": "content_type, ttl, metadata"}))
+        .allowed(json!({"key": "or key_b64", "...": "content_type, ttl, metadata, headers"}))
 }

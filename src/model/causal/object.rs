@@ -17,7 +17,8 @@ pub struct Content {
     pub value: Bytes,
     /// The content type, as given by the client.
     pub content_type: String,
-    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name.
+    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name. From cluster version 3, a name that starts with `:`
+    /// is that of a stored standard header.
     pub metadata: Vec<(String, String)>,
     /// When the coordinator created the version. Used only to select the newest sibling.
     pub written_at: HybridTime,

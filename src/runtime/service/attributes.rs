@@ -1,10 +1,14 @@
-//! The content type, metadata and time to live that are stored with a value.
+//! The content type, metadata, headers and time to live that are stored with a value.
+//!
+//! Stored headers are entries of a version's metadata, so all code that copies, compares or measures a version includes them.
 
 use super::core_handle::CoreHandle;
 use super::error::ServiceError;
 use bytes::Bytes;
+use dunlin_api::header::STORED;
 use dunlin_core::replication::{IfAbsent, NewContent, NewExpiry};
 use dunlin_model::base::ClusterVersion;
+use dunlin_model::causal::Content;
 use std::collections::BTreeMap;
 
 /// Maximum length of a content type in bytes. The content type is stored in every record.
@@ -13,6 +17,12 @@ pub const MAX_CONTENT_TYPE_BYTES: usize = 255;
 /// Maximum total size of the metadata names and values of one version, in bytes. Metadata is returned in response headers,
 /// and many clients and proxies reject more than 8 KiB of headers.
 pub const MAX_METADATA_BYTES: usize = 4096;
+
+/// Maximum total size of the names and values of one version's stored headers, in bytes.
+pub const MAX_STORED_HEADER_BYTES: usize = 2048;
+
+/// Starts the metadata name of a stored header. The name of user metadata cannot contain it.
+const MARK: char = ':';
 
 /// Maximum time to live in milliseconds (100 years). Keeps expiry times far from overflow.
 pub const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
@@ -28,6 +38,7 @@ const CURL_DEFAULT_TYPE: &str = "application/x-www-form-urlencoded";
 pub struct ValueAttributes {
     content_type: String,
     metadata: Vec<(String, String)>,
+    headers: StoredHeaders,
     ttl: Option<Ttl>,
 }
 
@@ -102,7 +113,18 @@ impl ValueAttributes {
         let content_type = Some(content_type.trim())
             .filter(|given| !given.is_empty() && !given.eq_ignore_ascii_case(CURL_DEFAULT_TYPE))
             .unwrap_or(DEFAULT_CONTENT_TYPE);
-        Ok(ValueAttributes { content_type: content_type.into(), metadata: normalize_metadata(metadata)?, ttl })
+        Ok(ValueAttributes {
+            content_type: content_type.into(),
+            metadata: normalize_metadata(metadata)?,
+            headers: StoredHeaders::default(),
+            ttl,
+        })
+    }
+
+    /// Sets the stored headers.
+    #[must_use]
+    pub fn with_headers(self, headers: StoredHeaders) -> ValueAttributes {
+        ValueAttributes { headers, ..self }
     }
 
     pub(super) fn into_content(
@@ -111,13 +133,111 @@ impl ValueAttributes {
         default_ttl_ms: Option<u64>,
         core: &CoreHandle,
     ) -> Result<NewContent, ServiceError> {
-        let ValueAttributes { content_type, metadata, ttl } = self;
+        let ValueAttributes { content_type, mut metadata, headers, ttl } = self;
+        let version = ClusterVersion::V3;
+        if !headers.is_empty() && has_version(core, version) {
+            headers.add_to(&mut metadata);
+        } else if let Some(name) = headers.first_significant() {
+            // An older node would serve the value without the header.
+            return Err(ServiceError::UpgradeRequired {
+                parameter: name.into(),
+                feature: "storing this header",
+                version,
+            });
+        }
         let expiry = match ttl {
             Some(ttl) => ttl.expiry(default_ttl_ms, core)?,
             None => NewExpiry::Ttl(default_ttl_ms),
         };
         Ok(NewContent { value, content_type, metadata, expiry, chunks: None })
     }
+}
+
+/// The reason that a header cannot be stored.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HeaderError {
+    /// The name is not one of [`STORED`].
+    #[error("{0} is not stored; allowed: cache-control, content-disposition, content-encoding, content-language")]
+    Unknown(String),
+    /// Two names differ only in case.
+    #[error("{0} is repeated")]
+    Repeated(String),
+    /// The value has a forbidden character.
+    #[error("{0} must be printable ASCII; write other file names as filename*=UTF-8''... (RFC 8187)")]
+    Value(String),
+    /// With this header, the total exceeds [`MAX_STORED_HEADER_BYTES`].
+    #[error("with {0}, the stored headers exceed the limit of {MAX_STORED_HEADER_BYTES} bytes")]
+    TooLarge(String),
+}
+
+/// Validated headers by lowercase name.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct StoredHeaders(BTreeMap<String, String>);
+
+impl StoredHeaders {
+    /// Validates `headers`. Empty values and `Content-Encoding: identity` are dropped, because they have no meaning.
+    pub fn new(headers: BTreeMap<String, String>) -> Result<StoredHeaders, HeaderError> {
+        let mut stored = BTreeMap::new();
+        let mut bytes = 0;
+        for (mut name, value) in headers {
+            name.make_ascii_lowercase();
+            if !STORED.iter().any(|known| known.as_str() == name) {
+                return Err(HeaderError::Unknown(name));
+            }
+            if !is_printable(&value) {
+                return Err(HeaderError::Value(name));
+            }
+            let value = value.trim();
+            if value.is_empty() || (name == "content-encoding" && value.eq_ignore_ascii_case("identity")) {
+                continue;
+            }
+            bytes += name.len() + value.len();
+            if bytes > MAX_STORED_HEADER_BYTES {
+                return Err(HeaderError::TooLarge(name));
+            }
+            if stored.insert(name.clone(), value.to_owned()).is_some() {
+                return Err(HeaderError::Repeated(name));
+            }
+        }
+        Ok(StoredHeaders(stored))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the name of a header that has no effect unless it is stored. Browsers add `Cache-Control: no-cache` or
+    /// `max-age=0` to some writes, and a value without stored headers is served with the same meaning.
+    fn first_significant(&self) -> Option<&str> {
+        for (name, value) in &self.0 {
+            if name != "cache-control" || !matches!(value.as_str(), "no-cache" | "max-age=0") {
+                return Some(name);
+            }
+        }
+        None
+    }
+
+    fn add_to(self, metadata: &mut Vec<(String, String)>) {
+        metadata.extend(self.0.into_iter().map(|(name, value)| (format!("{MARK}{name}"), value)));
+        metadata.sort();
+    }
+}
+
+/// Returns the user metadata of a version as (name, value).
+pub fn user_metadata(content: &Content) -> impl Iterator<Item = (&str, &str)> {
+    let entries = content.metadata.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    entries.filter(|(name, _)| !name.starts_with(MARK))
+}
+
+/// Returns the stored headers of a version as (name, value). Content from a peer cannot name any other header.
+pub fn stored_headers(content: &Content) -> impl Iterator<Item = (&str, &str)> {
+    let entries = content.metadata.iter().filter_map(|(name, value)| Some((name.strip_prefix(MARK)?, value.as_str())));
+    entries.filter(|(name, _)| STORED.iter().any(|known| known == name))
+}
+
+/// Returns the stored header with this lowercase name.
+pub fn stored_header<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
+    stored_headers(content).find(|(stored, _)| *stored == name).map(|(_, value)| value)
 }
 
 /// Returns whether the cluster version has reached `version` (version rule).

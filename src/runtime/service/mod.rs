@@ -27,7 +27,9 @@ mod transactions;
 
 pub use access_admin::{AccessAdmin, AccessError, StoredCredentials};
 pub use attributes::{
-    AttributeError, DEFAULT_CONTENT_TYPE, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_TTL_MS, Ttl, ValueAttributes,
+    AttributeError, DEFAULT_CONTENT_TYPE, HeaderError, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES,
+    MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,
+    user_metadata,
 };
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};

@@ -117,6 +117,7 @@ async fn transfer_in_one_shot(session: &mut Session, group: Group, accounts: [us
         content_type: None,
         ttl: None,
         metadata: Default::default(),
+        headers: Default::default(),
         context: None,
         if_match: None,
         if_none_match: None,

@@ -128,6 +128,7 @@ function SiblingFacts({ entry, sibling }) {
     Expires: sibling.expires_at ? html`<${Time} value=${sibling.expires_at} />` : 'Never',
     Consistency: entry && (entry.isStrong || entry.revision ? 'Strong' : 'Eventual'),
     Revision: entry?.revision,
+    ...sibling.headers,
     ...Object.fromEntries(metadata),
   };
   return html`<${Facts} items=${items} />`;

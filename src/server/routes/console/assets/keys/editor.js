@@ -7,7 +7,7 @@ import { DURATION_PATTERN, relative } from '../lib/format.js';
 import { indented, isJson, isObjectOrArray } from '../lib/json.js';
 import { html, useEffect, useMemo, useState } from '../lib/view.js';
 import { Button, Choice, Field, Notice } from '../lib/widgets.js';
-import { readKey, remainingTtl, writeKey } from './store.js';
+import { encodingOf, readKey, remainingTtl, writeKey } from './store.js';
 import { asText, Value } from './value.js';
 
 /**
@@ -15,7 +15,7 @@ import { asText, Value } from './value.js';
  * below `prefix`. `source` is `Text` or `File`.
  */
 export function Editor({ entry, sibling, prefix, source: initialSource = 'Text', onSaved }) {
-  const original = sibling ? asText(sibling.bytes) : '';
+  const original = sibling ? editableText(sibling) : '';
   const [source, setSource] = useState(original === null ? 'File' : initialSource);
   // The state of the key that the last attempt found instead of the expected one.
   const [conflict, setConflict] = useState(null);
@@ -27,10 +27,13 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
     const key = entry?.key ?? fromDisplay(fields.key);
     const { blob, contentType } = source === 'File' ? fileOf(fields) : textOf(fields, original);
     const ttl = fields.ttl || (sibling && remainingTtl(sibling));
+    // The text or file that replaces an encoded value is not encoded.
+    const { 'content-encoding': _, ...stored } = sibling?.headers ?? {};
     const options = {
       contentType,
       ttl,
       metadata: sibling?.metadata,
+      stored,
       signal: cancellation.signal,
       onProgress: setProgress,
     };
@@ -88,6 +91,8 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
       ${conflict && html`<${Conflict} current=${conflict} />`}
     <//>`;
 }
+
+const editableText = (sibling) => (encodingOf(sibling) ? null : asText(sibling.bytes));
 
 const Conflict = ({ current: { key, siblings } }) => html`
   <${Notice} tone="warning">

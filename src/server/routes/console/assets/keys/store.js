@@ -55,6 +55,9 @@ async function withAllContexts(entry) {
   return entry;
 }
 
+/** Returns the stored `Content-Encoding`. A browser decodes such a value in a response, but `bytes` is not decoded. */
+export const encodingOf = (sibling) => sibling.headers?.['content-encoding'];
+
 /** Returns the first `length` bytes of a sibling. */
 export async function readStart(key, sibling, length) {
   const headers = { Range: `bytes=0-${length - 1}` };
@@ -70,6 +73,8 @@ async function readBlob(key, sibling) {
 }
 
 export async function download(key, sibling, name) {
+  // The file has the decoded content, whatever its size.
+  if (encodingOf(sibling) && fitsInPath(key)) sibling = { ...sibling, bytes: undefined };
   const anchor = Object.assign(document.createElement('a'), { download: name });
   if (sibling.bytes === undefined && !sendsCredentials()) {
     // The browser streams a link to disk, but cannot add an `Authorization` header to it.
@@ -103,18 +108,19 @@ export async function writeKey(key, base, blob, options) {
   await deleteUncovered(key, base?.siblings ?? []);
 }
 
-async function put(key, base, blob, { contentType, ttl, metadata = {}, signal, onProgress }) {
+async function put(key, base, blob, { contentType, ttl, metadata = {}, stored, signal, onProgress }) {
   const etag = base?.siblings.length ? `"${base.context}"` : undefined;
   if (blob.size <= MAX_BATCH_VALUE_BYTES) {
     const value = fromArray(new Uint8Array(await blob.arrayBuffer()));
     const condition = etag ? { if_match: etag } : { if_none_match: '*' };
-    return runInBatch('put', key, { value_b64: btoa(value), content_type: contentType, ttl, metadata, ...condition });
+    const attributes = { content_type: contentType, ttl, metadata, headers: stored };
+    return runInBatch('put', key, { value_b64: btoa(value), ...attributes, ...condition });
   }
   if (!fitsInPath(key))
     throw new ApiError({ detail: 'A browser cannot send a large value to this key. Use dunlin put.' });
   const headers = { 'Content-Type': contentType, ...(etag ? { 'If-Match': etag } : { 'If-None-Match': '*' }) };
   for (const [name, value] of Object.entries(metadata)) headers[`Dunlin-Meta-${name}`] = fromText(value);
-  return upload(pathOf(key, { ttl }), blob, { headers, signal, onProgress });
+  return upload(pathOf(key, { ttl }), blob, { headers: { ...stored, ...headers }, signal, onProgress });
 }
 
 /** Deletes the values in a result of `readKey`. Fails with status 412 if the key has changed. */
@@ -131,8 +137,10 @@ async function deleteUncovered(key, siblings) {
 export async function keepSibling(base, kept) {
   // A value outside the key's context survives a delete, and need not pass through the browser.
   if (kept.context) return deleteKey({ ...base, siblings: base.siblings.filter((sibling) => sibling !== kept) });
+  if (kept.bytes === undefined && encodingOf(kept))
+    throw new ApiError({ detail: 'A browser cannot copy a large value without decoding it. Use a client library.' });
   const options = { contentType: kept.content_type, ttl: remainingTtl(kept), metadata: kept.metadata };
-  return writeKey(base.key, base, await readBlob(base.key, kept), options);
+  return writeKey(base.key, base, await readBlob(base.key, kept), { ...options, stored: kept.headers });
 }
 
 /**

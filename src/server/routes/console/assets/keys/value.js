@@ -5,7 +5,7 @@ import { size } from '../lib/format.js';
 import { indented, isObjectOrArray } from '../lib/json.js';
 import { html, useMemo, useResource, useState } from '../lib/view.js';
 import { Choice, Loaded } from '../lib/widgets.js';
-import { readStart } from './store.js';
+import { encodingOf, readStart } from './store.js';
 
 const MAX_IMAGE_BYTES = 16 << 20;
 const MAX_TEXT_BYTES = 64 << 10;
@@ -21,6 +21,9 @@ export function asText(bytes) {
 
 export function Value({ entryKey, sibling }) {
   if (sibling.bytes !== undefined) return html`<${Preview} sibling=${sibling} bytes=${sibling.bytes} />`;
+  // A browser cannot decode a range of an encoded value.
+  if (encodingOf(sibling))
+    return html`<div class="value"><p class="muted">A large encoded value has no preview. Download it.</p></div>`;
   return html`<${LargeValue} entryKey=${entryKey} sibling=${sibling} />`;
 }
 
@@ -44,6 +47,7 @@ function Preview({ sibling, bytes }) {
       <header>
         <small>
           ${sibling.content_type} · ${size(sibling.size)}
+          ${encodingOf(sibling) && ` · ${encodingOf(sibling)}`}
           ${views[name].limit < sibling.size && ` · showing the first ${size(views[name].limit)}`}
         </small>
         <${Choice} label="View" options=${Object.keys(views)} value=${name} onChange=${choose} />
@@ -56,7 +60,7 @@ function Preview({ sibling, bytes }) {
 function viewsOf(bytes, sibling) {
   const views = {};
   const imageType = IMAGE_TYPE.exec(sibling.content_type)?.[0];
-  if (imageType && bytes.length === sibling.size) {
+  if (imageType && !encodingOf(sibling) && bytes.length === sibling.size) {
     views.Image = {
       render: () =>
         html`<div class="image"><img alt="The stored image" src="data:${imageType};base64,${btoa(bytes)}" /></div>`,
