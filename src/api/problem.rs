@@ -25,6 +25,12 @@ pub enum Code {
     TokenInvalid,
     /// Malformed request body.
     RequestMalformed,
+    /// Body does not match its digest.
+    DigestMismatch,
+    /// Content coding is not supported.
+    EncodingUnsupported,
+    /// Expectation is not supported.
+    ExpectationFailed,
     /// Request body timed out.
     RequestTimeout,
     /// Value is too large.
@@ -180,6 +186,13 @@ impl Code {
             Code::ParameterInvalid => ("parameter_invalid", Status::BAD_REQUEST, "Invalid parameter"),
             Code::TokenInvalid => ("token_invalid", Status::BAD_REQUEST, "Invalid context token"),
             Code::RequestMalformed => ("request_malformed", Status::BAD_REQUEST, "Malformed request body"),
+            Code::DigestMismatch => ("digest_mismatch", Status::BAD_REQUEST, "Body does not match its digest"),
+            Code::EncodingUnsupported => {
+                ("encoding_unsupported", Status::UNSUPPORTED_MEDIA_TYPE, "Content coding is not supported")
+            }
+            Code::ExpectationFailed => {
+                ("expectation_failed", Status::EXPECTATION_FAILED, "Expectation is not supported")
+            }
             Code::RequestTimeout => ("request_timeout", Status::REQUEST_TIMEOUT, "Request body timed out"),
             Code::ValueTooLarge => ("value_too_large", Status::PAYLOAD_TOO_LARGE, "Value is too large"),
             Code::LengthRequired => ("length_required", Status::LENGTH_REQUIRED, "Content length required"),

@@ -126,4 +126,11 @@ impl HttpState {
         )
         .await
     }
+
+    /// See [`body::expect_none`].
+    pub(super) async fn expect_no_body(&self, headers: &HeaderMap, body: &mut Incoming) -> Result<(), Problem> {
+        let limits =
+            BodyLimits { service: &self.service, max_bytes: body::MAX_EMPTY_BYTES, timeout: self.limits.body_timeout };
+        body::expect_none(headers, body, limits, &self.bodies).await
+    }
 }

@@ -8,7 +8,6 @@ use crate::protocol::path::parse_key;
 use crate::protocol::problem::Problem;
 use crate::routing::ApiRequest;
 use bytes::Bytes;
-use dunlin_api::header::TRANSACTION;
 use dunlin_api::{Code, Role};
 use dunlin_model::base::Key;
 use dunlin_runtime::auth::{Caller, Credentials};
@@ -60,7 +59,6 @@ impl Input {
             }
             Ok(())
         })?;
-        reject_transaction(request)?;
         Ok(Input { caller: request.caller.clone(), key, value, user: String::new(), is_last_part: false, _body: None })
     }
 
@@ -80,7 +78,6 @@ impl Input {
         if !caller.has_role(role) {
             caller.authorize(role, b"")?;
         }
-        reject_transaction(request)?;
         let (key, value) = (key.map(String::into_bytes), value.map(Bytes::from));
         let user = user.map(|user| user.user_id).unwrap_or_default();
         Ok(Input { caller, key, value, user, is_last_part: finish_value, _body: Some(body) })
@@ -102,12 +99,4 @@ impl Input {
     pub(super) fn value(&self) -> Result<Bytes, Problem> {
         self.value.clone().ok_or_else(|| Problem::invalid_parameter("value", "is missing", &["any text, also empty"]))
     }
-}
-
-/// Rejects a request with `Dunlin-Transaction`. Otherwise its write would take effect before the commit.
-fn reject_transaction(request: &ApiRequest) -> Result<(), Problem> {
-    if request.head.headers.contains_key(TRANSACTION) {
-        return Err(Problem::invalid_parameter("Dunlin-Transaction", "is not supported under /compat", &["/kv"]));
-    }
-    Ok(())
 }

@@ -5,13 +5,15 @@ use crate::protocol::problem::Problem;
 use dunlin_api::Code;
 use dunlin_api::header::{CONTEXT, META_PREFIX, STORED, TRANSACTION, TTL};
 use dunlin_core::replication::TransactionId;
+use dunlin_model::base::WallTime;
 use dunlin_runtime::service::{
     AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, RequestOptions,
     StoredHeaders, Ttl, ValueAttributes,
 };
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 
 /// Parses `Dunlin-Context`, `If-Match` and `If-None-Match`. The service verifies the tokens.
 pub(crate) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Problem> {
@@ -25,6 +27,15 @@ pub(crate) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Proble
         (!lines.is_empty()).then(|| entity_tags(name.as_str(), &lines.join(","))).transpose()
     };
     Ok(Preconditions { context, if_match: tags(IF_MATCH)?, if_none_match: tags(IF_NONE_MATCH)? })
+}
+
+/// Parses `If-Modified-Since`. It has no effect if it is not a date, or beside `If-None-Match` (RFC 9110, section 13.1.3).
+pub(super) fn if_modified_since(headers: &HeaderMap) -> Option<WallTime> {
+    let date = httpdate::parse_http_date(&text(headers.get(IF_MODIFIED_SINCE)?)).ok()?;
+    if headers.contains_key(IF_NONE_MATCH) {
+        return None;
+    }
+    Some(WallTime(date.duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000))
 }
 
 /// Parses `*` or a comma-separated list of entity tags (RFC 9110, section 13.1). `name` is used in the error.

@@ -68,11 +68,7 @@ pub(super) async fn query_keys(request: ApiRequest) -> Result<Response, Problem>
 async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Problem> {
     let ApiRequest { state, caller, head, .. } = request;
     let accept = Accept::parse(&head.headers);
-    let is_ndjson = accept.names(NDJSON);
-    if !is_ndjson && !accept.allows("application/json") {
-        let problem = Problem::new(Code::NotAcceptable, "a listing is available only as JSON or NDJSON");
-        return Err(problem.allowed(["application/json", NDJSON]));
-    }
+    let is_ndjson = accept.prefers(NDJSON, "application/json") || !accept.allows("application/json");
     let ListQuery { mut request, limit, field_paths } = query;
     request.options = headers::in_transaction(request.options, &head.headers)?;
     let (prefix, is_query) = (request.prefix.clone(), request.filter.is_some() || head.method == Method::POST);

@@ -22,6 +22,9 @@ pub(super) const GET: Endpoint = per_key(
         IF_NONE_MATCH,
         RANGE,
         IF_RANGE,
+        IF_MODIFIED_SINCE,
+        WANT_CONTENT_DIGEST,
+        WANT_REPR_DIGEST,
         TRANSACTION,
     ],
 );
@@ -40,6 +43,7 @@ pub(super) const PUT: Endpoint = per_key(
         EXPLAIN,
         TTL,
         LOCK_ID,
+        CONTENT_DIGEST,
         CONTEXT,
         IF_MATCH,
         IF_NONE_MATCH,
@@ -73,6 +77,8 @@ pub(super) const POST: Endpoint = Endpoint {
         CONTENT_DISPOSITION,
         CONTENT_ENCODING,
         CONTENT_LANGUAGE,
+        CONTENT_DIGEST,
+        Parameter { example: Example::Unavailable, ..TRANSACTION },
     ],
     ..Endpoint::new("post", Role::Write)
 };
@@ -185,8 +191,25 @@ const IF_RANGE: Parameter = header(
     "If-Range",
     Kind::Text,
     FromResponse { operation_id: "get_value", status: 200, expression: "$response.header.ETag" },
-    "An ETag or `Last-Modified` date. If the key has changed since, `Range` is ignored.",
+    "An ETag. If the key has changed since, or if this is a date, the whole value is returned.",
 );
+const IF_MODIFIED_SINCE: Parameter = header(
+    "If-Modified-Since",
+    Kind::Text,
+    Value("Sun, 06 Nov 1994 08:49:37 GMT"),
+    "Respond with 304 if the value was written before this second. `If-None-Match` is exact, and takes precedence.",
+);
+const CONTENT_DIGEST: Parameter = header(
+    "Content-Digest",
+    Kind::Text,
+    Value("sha-256=:LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ=:"),
+    "Write only if the body has this digest (RFC 9530). Every route with a body verifies it, as well as `Repr-Digest`, \
+     `Digest` and `Content-MD5`.",
+);
+const WANT_CONTENT_DIGEST: Parameter =
+    header("Want-Content-Digest", Kind::Text, Value("sha-256=1"), "Return `Content-Digest` for a value of up to 1 MiB");
+const WANT_REPR_DIGEST: Parameter =
+    header("Want-Repr-Digest", Kind::Text, Value("sha-256=1"), "Return `Repr-Digest` for a value of up to 1 MiB");
 const TTL_HEADER: Parameter =
     header("Dunlin-TTL", Kind::Ttl, Value("600"), "Alternative to the `ttl` parameter. Cannot be combined with it.");
 const METADATA: Parameter = header(

@@ -48,6 +48,8 @@ pub(crate) fn routes() -> Vec<Route> {
                 CONTENT_ENCODING,
                 CONTENT_LANGUAGE,
                 CONTENT_RANGE,
+                CONTENT_DIGEST,
+                REPR_DIGEST,
                 EXPLAIN,
             ]),
         Route::unrouted::<value::PutValue>(PUT)
@@ -183,6 +185,8 @@ const CACHE_CONTROL: ResponseHeader =
 const CONTENT_DISPOSITION: ResponseHeader = header("Content-Disposition", &[200, 206], "As stored with the value");
 const CONTENT_ENCODING: ResponseHeader = header("Content-Encoding", &[200, 206], "As stored with the value");
 const CONTENT_LANGUAGE: ResponseHeader = header("Content-Language", &[200, 206], "As stored with the value");
+const CONTENT_DIGEST: ResponseHeader = header("Content-Digest", &[200, 206], "If requested: the digest of the body");
+const REPR_DIGEST: ResponseHeader = header("Repr-Digest", &[200, 206], "If requested: the digest of the whole value");
 const CONTENT_RANGE: ResponseHeader =
     header("Content-Range", &[206, 416], "The bytes in the response, and the size of the value");
 const CONDITION: ResponseHeader = header(

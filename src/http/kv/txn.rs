@@ -13,7 +13,6 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use axum::response::IntoResponse;
-use dunlin_api::header::TRANSACTION;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
@@ -39,10 +38,6 @@ use serde_json::json;
 pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
     let options = KeyQuery::parse(&TXN, request.head.uri.query())?.options;
-    if request.head.headers.contains_key(TRANSACTION) {
-        let reason = "cannot be used here, because a one-shot transaction commits at once";
-        return Err(Problem::invalid_parameter("Dunlin-Transaction", reason, &["/kv/<key>", "/kv", "/batch"]));
-    }
     let received = request.read_body(MAX_BATCH_BYTES).await?;
     let txn: Txn = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
     let max = MAX_BATCH_OPERATIONS;

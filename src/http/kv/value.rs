@@ -4,11 +4,11 @@ use super::key_response::{KeyResponse, Payload};
 use super::parameters::{DELETE, GET, HEAD, LONG_POLL, POST, PUT};
 use super::query::KeyQuery;
 use super::{explain, headers, read};
-use crate::protocol::accept::Accept;
+use crate::protocol::accept::{self, Accept};
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
-use crate::protocol::{caching, path};
+use crate::protocol::{caching, digest, path};
 use crate::routing::ApiRequest;
 use crate::state::HttpState;
 use crate::streaming;
@@ -19,7 +19,7 @@ use dunlin_api::header::CONSISTENCY;
 use dunlin_api::{Consistency, Siblings};
 use dunlin_model::base::Key;
 use dunlin_runtime::auth::Caller;
-use dunlin_runtime::service::{GetRequest, ReadResponse, Reply, WriteRequest, WriteResponse};
+use dunlin_runtime::service::{GetRequest, ReadResponse, Reply, WriteRequest, WriteResponse, stored_header};
 use dunlin_runtime::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
 use hyper::header::{HeaderValue, LOCATION, RANGE};
@@ -55,7 +55,10 @@ pub(crate) async fn handle_key(
     let key = path::decode_key(raw_key)?;
     match head.method {
         Method::PUT => put_value(state, caller, head, key, &PUT, body).await,
-        Method::DELETE => delete_value(state, caller, head, key).await,
+        Method::DELETE => {
+            state.expect_no_body(&head.headers, body).await?;
+            delete_value(state, caller, head, key).await
+        }
         _ => get_value(state, caller, head, key).await,
     }
 }
@@ -69,7 +72,7 @@ pub(crate) async fn handle_key(
     (status = 200, description = "The value with its stored content type, or all values in the format that `Accept` names",
         content(("*/*"), (Siblings = "application/vnd.dunlin.siblings+json"), ("multipart/mixed"))),
     (status = 206, description = "The bytes of the value that `Range` names", content(("*/*"))),
-    (status = 304, description = "`If-None-Match` matches the current ETag, also after `wait`"),
+    (status = 304, description = "`If-None-Match` matches the current ETag, also after `wait`, or the value is older than `If-Modified-Since`"),
 ))]
 async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
     let KeyQuery { options, selection, wait, .. } = KeyQuery::parse(&GET, head.uri.query())?;
@@ -85,7 +88,10 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
         Some(wait) => Box::pin(get_when_changed(&state.service, caller, request, wait, state.interrupted())).await,
     };
     let mut response = match reply.result {
-        Ok(read) => {
+        Ok(mut read) => {
+            if let Some(date) = headers::if_modified_since(&head.headers) {
+                read.apply_modified_since(date);
+            }
             let accept = Accept::parse(&head.headers);
             let mut response = read_response(state, head, &read, &accept).await;
             response::set_untrusted(&mut response);
@@ -107,8 +113,19 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
 
 async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>, accept: &Accept) -> Response {
     let rendered = read::render(read, accept, &state.service);
+    if rendered.status.is_success() {
+        let encoding =
+            read::raw_value(read, accept).and_then(|value| stored_header(&value.content, "content-encoding"));
+        if let Err(problem) = accept::check_encoding(&head.headers, encoding) {
+            return problem.into_response();
+        }
+    }
     let streamed = match &rendered.payload {
-        Payload::Value(content) if content.is_chunked() || head.headers.contains_key(RANGE) => content.clone(),
+        Payload::Value(content)
+            if content.is_chunked() || head.headers.contains_key(RANGE) || digest::is_wanted(&head.headers) =>
+        {
+            content.clone()
+        }
         _ => return rendered.into_response(),
     };
     // Boxed so that it does not enlarge the future of other reads.
@@ -163,6 +180,8 @@ async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key
 }
 
 /// Write a value under a new random key
+///
+/// If all keys are strong, `Dunlin-Transaction` makes the write part of a transaction.
 #[utoipa::path(
     post, path = "/kv", tag = "kv",
     request_body(content = Value, content_type = "*/*", example = "hello"),

@@ -1,4 +1,4 @@
-//! The checks that run before a handler: cross-site protection, shutdown, authentication and authorization.
+//! The checks that run before a handler: cross-site protection, shutdown, authentication, authorization and headers.
 
 use super::cors;
 use super::host::check_host;
@@ -6,6 +6,7 @@ use crate::connections;
 use crate::peer::Peer;
 use crate::protocol::endpoint::{Endpoint, Scope};
 use crate::protocol::problem::Problem;
+use crate::protocol::request_headers;
 use crate::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -30,7 +31,7 @@ pub(crate) async fn admit(
     if state.service.authenticator().is_open() {
         set_tenant(Tenant::SYSTEM);
     }
-    (caller, admitted)
+    (caller, admitted.and_then(|()| request_headers::check(endpoint, head)))
 }
 
 async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Peer) -> (Caller, Result<(), Problem>) {

@@ -1,7 +1,9 @@
-//! Content negotiation with the `Accept` header (RFC 9110, section 12.5.1).
+//! Content negotiation with the `Accept` and `Accept-Encoding` headers (RFC 9110, section 12.5).
 
+use super::problem::Problem;
+use dunlin_api::Code;
 use hyper::HeaderMap;
-use hyper::header::ACCEPT;
+use hyper::header::{ACCEPT, ACCEPT_ENCODING};
 
 /// A JSON envelope that lists zero, one or many values.
 pub(crate) const SIBLINGS_JSON: &str = "application/vnd.dunlin.siblings+json";
@@ -79,17 +81,57 @@ impl Accept {
     }
 }
 
+/// Fails with 406 unless the request accepts one of `types` without a content coding.
+pub(crate) fn check_types(headers: &HeaderMap, types: &[String]) -> Result<(), Problem> {
+    let accept = Accept::parse(headers);
+    if !types.iter().any(|media_type| accept.allows(media_type)) {
+        let detail =
+            format!("the response is available only as {}, which the Accept header excludes", types.join(" or "));
+        return Err(Problem::new(Code::NotAcceptable, detail).allowed(types));
+    }
+    check_encoding(headers, None)
+}
+
+/// Fails with 406 if `Accept-Encoding` gives the quality 0 to a coding of a response with this `Content-Encoding`.
+///
+/// A coding that is merely not listed passes (RFC 9110, section 12.4.1). A value has only one representation, and many
+/// libraries send `identity` by default because they leave decoding to the application.
+pub(crate) fn check_encoding(headers: &HeaderMap, content_encoding: Option<&str>) -> Result<(), Problem> {
+    let quality_of = |coding: &str| {
+        let lines = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|line| line.to_str().ok());
+        let mut items = lines.flat_map(|line| line.split(','));
+        items.find(|item| without_parameters(item).eq_ignore_ascii_case(coding)).map(weight)
+    };
+    for coding in content_encoding.unwrap_or("identity").split(',').map(str::trim) {
+        if quality_of(coding).or_else(|| quality_of("*")) == Some(0) {
+            let detail =
+                format!("the response has the content coding {coding}, which the Accept-Encoding header excludes");
+            return Err(Problem::new(Code::NotAcceptable, detail).allowed([coding]));
+        }
+    }
+    Ok(())
+}
+
 fn range(item: &str) -> Option<(String, u32)> {
     let range = essence(item);
+    range.contains('/').then_some((range, weight(item)))
+}
+
+/// Returns the quality value of a list item in thousandths.
+fn weight(item: &str) -> u32 {
     let mut parameters = item.split(';').skip(1).map(str::trim);
     let weight = parameters.find_map(|parameter| parameter.strip_prefix("q=").or(parameter.strip_prefix("Q=")));
     let weight = weight.and_then(|weight| weight.parse::<f32>().ok()).unwrap_or(1.0);
-    range.contains('/').then_some((range, (weight.clamp(0.0, 1.0) * 1000.0) as u32))
+    (weight.clamp(0.0, 1.0) * 1000.0) as u32
 }
 
 /// Returns `type/subtype` in lower case, without parameters.
 fn essence(media_type: &str) -> String {
-    media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+    without_parameters(media_type).to_ascii_lowercase()
+}
+
+fn without_parameters(item: &str) -> &str {
+    item.split(';').next().unwrap_or_default().trim()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! Reads request bodies within size, time and memory limits.
+//! Reads request bodies within size, time and memory limits, and verifies their digests.
 
 use super::body_budget::{BodyBudget, PartialBodyGuard};
+use super::digest::Verifier;
 use super::problem::Problem;
 use crate::connections::{Stage, current_caller, current_is_shed, in_stage};
 use bytes::{Bytes, BytesMut};
@@ -26,6 +27,9 @@ const DRAIN_BYTES: usize = 4 << 20;
 /// The timeout of a body restarts after this many bytes. A client cannot hold its buffer by sending single bytes.
 const PROGRESS_BYTES: usize = 16 << 10;
 
+/// Maximum size in bytes of a body that [`expect_none`] may find to be empty.
+pub(crate) const MAX_EMPTY_BYTES: usize = 16;
+
 /// Maximum time to spend discarding an unread body.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -45,26 +49,83 @@ pub struct Received {
     _permit: Permit,
 }
 
-/// Reads a whole body. Fails with 411 if the request declares none, 413 if it is too large, 408 if it is too slow, and
-/// 503 if the budget is exhausted.
+/// The data of a body as it arrives. The end is reported only if the body matches its digests.
+struct Frames<'a> {
+    body: &'a mut Incoming,
+    digests: Verifier,
+    max_bytes: usize,
+    received: usize,
+}
+
+impl<'a> Frames<'a> {
+    fn new(headers: &HeaderMap, body: &'a mut Incoming, limits: BodyLimits<'_>) -> Result<Frames<'a>, Problem> {
+        check_length(headers, body, limits)?;
+        Ok(Frames { body, digests: Verifier::new(headers)?, max_bytes: limits.max_bytes, received: 0 })
+    }
+
+    /// Returns the next data chunk, or `None` at the end of the body.
+    async fn next(&mut self, progress: &Notify) -> Result<Option<Bytes>, Problem> {
+        while let Some(frame) = self.body.frame().await {
+            let malformed = |_| {
+                Problem::new(Code::RequestMalformed, "the request body is truncated or has invalid chunked encoding")
+            };
+            let frame = frame.map_err(malformed)?;
+            if let Some(trailers) = frame.trailers_ref() {
+                self.digests.add_trailers(trailers)?;
+            }
+            let Ok(data) = frame.into_data() else { continue };
+            if self.received + data.len() > self.max_bytes {
+                return Err(too_large(self.max_bytes));
+            }
+            if self.received % PROGRESS_BYTES + data.len() >= PROGRESS_BYTES {
+                progress.notify_one();
+            }
+            self.received += data.len();
+            self.digests.update(&data);
+            return Ok(Some(data));
+        }
+        self.digests.verify()?;
+        Ok(None)
+    }
+}
+
+/// Fails with 400 if a request that takes no body has one, which would otherwise be ignored. The empty JSON values that
+/// some HTTP libraries send are allowed.
+pub(crate) async fn expect_none(
+    headers: &HeaderMap,
+    body: &mut Incoming,
+    limits: BodyLimits<'_>,
+    budget: &BodyBudget,
+) -> Result<(), Problem> {
+    if body.is_end_stream() {
+        return Verifier::new(headers)?.verify();
+    }
+    // Boxed so that it does not enlarge the future of every request.
+    match Box::pin(read(headers, body, limits, budget)).await {
+        Ok(received) if matches!(received.value.trim_ascii(), b"" | b"{}" | b"null") => Ok(()),
+        Err(problem) if problem.code != Code::ValueTooLarge => Err(problem),
+        _ => Err(Problem::new(Code::RequestMalformed, "this request takes no body")),
+    }
+}
+
+/// Reads a whole body. Fails with 411 if the request declares none, 413 if it is too large, 408 if it is too slow, 400 if
+/// it differs from its digest, and 503 if the budget is exhausted.
 pub(crate) async fn read(
     headers: &HeaderMap,
     body: &mut Incoming,
     limits: BodyLimits<'_>,
     budget: &BodyBudget,
 ) -> Result<Received, Problem> {
-    check_length(headers, body, limits)?;
+    let mut frames = Frames::new(headers, body, limits)?;
     let progress = Notify::new();
-    within(limits, &progress, collect(body, limits.max_bytes, budget, &progress)).await
+    within(limits, &progress, collect(&mut frames, budget, &progress)).await
 }
 
 /// Reads a body of any size in pieces. Each piece has its own share of the budget.
-#[derive(Debug)]
 pub(crate) struct Pieces<'a> {
-    body: &'a mut Incoming,
+    frames: Frames<'a>,
     limits: BodyLimits<'a>,
     budget: &'a BodyBudget,
-    received: usize,
     /// Bytes that have arrived but are not in a piece yet. `None` at the end of the body.
     unused: Option<Bytes>,
 }
@@ -77,8 +138,7 @@ impl<'a> Pieces<'a> {
         limits: BodyLimits<'a>,
         budget: &'a BodyBudget,
     ) -> Result<Pieces<'a>, Problem> {
-        check_length(headers, body, limits)?;
-        Ok(Pieces { body, limits, budget, received: 0, unused: Some(Bytes::new()) })
+        Ok(Pieces { frames: Frames::new(headers, body, limits)?, limits, budget, unused: Some(Bytes::new()) })
     }
 
     /// Returns the next `bytes` bytes, or fewer at the end of the body. Waits until it is known whether more follow.
@@ -105,12 +165,11 @@ impl<'a> Pieces<'a> {
         progress: &Notify,
     ) -> Result<Received, Problem> {
         // A client that has sent nothing yet gets no buffer.
-        let mut piece = BytesMut::with_capacity(self.received.min(bytes));
+        let mut piece = BytesMut::with_capacity(self.frames.received.min(bytes));
         let mut reserved = self.budget.acquire(0).await?;
         while let Some(unused) = &mut self.unused {
             if unused.is_empty() {
-                self.unused = next_chunk(self.body, self.received, self.limits.max_bytes, progress).await?;
-                self.received += self.unused.as_ref().map_or(0, Bytes::len);
+                self.unused = self.frames.next(progress).await?;
             } else if piece.len() < bytes {
                 let data = unused.split_to(unused.len().min(bytes - piece.len()));
                 reserved.merge(partial.grow(data.len()).await?);
@@ -160,17 +219,13 @@ pub(crate) fn confirm_caller(service: &KeyValueService) -> Result<(), Problem> {
     if authenticator.is_open() { Ok(()) } else { Ok(authenticator.confirm(&current_caller(), service.now())?) }
 }
 
-async fn collect(
-    body: &mut Incoming,
-    max_bytes: usize,
-    budget: &BodyBudget,
-    progress: &Notify,
-) -> Result<Received, Problem> {
-    let Some(first) = next_chunk(body, 0, max_bytes, progress).await? else {
+async fn collect(frames: &mut Frames<'_>, budget: &BodyBudget, progress: &Notify) -> Result<Received, Problem> {
+    let Some(first) = frames.next(progress).await? else {
         return Ok(Received { value: Bytes::new(), _permit: budget.acquire(0).await? });
     };
     let reserved = budget.acquire(first.len()).await?;
-    if body.is_end_stream() {
+    if frames.body.is_end_stream() {
+        frames.digests.verify()?;
         let value = if first.len() <= COPIED_BYTES { Bytes::copy_from_slice(&first) } else { first };
         return Ok(Received { value, _permit: reserved });
     }
@@ -178,48 +233,22 @@ async fn collect(
     tokio::select! {
         biased;
         problem = partial.evicted() => Err(problem),
-        whole = collect_rest(body, max_bytes, (BytesMut::from(&*first), reserved), partial, progress) => whole,
+        whole = collect_rest(frames, (BytesMut::from(&*first), reserved), partial, progress) => whole,
     }
 }
 
 /// Appends the remaining chunks to `collected`.
 async fn collect_rest<'a>(
-    body: &mut Incoming,
-    max_bytes: usize,
+    frames: &mut Frames<'_>,
     (mut collected, mut reserved): (BytesMut, Permit),
     mut partial: PartialBodyGuard<'a>,
     progress: &Notify,
 ) -> Result<Received, Problem> {
-    while let Some(data) = next_chunk(body, collected.len(), max_bytes, progress).await? {
+    while let Some(data) = frames.next(progress).await? {
         reserved.merge(partial.grow(data.len()).await?);
         collected.extend_from_slice(&data);
     }
     Ok(Received { value: collected.freeze(), _permit: reserved })
-}
-
-/// Returns the next data chunk, or `None` at the end of the body. `received` is the size so far.
-async fn next_chunk(
-    body: &mut Incoming,
-    received: usize,
-    max_bytes: usize,
-    progress: &Notify,
-) -> Result<Option<Bytes>, Problem> {
-    while let Some(frame) = body.frame().await {
-        let malformed =
-            |_| Problem::new(Code::RequestMalformed, "the request body is truncated or has invalid chunked encoding");
-        match frame.map_err(malformed)?.into_data() {
-            Ok(data) if received + data.len() > max_bytes => return Err(too_large(max_bytes)),
-            Ok(data) => {
-                if received % PROGRESS_BYTES + data.len() >= PROGRESS_BYTES {
-                    progress.notify_one();
-                }
-                return Ok(Some(data));
-            }
-            // Trailers are ignored.
-            Err(_) => {}
-        }
-    }
-    Ok(None)
 }
 
 /// Discards the unread part of a body, so that the response reaches the client. Does nothing for a request with

@@ -3,6 +3,7 @@
 use super::path::percent_decoded;
 use super::problem::Problem;
 use dunlin_api::{Code, Role};
+use hyper::header::HeaderName;
 
 /// The access rule, metrics label and parameters of a route.
 #[derive(Debug, Clone, Copy)]
@@ -13,7 +14,8 @@ pub struct Endpoint {
     pub role: Role,
     /// The keys for which the caller needs the role.
     pub scope: Scope,
-    /// Any query parameter that is not listed here is rejected.
+    /// Any query parameter that is not listed here is rejected, and so is any other header that would change the
+    /// meaning of the request.
     pub parameters: &'static [Parameter],
 }
 
@@ -83,6 +85,8 @@ pub enum Kind {
 pub enum Example {
     /// A literal value.
     Value(&'static str),
+    /// No value is valid in a typical cluster. The OpenAPI document omits the parameter.
+    Unavailable,
     /// The value comes from an earlier response. Documented as an OpenAPI link.
     FromResponse {
         /// The operation whose response has the value.
@@ -113,6 +117,21 @@ impl Endpoint {
     pub(crate) fn query_names(&self) -> impl Iterator<Item = &'static str> + use<> {
         let is_query = |parameter: &&Parameter| matches!(parameter.location, Location::Query | Location::RequiredQuery);
         self.parameters.iter().filter(is_query).map(|parameter| parameter.name)
+    }
+
+    /// Returns the names of the headers that this endpoint honors, besides those that all endpoints do.
+    pub(super) fn header_names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        self.parameters
+            .iter()
+            .filter(|parameter| parameter.location == Location::Header)
+            .map(|parameter| parameter.name)
+    }
+
+    pub(super) fn declares_header(&self, name: &HeaderName) -> bool {
+        self.header_names().any(|declared| match declared.strip_suffix('*') {
+            Some(prefix) => name.as_str().get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix)),
+            None => name == declared,
+        })
     }
 
     /// Calls `visit` with the name and the value of each query parameter, decoded as an HTML form (URL Standard, section

@@ -14,7 +14,7 @@ use dunlin_runtime::auth::{AccessDenied, AuthError};
 use dunlin_runtime::service::{AccessError, HeaderError, ServiceError};
 use dunlin_runtime::usage::QuotaError;
 use hyper::StatusCode;
-use hyper::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{ACCEPT_ENCODING, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Value, json};
 
 /// The `WWW-Authenticate` header of a 401.
@@ -111,6 +111,7 @@ impl IntoResponse for Problem {
             response::with_body(self.status(), "application/problem+json", response::to_json(&self.details));
         match self.status() {
             StatusCode::UNAUTHORIZED => response::set(&mut response, WWW_AUTHENTICATE, CHALLENGE),
+            StatusCode::UNSUPPORTED_MEDIA_TYPE => response::set(&mut response, ACCEPT_ENCODING, "identity"),
             StatusCode::LOCKED | StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                 response::set(&mut response, RETRY_AFTER, RETRY_AFTER_SECONDS);
             }

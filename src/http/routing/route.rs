@@ -2,7 +2,7 @@
 
 use crate::protocol::endpoint::Endpoint;
 use axum::routing::MethodRouter;
-use dunlin_api::Code;
+use dunlin_api::{Code, Role};
 use utoipa::openapi::{HttpMethod, RefOr, Schema, path::Operation};
 use utoipa_axum::router::UtoipaMethodRouter;
 
@@ -75,6 +75,21 @@ impl Route {
     /// Documents response headers, in addition to those that every route can return.
     pub fn headers(self, headers: &'static [ResponseHeader]) -> Route {
         Route { headers, ..self }
+    }
+
+    /// Returns the media types of the successful responses, of which `Accept` must allow one. Health checks and pages
+    /// have none, because probes and browsers send headers that their users cannot choose.
+    pub fn negotiated_types(&self) -> Vec<String> {
+        let mut types = Vec::new();
+        for (status, response) in &self.operation.responses.responses {
+            if let RefOr::T(response) = response
+                && status.starts_with('2')
+                && self.endpoint.role != Role::Public
+            {
+                types.extend(response.content.keys().cloned());
+            }
+        }
+        types
     }
 
     /// Returns the methods that the route serves.

@@ -5,6 +5,7 @@ use super::route::Route;
 use crate::connections;
 use crate::middleware::{admission, cors};
 use crate::peer::Peer;
+use crate::protocol::accept;
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -38,6 +39,33 @@ struct Unadmitted {
     body: SharedBody,
 }
 
+/// The properties of a route that [`admit`] needs.
+#[derive(Debug)]
+struct Signature {
+    endpoint: Endpoint,
+    /// The length of the fixed part of the path.
+    prefix_len: usize,
+    takes_body: bool,
+    response_types: Vec<String>,
+}
+
+impl Signature {
+    /// Refuses the parts of an authorized request that its handler would ignore.
+    async fn check(&self, state: &HttpState, head: &Parts, body: &SharedBody) -> Result<(), Problem> {
+        // The handler of an endpoint with query parameters validates the query itself.
+        if self.endpoint.query_names().next().is_none() {
+            self.endpoint.visit_query(head.uri.query(), |_, _| Ok(()))?;
+        }
+        if !self.response_types.is_empty() {
+            accept::check_types(&head.headers, &self.response_types)?;
+        }
+        if !self.takes_body && !head.method.is_safe() {
+            state.expect_no_body(&head.headers, &mut *body.lock().await).await?;
+        }
+        Ok(())
+    }
+}
+
 impl Api {
     /// Builds the router. Panics if two routes have the same method and path.
     pub fn new(routes: Vec<Route>) -> Api {
@@ -45,9 +73,15 @@ impl Api {
         let templates: Vec<String> = routes.iter().map(|route| route.path.clone()).collect();
         for route in routes {
             permissions.extend(route.methods().map(|method| (method, route.path.clone(), route.endpoint.role)));
-            let Some(handler) = route.handler else { continue };
             let prefix = route.path.split('{').next().unwrap_or_default();
-            let handler = handler.route_layer(from_fn_with_state((route.endpoint, prefix.len()), admit));
+            let signature = Signature {
+                endpoint: route.endpoint,
+                prefix_len: prefix.len(),
+                takes_body: route.operation.request_body.is_some(),
+                response_types: route.negotiated_types(),
+            };
+            let Some(handler) = route.handler else { continue };
+            let handler = handler.route_layer(from_fn_with_state(Arc::new(signature), admit));
             if is_segment(&route.path, templates.iter()) {
                 router = router.route(&route.path, handler);
                 continue;
@@ -147,15 +181,15 @@ fn is_segment<'a>(template: &str, mut all: impl Iterator<Item = &'a String>) -> 
 
 /// Runs the admission checks of an endpoint and, if they pass, its handler.
 async fn admit(
-    State((endpoint, prefix_len)): State<(Endpoint, usize)>,
+    State(signature): State<Arc<Signature>>,
     Extension(Unadmitted { state, peer, head, body }): Extension<Unadmitted>,
     mut request: Request,
     next: Next,
 ) -> Response {
+    let Signature { endpoint, prefix_len, .. } = *signature;
     let (caller, mut admitted) = admission::admit(&state, &endpoint, &head, &peer).await;
-    // The handler of an endpoint with query parameters validates the query itself.
-    if admitted.is_ok() && endpoint.query_names().next().is_none() {
-        admitted = endpoint.visit_query(head.uri.query(), |_, _| Ok(()));
+    if admitted.is_ok() {
+        admitted = signature.check(&state, &head, &body).await;
     }
     let mut response = match admitted {
         Ok(()) => {

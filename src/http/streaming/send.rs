@@ -1,6 +1,7 @@
-//! Sends a large value, or a range of any value.
+//! Sends a large value, or a range or digest of any value.
 
 use super::range::{Selected, select};
+use crate::protocol::digest;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::state::HttpState;
@@ -10,7 +11,7 @@ use dunlin_api::Code;
 use dunlin_model::causal::Content;
 use dunlin_runtime::service::ReadResponse;
 use futures_util::stream;
-use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, IF_RANGE, LAST_MODIFIED, RANGE};
+use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, IF_RANGE, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -25,7 +26,7 @@ pub(crate) async fn send(
     mut response: Response,
 ) -> Result<Response, Problem> {
     let size = content.size();
-    let applies = head.method == Method::GET && is_unchanged(state, head, read, &response);
+    let applies = head.method == Method::GET && is_unchanged(state, head, read);
     let header = head.headers.get(RANGE).filter(|_| applies).and_then(|header| header.to_str().ok());
     let range = match header.map_or(Selected::Whole, |header| select(header, size)) {
         Selected::Whole => 0..size,
@@ -43,6 +44,10 @@ pub(crate) async fn send(
     };
     response::set(&mut response, ACCEPT_RANGES, "bytes");
     response::set(&mut response, CONTENT_LENGTH, range.end - range.start);
+    if let Some(value) = content.inline_value() {
+        let sent = if head.method == Method::GET { range.start as usize..range.end as usize } else { 0..0 };
+        digest::set_wanted(&mut response, &head.headers, value, value.get(sent).unwrap_or_default());
+    }
     if head.method == Method::GET {
         let reader = state.large.read(content, range).await?;
         let pieces = stream::unfold(reader, |mut reader| async move { Some((reader.next().await?, reader)) });
@@ -51,11 +56,12 @@ pub(crate) async fn send(
     Ok(response)
 }
 
-/// Evaluates `If-Range` (RFC 9110, section 13.1.5). A weak tag never matches.
-fn is_unchanged(state: &HttpState, head: &Parts, read: &ReadResponse<'_>, response: &Response) -> bool {
+/// Evaluates `If-Range` (RFC 9110, section 13.1.5). A weak tag never matches. Nor does a date, which two values
+/// can share, so that the client would join parts of both.
+fn is_unchanged(state: &HttpState, head: &Parts, read: &ReadResponse<'_>) -> bool {
     let Some(validator) = head.headers.get(IF_RANGE) else { return true };
     match validator.to_str().ok().and_then(|text| text.strip_prefix('"')?.strip_suffix('"')) {
         Some(tag) => state.service.is_current(read, tag),
-        None => response.headers().get(LAST_MODIFIED) == Some(validator),
+        None => false,
     }
 }

@@ -6,7 +6,6 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use crate::streaming;
-use dunlin_api::header::{TRANSACTION, TTL};
 use dunlin_api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or_base64};
 use dunlin_core::large::{Upload, UploadError};
 use dunlin_core::replication::Quorum;
@@ -30,7 +29,6 @@ const MAX_BODY_BYTES: usize = 64 << 10;
     responses((status = 201, description = "The upload is open", body = UploadBegun)),
 )]
 pub(super) async fn begin_upload(request: ApiRequest) -> Result<Response, Problem> {
-    refuse_headers(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let UploadRequest { key, key_b64, content_type, ttl, metadata, headers } =
         serde_json::from_slice(&body.value).map_err(|error| malformed(&error.to_string()))?;
@@ -101,7 +99,6 @@ pub(super) async fn get_upload(request: ApiRequest) -> Result<Response, Problem>
     ),
 )]
 pub(super) async fn complete_upload(request: ApiRequest) -> Result<Response, Problem> {
-    refuse_headers(&request)?;
     let KeyQuery { options, ttl, .. } = KeyQuery::parse(&COMPLETE_UPLOAD, request.head.uri.query())?;
     let (state, preconditions) = (&request.state, kv::preconditions(&request.head.headers)?);
     let prepare = |key| state.service.prepare_put(&request.caller, WriteRequest { key, options, preconditions });
@@ -130,18 +127,6 @@ fn timeout_ms(request: &ApiRequest) -> Result<Option<u64>, Problem> {
 
 fn id(request: &ApiRequest) -> Result<UploadId, UploadError> {
     request.raw_path_parameter().split('/').next().and_then(UploadId::parse).ok_or(UploadError::NotFound)
-}
-
-/// Refuses the headers of a PUT that would otherwise be ignored.
-fn refuse_headers(request: &ApiRequest) -> Result<(), Problem> {
-    let refused = [
-        (TRANSACTION, "Dunlin-Transaction", "a PUT of up to 1 MiB"),
-        (TTL, "Dunlin-TTL", "ttl in the body of POST /uploads, or in the query of the completion"),
-    ];
-    match refused.into_iter().find(|(header, ..)| request.head.headers.contains_key(header)) {
-        Some((_, name, instead)) => Err(Problem::invalid_parameter(name, "does not apply to an upload", &[instead])),
-        None => Ok(()),
-    }
 }
 
 fn malformed(reason: &str) -> Problem {

@@ -14,6 +14,8 @@ use utoipa::OpenApi;
 /// The errors that every route can return.
 const COMMON_ERRORS: &[Code] = &[
     Code::ParameterUnknown,
+    Code::ParameterInvalid,
+    Code::ExpectationFailed,
     Code::Overloaded,
     Code::NotReady,
     Code::Unauthenticated,
@@ -21,6 +23,9 @@ const COMMON_ERRORS: &[Code] = &[
     Code::TooManyRequests,
     Code::WrongCluster,
 ];
+
+/// The errors for the content of a request, which every method except GET and HEAD can return.
+const CONTENT_ERRORS: &[Code] = &[Code::DigestMismatch, Code::EncodingUnsupported, Code::RequestMalformed];
 
 /// The headers that every route can return.
 const COMMON_HEADERS: &[ResponseHeader] = &[
@@ -91,7 +96,8 @@ fn operation(route: &Route, method: &str, routes: &[Route]) -> Value {
     let role = format!("Required role: `{}`.", route.endpoint.role.name());
     let description = route.operation.description.iter().fold(role, |role, text| format!("{text}\n\n{role}"));
     let mut parameters = operation.get("parameters").and_then(Value::as_array).cloned().unwrap_or_default();
-    parameters.extend(route.endpoint.parameters.iter().map(parameter));
+    let documented = route.endpoint.parameters.iter().filter(|one| !matches!(one.example, Example::Unavailable));
+    parameters.extend(documented.map(parameter));
     if route.operation.tags.is_none() {
         // Only `routes!` adds the tag, and the operations that bypass the router are all key-value operations.
         set(&mut operation, "tags", json!(["kv"]));
@@ -144,7 +150,14 @@ fn location_name(location: Location) -> &'static str {
 
 fn responses(route: &Route, method: &str, routes: &[Route]) -> Map<String, Value> {
     let mut responses = json!(route.operation.responses).as_object().cloned().unwrap_or_default();
-    for code in route.errors.iter().chain(COMMON_ERRORS).collect::<BTreeSet<_>>() {
+    let mut codes: BTreeSet<&Code> = route.errors.iter().chain(COMMON_ERRORS).collect();
+    if !matches!(method, "GET" | "HEAD") {
+        codes.extend(CONTENT_ERRORS);
+    }
+    if !route.negotiated_types().is_empty() {
+        codes.insert(&Code::NotAcceptable);
+    }
+    for code in codes {
         let (name, status, title) = code.describe();
         let response = responses.entry(status.as_str()).or_insert_with(|| json!({"content": {}}));
         let earlier = response.get("description").and_then(Value::as_str).map(|text| format!("{text}\n\n"));

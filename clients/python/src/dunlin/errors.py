@@ -89,6 +89,18 @@ class TransactionTooLarge(InvalidRequest, code="transaction_too_large"):
     """The transaction exceeds `members["limit"]` keys, bytes or levels."""
 
 
+class DigestMismatch(InvalidRequest, code="digest_mismatch"):
+    """The body of the request differs from its digest header. Nothing was written."""
+
+
+class EncodingUnsupported(InvalidRequest, code="encoding_unsupported"):
+    """The request has a `Content-Encoding`, but its body is not a value."""
+
+
+class ExpectationFailed(InvalidRequest, code="expectation_failed"):
+    """The request has an `Expect` header other than `100-continue`."""
+
+
 class PartMissing(InvalidRequest, code="part_missing"):
     """The part numbers of an upload have a gap. The upload stays open."""
 
