@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import re
 
 from dev_cluster import wait_until
@@ -44,6 +45,26 @@ def test_edit_detects_a_concurrent_write_and_keeps_the_attributes(admin: Console
         assert (saved.body, saved.headers["Content-Type"]) == (b"mine\r\n", "text/csv")
         assert saved.headers["Dunlin-Meta-Owner"] == "ada"
         assert saved.headers["Dunlin-Expires-At"]
+
+
+def test_stored_headers_follow_the_bytes_that_they_describe(admin: Console, cluster: Cluster) -> None:
+    encoded = gzip.compress(b"packed")
+    context = {"Dunlin-Context": cluster.get("encoded").headers["Dunlin-Context"]}
+    cluster.put("encoded", "plain", context)
+    cluster.put("encoded", encoded, {"Content-Encoding": "gzip", "Cache-Control": "max-age=600", **context})
+    admin.open("keys", key="encoded")
+    admin.button("Keep this", admin.page.get_by_role("article").filter(has_text="gzip")).click()
+    admin.submit("Keep")
+    expect(admin.page.get_by_role("article")).to_have_count(0)
+    kept = cluster.get("encoded")
+    assert (kept.body, kept.headers["Content-Encoding"]) == (encoded, "gzip")
+
+    admin.button("Edit").click()
+    admin.dialog.get_by_label("File").set_input_files({"name": "a", "mimeType": "text/plain", "buffer": b"replaced"})
+    admin.submit("Save")
+    expect(admin.region("Key").locator("pre")).to_have_text("replaced")
+    saved = cluster.get("encoded").headers
+    assert (saved["Content-Encoding"], saved["Cache-Control"]) == (None, "max-age=600")
 
 
 def test_scripts_in_keys_and_values_do_not_run(admin: Console, cluster: Cluster) -> None:

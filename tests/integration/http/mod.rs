@@ -2,6 +2,7 @@
 
 mod access;
 mod api;
+mod attributes;
 mod client_certificates;
 mod cross_origin;
 mod hanging_clients;

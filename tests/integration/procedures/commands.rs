@@ -57,6 +57,7 @@ pub(super) fn write_samples(node: &Node, prefix: &str) {
     send(node, Request::put(&key(b"empty"), ""));
     send(node, Request::put(&key(b"\xff\x00/../%\n"), &b"\x00\xff"[..]));
     let described = Request::put(&key(b"described"), "{}").header(CONTENT_TYPE, "application/json");
+    let described = described.header(HeaderName::from_static("content-encoding"), "gzip");
     send(node, described.header(HeaderName::from_static("dunlin-meta-color"), "red").query("ttl", "1000h"));
     write_siblings(node, &key(b"siblings"), 3, |number| number.to_string());
 }

@@ -30,6 +30,7 @@ fn import_is_independent_of_namespace_settings_and_existing_values() {
         assert_eq!(succeeds(&["import", &file, "--url", &into.url()]), "16 keys written, 0 expired, 0 failed\n");
         assert_eq!(contents(&["--url", &into.url()]), expected);
         assert_eq!(into.send(Request::get(b"ttl/siblings")).status, 409);
+        assert_eq!(into.send(Request::get(b"ttl/described")).header("content-encoding"), Some("gzip"));
     }
 }
 

@@ -9,5 +9,6 @@ mod limits;
 mod listing;
 mod node;
 mod proxies;
+mod request_headers;
 mod siblings;
 mod values;
