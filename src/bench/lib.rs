@@ -20,7 +20,7 @@ mod scheduler;
 mod target;
 pub mod workload;
 
-use dunlin_client::Security;
+use dunlin_client::Client;
 pub use error::BenchError;
 use report::{FORMAT, LoadReport, Machine, Report};
 use run::Run;
@@ -35,22 +35,22 @@ use workload::{Plan, StageRole};
 const TURN_PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs `plan` against the nodes at `urls` and, in alternating turns, against those at `peer_urls` if there are any.
-/// `command` is copied into the report.
+/// `client` supplies the credentials, and the cluster id for `urls`. `command` is copied into the report.
 pub fn measure<'a>(
     plan: &'a Plan,
     urls: &'a [String],
     peer_urls: &'a [String],
-    security: &'a Security,
+    client: &'a Client,
     command: Vec<String>,
 ) -> Pin<Box<dyn Future<Output = Result<Report, BenchError>> + 'a>> {
     // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
     Box::pin(async move {
-        let target = Target::find(urls, plan, security).await?;
+        let target = Target::find(urls, plan, client.security(), client.cluster_id()).await?;
         let living_nodes = target.living_addresses.as_ref().map(Vec::len);
         let mut run = Run::new(plan, target);
         let mut peer = match peer_urls {
             [] => None,
-            urls => Some(Run::new(plan, Target::find(urls, plan, security).await?)),
+            urls => Some(Run::new(plan, Target::find(urls, plan, client.security(), None).await?)),
         };
         LocalSet::new().run_until(run_stages(plan, std::iter::once(&mut run).chain(&mut peer).collect())).await?;
         let load = LoadReport {

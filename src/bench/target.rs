@@ -6,7 +6,7 @@ use super::protocol::{Endpoint, Protocol, Request};
 use super::workload::operation::Operation;
 use super::workload::{Load, Plan, Route};
 use dunlin_api::{ClusterStatus, MemberState, header};
-use dunlin_client::{self as client, Client, FetchError, Placement, Security, Uri};
+use dunlin_client::{self as client, Client, ClusterId, FetchError, Placement, Security, Uri};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -43,7 +43,12 @@ pub(super) struct Node {
 
 impl Target {
     /// Resolves `urls` and checks that at least one node is reachable.
-    pub(super) async fn find(urls: &[String], plan: &Plan, security: &Security) -> Result<Target, BenchError> {
+    pub(super) async fn find(
+        urls: &[String],
+        plan: &Plan,
+        security: &Security,
+        cluster: Option<ClusterId>,
+    ) -> Result<Target, BenchError> {
         let nodes = urls.iter().map(|url| Node::at(url)).collect::<Result<Vec<_>, _>>()?;
         let connector = Connector::new(urls, security)?;
         check_reachable(&nodes).await?;
@@ -51,7 +56,7 @@ impl Target {
         let protocol = target.nodes.first().map(|node| node.endpoint.protocol).filter(|first| target.uses(*first));
         let unsupported: &[Operation] = match protocol.ok_or(BenchError::MixedProtocols)? {
             Protocol::Dunlin => {
-                target.discover(&Client::with_security(urls, security.clone())?, plan).await?;
+                target.discover(&Client::for_cluster(urls, security.clone(), cluster)?, plan).await?;
                 &[]
             }
             Protocol::Etcd => &[Operation::Increment],
@@ -72,12 +77,16 @@ impl Target {
 
     /// Reads the members and the placement of a Dunlin cluster, and completes its endpoints.
     async fn discover(&mut self, client: &Client, plan: &Plan) -> Result<(), BenchError> {
+        client.identify().await?;
         self.living_addresses = fetch_cluster(client, CLUSTER_TIMEOUT).await.map(living);
         if plan.route == Route::Placement {
             self.placement = Some(placement(client).await.map_err(BenchError::Placement)?);
         }
         for Node { endpoint, .. } in &mut self.nodes {
             endpoint.query.clone_from(&plan.load.query);
+            if let Some(id) = client.cluster_id() {
+                endpoint.headers.extend(format!("Dunlin-Cluster: {id}\r\n").bytes());
+            }
             if let Some(credentials) = client.security().authorization() {
                 endpoint.headers.extend([b"Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
             }

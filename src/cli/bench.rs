@@ -14,6 +14,7 @@ use dunlin_bench::workload::value::Sizes;
 use dunlin_bench::workload::{
     Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, TransactionShape, Workload,
 };
+use dunlin_client::Client;
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_host::settings::parse_duration;
 use std::path::PathBuf;
@@ -145,7 +146,7 @@ impl Bench {
     }
 
     async fn measure(&self, plan: &Plan) -> Result<Report> {
-        let Some(nodes) = self.local else { return self.measure_at(&self.url, plan).await };
+        let Some(nodes) = self.local else { return self.measure_at(&self.login.client(&self.url)?, plan).await };
         let cluster = LocalCluster::start(nodes as usize).await?;
         let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let urls = cluster.urls();
@@ -153,7 +154,7 @@ impl Bench {
             if let Some(prefix) = plan.load.strong_prefix {
                 cluster.make_strong(prefix).await?;
             }
-            self.measure_at(&urls, plan).await
+            self.measure_at(&Client::new(&urls)?, plan).await
         };
         let report = tokio::select! {
             report = measuring => report,
@@ -163,9 +164,10 @@ impl Bench {
         report
     }
 
-    async fn measure_at(&self, urls: &[String], plan: &Plan) -> Result<Report> {
-        let client = self.login.client(urls)?;
-        let report = dunlin_bench::measure(plan, urls, &self.peer, client.security(), redacted(std::env::args())).await;
+    async fn measure_at(&self, client: &Client, plan: &Plan) -> Result<Report> {
+        let urls = client.verify_urls().await?;
+        anyhow::ensure!(!urls.is_empty(), "no URL leads to the cluster with the given id");
+        let report = dunlin_bench::measure(plan, &urls, &self.peer, client, redacted(std::env::args())).await;
         Ok(report?)
     }
 

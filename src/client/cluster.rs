@@ -12,6 +12,7 @@ use super::security::Security;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dunlin_api::{BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, Txn, TxnResults};
+use dunlin_model::base::ClusterId;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
@@ -72,8 +73,7 @@ pub struct RetryPolicy {
 
 #[derive(Debug)]
 struct Shared {
-    seeds: Vec<String>,
-    security: Security,
+    seeds: Client,
     map: ArcSwap<ClusterMap>,
     /// True while a background task is refreshing `map`.
     is_refreshing: AtomicBool,
@@ -89,7 +89,7 @@ impl Default for RetryPolicy {
 impl Cluster {
     /// Connects to a cluster through seed URLs (`http://HOST:PORT`). One seed is enough to discover the other nodes.
     ///
-    /// Fails if a URL is invalid, or if two seeds report that they belong to different clusters.
+    /// Fails if a URL is invalid, or if the seeds belong to different clusters of which none has a majority of them.
     pub async fn connect(urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Cluster, ClientError> {
         Self::connect_with_security(urls, Security::default()).await
     }
@@ -99,9 +99,14 @@ impl Cluster {
         urls: impl IntoIterator<Item = impl Into<String>>,
         security: Security,
     ) -> Result<Cluster, ClientError> {
-        let seeds: Vec<String> = urls.into_iter().map(Into::into).collect();
-        let map = ArcSwap::from_pointee(ClusterMap::discover(&seeds, &security, None).await?);
-        let shared = Arc::new(Shared { seeds, security, map, is_refreshing: AtomicBool::new(false) });
+        Self::connect_through(Client::with_security(urls, security)?).await
+    }
+
+    /// Like [`Cluster::connect`], with the URLs, the credentials and the cluster of `seeds`. To require a cluster id,
+    /// create that client with [`Client::for_cluster`].
+    pub async fn connect_through(seeds: Client) -> Result<Cluster, ClientError> {
+        let map = ArcSwap::from_pointee(ClusterMap::discover(&seeds, None).await?);
+        let shared = Arc::new(Shared { seeds, map, is_refreshing: AtomicBool::new(false) });
         Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None })
     }
 
@@ -118,6 +123,11 @@ impl Cluster {
     /// Returns a client that first tries the node with this index, modulo the number of nodes.
     pub(super) fn preferring(&self, node: usize) -> Cluster {
         Cluster { preferred: Some(self.shared.map().client().url(node).into()), ..self.clone() }
+    }
+
+    /// Returns the id of the cluster, or `None` if it was not given and no node has reported it yet.
+    pub fn id(&self) -> Option<ClusterId> {
+        self.shared.seeds.cluster_id()
     }
 
     /// Returns the retry policy.
@@ -226,7 +236,13 @@ impl Cluster {
     }
 
     pub(super) async fn execute(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
-        Ok(self.send(Request::raw(Method::POST, "/txn").json(txn)).await?.parse()?)
+        match self.send(Request::raw(Method::POST, "/txn").json(txn)).await {
+            // The endpoint is missing. Callers would read its error code as the absence of a key.
+            Err(RequestError::Refused(problem)) if problem.status == StatusCode::NOT_FOUND => {
+                Err(RequestError::Unavailable(problem.to_string()))
+            }
+            sent => Ok(sent?.parse()?),
+        }
     }
 
     /// Returns all keys that match a query, in byte order. The result is not a snapshot.
@@ -346,7 +362,7 @@ impl Shared {
             let (shared, before) = (Arc::clone(self), Arc::clone(&map));
             tokio::spawn(async move {
                 // If the refresh fails, the old map stays in use and a later request tries again.
-                if let Ok(map) = ClusterMap::discover(&shared.seeds, &shared.security, Some(&before)).await {
+                if let Ok(map) = ClusterMap::discover(&shared.seeds, Some(&before)).await {
                     shared.map.store(Arc::new(map));
                 }
                 shared.is_refreshing.store(false, Ordering::Release);

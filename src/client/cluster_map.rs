@@ -67,11 +67,9 @@ impl ClusterMap {
     ///
     /// The result contains the seeds and every other node that responded. It reuses the connections of `before` if the
     /// nodes are unchanged. Fails if `before` is given and no node responds, so that the caller keeps the old map.
-    pub(super) async fn discover(
-        seeds: &[String],
-        security: &Security,
-        before: Option<&ClusterMap>,
-    ) -> Result<ClusterMap, ClientError> {
+    pub(super) async fn discover(seed_client: &Client, before: Option<&ClusterMap>) -> Result<ClusterMap, ClientError> {
+        seed_client.verify_urls().await?;
+        let seeds = Vec::from_iter((0..seed_client.nodes()).map(|node| seed_client.url(node).to_owned()));
         // Any node may respond at the URL of a seed, so its identity is not kept.
         let seed = |url: &String| {
             let known = before.iter().flat_map(|map| &map.nodes).find(|node| node.url == *url);
@@ -80,24 +78,15 @@ impl ClusterMap {
         let mut candidate: Vec<Node> = seeds.iter().map(seed).collect();
         candidate.extend(before.iter().flat_map(|map| &map.nodes).filter(|node| !seeds.contains(&node.url)).cloned());
         let (mut nodes, mut members) = (Vec::new(), Vec::new());
-        let pages = pages(&candidate, security).await?;
+        let pages = pages(&candidate, seed_client).await?;
         if before.is_some() && pages.iter().all(Option::is_none) {
             let url = seeds.first().cloned().unwrap_or_default();
             return Err(ClientError::Unreachable { url, reason: "no node responded to discovery".into() });
         }
-        // Another cluster may have taken over a seed's address. It is adopted only if the known one is gone.
-        let is_familiar = |page: &ClusterStatus| before.is_some_and(|map| map.has_any_of(&page.members));
-        let has_familiar = pages.iter().flatten().any(is_familiar);
         for (candidate, page) in candidate.into_iter().zip(pages) {
             let is_seed = seeds.contains(&candidate.url);
             match page.filter(|page| candidate.matches(page)) {
-                Some(page) if has_familiar && !is_familiar(&page) => {}
                 Some(page) => {
-                    if let Some(known) = nodes.iter().find(|node: &&Node| node.id.is_some())
-                        && are_disjoint(&members, &page.members)
-                    {
-                        return Err(ClientError::DifferentClusters(known.url.clone(), candidate.url));
-                    }
                     nodes.push(candidate.described_by(&page));
                     members.extend(page.members);
                 }
@@ -105,24 +94,24 @@ impl ClusterMap {
                 None => {}
             }
         }
-        let others = others(members, &nodes, seeds, security);
+        let others = others(members, &nodes, &seeds, seed_client.security());
         // A `Client` cannot be built from an empty list of URLs.
-        let pages = if others.is_empty() { Vec::new() } else { self::pages(&others, security).await? };
+        let pages = if others.is_empty() { Vec::new() } else { self::pages(&others, seed_client).await? };
         for (other, page) in others.into_iter().zip(pages) {
             nodes.extend(page.filter(|page| other.matches(page)).map(|page| other.described_by(&page)));
         }
-        Self::from_nodes(nodes, security, before).await
+        Self::from_nodes(nodes, seed_client, before).await
     }
 
     async fn from_nodes(
         mut nodes: Vec<Node>,
-        security: &Security,
+        seed_client: &Client,
         before: Option<&ClusterMap>,
     ) -> Result<ClusterMap, ClientError> {
         let urls = |nodes: &[Node]| Vec::from_iter(nodes.iter().map(|node| node.url.clone()));
         let client = match before.filter(|before| urls(&before.nodes) == urls(&nodes)) {
             Some(before) => Arc::clone(&before.client),
-            None => Arc::new(Client::with_security(urls(&nodes), security.clone())?),
+            None => Arc::new(seed_client.for_urls(urls(&nodes))?),
         };
         join_all(nodes.iter_mut().enumerate().map(|(index, node)| node.measure(&client, index))).await;
         let places = Vec::from_iter(nodes.iter().map(|node| (node.round_trip(), node.zone.as_ref())));
@@ -222,10 +211,6 @@ impl ClusterMap {
         }
     }
 
-    fn has_any_of(&self, members: &[MemberStatus]) -> bool {
-        members.iter().any(|member| self.nodes.iter().any(|node| node.id == Some(member.id)))
-    }
-
     fn has_failed(&self, node: usize) -> bool {
         self.probe_at.get(node).is_some_and(|probe_at| probe_at.load(Ordering::Relaxed) != NEVER)
     }
@@ -252,19 +237,14 @@ impl Node {
         }
     }
 
-    /// Returns whether `page` came from this node. A node of another cluster may have taken over the address.
+    /// Returns whether `page` came from this node. Another node may have taken over the address.
     fn matches(&self, page: &ClusterStatus) -> bool {
         self.id.is_none_or(|id| id == page.node.id)
     }
 }
 
-/// Node ids are random, so only lists from one cluster share one. An empty list proves nothing.
-fn are_disjoint(one: &[MemberStatus], other: &[MemberStatus]) -> bool {
-    !one.is_empty() && !other.is_empty() && one.iter().all(|member| other.iter().all(|other| other.id != member.id))
-}
-
-async fn pages(nodes: &[Node], security: &Security) -> Result<Vec<Option<ClusterStatus>>, ClientError> {
-    let client = Client::with_security(nodes.iter().map(|node| node.url.clone()), security.clone())?;
+async fn pages(nodes: &[Node], seed_client: &Client) -> Result<Vec<Option<ClusterStatus>>, ClientError> {
+    let client = seed_client.for_urls(nodes.iter().map(|node| node.url.clone()))?;
     let client = client.with_timeout(DISCOVERY_TIMEOUT);
     Ok(join_all((0..client.nodes()).map(async |node| client.fetch(node, "/cluster").await.ok())).await)
 }
@@ -306,8 +286,8 @@ mod tests {
                 head.take_while(|line| line.as_ref().is_ok_and(|line| !line.is_empty())).for_each(drop);
                 let page = page.to_string();
                 let length = page.len();
-                write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{page}")
-                    .unwrap();
+                let headers = format!("dunlin-cluster: {:032x}\r\nconnection: close", 1);
+                write!(stream, "HTTP/1.1 200 OK\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{page}").unwrap();
             }
         })
     }
@@ -322,7 +302,8 @@ mod tests {
         };
         let nodes = [(60, "far"), (2, "east"), (1, "east"), (0, "west")].map(node).into();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let mut map = runtime.block_on(ClusterMap::from_nodes(nodes, &Security::default(), None)).unwrap();
+        let mut map =
+            runtime.block_on(ClusterMap::from_nodes(nodes, &Client::new(["http://node"]).unwrap(), None)).unwrap();
         (0..4).for_each(|node| map.record_success(node));
         let shares = |map: &ClusterMap, r| {
             let mut shares = [0; 4];
@@ -362,19 +343,19 @@ mod tests {
         let (seed, other) = (node(seed, page(0), 2), node(other, page(1), 3));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (seeds, security) = ([urls[0].clone()], Security::default());
+            let seeds = Client::new([&urls[0]]).unwrap();
             let known = |map: &ClusterMap| map.nodes.iter().map(|node| node.url.clone()).collect::<Vec<_>>();
-            let first = ClusterMap::discover(&seeds, &security, None).await.unwrap();
+            let first = ClusterMap::discover(&seeds, None).await.unwrap();
             assert_eq!(known(&first), urls);
             seed.join().unwrap();
-            let second = ClusterMap::discover(&seeds, &security, Some(&first)).await.unwrap();
+            let second = ClusterMap::discover(&seeds, Some(&first)).await.unwrap();
             assert_eq!(known(&second), urls);
             other.join().unwrap();
             assert!(
-                ClusterMap::discover(&seeds, &security, Some(&second)).await.is_err(),
+                ClusterMap::discover(&seeds, Some(&second)).await.is_err(),
                 "discovery must fail so that the old map is kept"
             );
-            assert!(ClusterMap::discover(&seeds, &security, None).await.is_ok_and(|map| map.nodes.len() == 1));
+            assert!(ClusterMap::discover(&seeds, None).await.is_ok_and(|map| map.nodes.len() == 1));
         });
     }
 }

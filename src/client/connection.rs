@@ -1,7 +1,12 @@
 //! The low-level client, which sends each request once over pooled connections.
 
+use super::identity::{DifferentClusters, Identity, Origin, UNKNOWN_CLUSTER, WrongCluster};
 use super::request::{InvalidResponse, Request, Response};
 use super::security::Security;
+use dunlin_api::{ClusterStatus, header};
+use dunlin_model::base::ClusterId;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_LENGTH, ETAG, HeaderValue};
@@ -11,9 +16,11 @@ use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Default response timeout. It exceeds the largest server-side `timeout` that a request can set.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
@@ -34,11 +41,23 @@ const BODY_BYTES_PER_SECOND: u64 = 256 << 10;
 /// The same for a node that still responds to probes. Socket buffers hide the progress of a body from its sender.
 const MIN_BODY_BYTES_PER_SECOND: u64 = 4 << 10;
 
+/// Timeout for each request of a survey, which asks the configured URLs for their cluster.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a survey waits for the other URLs once a majority agrees. Their responses can only cause a warning.
+const SURVEY_GRACE: Duration = Duration::from_millis(50);
+
 /// An HTTP client for a fixed list of nodes, without discovery or retries. Requires a Tokio runtime.
+///
+/// Dropping the future of a request closes its connection, so no other request can receive its response. A write may
+/// still be applied.
 #[derive(Debug)]
 pub struct Client {
     connections: legacy::Client<HttpsConnector<HttpConnector>, Full<bytes::Bytes>>,
     security: Security,
+    identity: Arc<Mutex<Identity>>,
+    /// Holds the end of the last survey that a request has waited for, so that concurrent requests share one.
+    surveyed_at: tokio::sync::Mutex<Option<Instant>>,
     bases: Vec<String>,
     next: AtomicUsize,
     timeout: Duration,
@@ -55,15 +74,29 @@ pub struct ResponseBody {
     timeout: Duration,
 }
 
-/// The reason why a request received no response.
+/// The reason why a request received no response from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// A node URL is invalid, or no URL was given.
     #[error("invalid node URL {0:?}: expected http://HOST:PORT or https://HOST:PORT")]
     Url(String),
-    /// The two URLs lead to nodes that have no member in common.
-    #[error("{0} and {1} belong to different clusters")]
-    DifferentClusters(String, String),
+    /// The URLs lead to several clusters, and the intended one is unknown. The request was not sent.
+    #[error(transparent)]
+    DifferentClusters(#[from] DifferentClusters),
+    /// The node is in another cluster. The request had no effect on the client's cluster.
+    #[error(transparent)]
+    WrongCluster(#[from] WrongCluster),
+    /// The response is from a proxy, another server or another endpoint. A write may have been applied.
+    #[error(
+        "{url} sent {status}, which is not a Dunlin node's response to this request; check the URL and any proxy; a \
+         write may or may not have been applied"
+    )]
+    ForeignResponse {
+        /// The URL.
+        url: String,
+        /// The status of the response.
+        status: StatusCode,
+    },
     /// A certificate, token or password is invalid. The request was not sent.
     #[error("{0}")]
     Security(String),
@@ -121,6 +154,18 @@ impl Client {
         urls: impl IntoIterator<Item = impl Into<String>>,
         security: Security,
     ) -> Result<Client, ClientError> {
+        Self::for_cluster(urls, security, None)
+    }
+
+    /// Like [`Client::with_security`], for the cluster with this id. Nodes of version 0.1.0 report no id, and are accepted.
+    ///
+    /// Without an id, the client takes the cluster of the URLs that respond at first. If they disagree, it takes that of
+    /// a majority of `urls`, or fails with [`ClientError::DifferentClusters`]. It never changes its cluster.
+    pub fn for_cluster(
+        urls: impl IntoIterator<Item = impl Into<String>>,
+        security: Security,
+        id: Option<ClusterId>,
+    ) -> Result<Client, ClientError> {
         let bases = urls.into_iter().map(|url| base(url.into())).collect::<Result<Vec<String>, ClientError>>()?;
         if bases.is_empty() {
             return Err(ClientError::Url(String::new()));
@@ -134,11 +179,52 @@ impl Client {
         Ok(Client {
             connections,
             security,
+            identity: Arc::new(Mutex::new(Identity::new(&bases, id))),
+            surveyed_at: tokio::sync::Mutex::default(),
             bases,
             next: AtomicUsize::new(0),
             timeout: RESPONSE_TIMEOUT,
             max_response_bytes: MAX_RESPONSE_BYTES,
         })
+    }
+
+    /// Returns a client for other URLs of the same cluster, with the same credentials and its own connections.
+    pub fn for_urls(&self, urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ClientError> {
+        Ok(Client { identity: Arc::clone(&self.identity), ..Self::with_security(urls, self.security.clone())? })
+    }
+
+    /// Sets a function that is told about a URL in another cluster, and about a cluster that only a minority of the URLs
+    /// has reported. The function must not use the client.
+    pub fn with_warning_handler(self, warn: fn(&str)) -> Client {
+        self.identity().set_warning_handler(warn);
+        self
+    }
+
+    /// Returns the id of the client's cluster, or `None` if it was not given and no node has reported it yet.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.identity().id()
+    }
+
+    /// Chooses the cluster now, if the next request would have to. Fails with [`ClientError::DifferentClusters`].
+    pub async fn identify(&self) -> Result<(), ClientError> {
+        if self.identity().needs_survey() {
+            let called_at = Instant::now();
+            let mut surveyed_at = self.surveyed_at.lock().await;
+            if surveyed_at.is_none_or(|at| at < called_at) {
+                Box::pin(self.survey(BTreeMap::new())).await;
+                *surveyed_at = Some(Instant::now());
+            }
+        }
+        Ok(self.identity().check_agreement()?)
+    }
+
+    /// Asks all configured URLs for their cluster again, and returns the URLs that are not known to be in another one.
+    /// Fails like [`Client::identify`].
+    pub async fn verify_urls(&self) -> Result<Vec<String>, ClientError> {
+        self.survey(BTreeMap::new()).await;
+        let identity = self.identity();
+        identity.check_agreement()?;
+        Ok(self.bases.iter().filter(|url| !identity.is_wrong(url)).cloned().collect())
     }
 
     /// Sets the response timeout, which restarts whenever bytes arrive. The default is [`RESPONSE_TIMEOUT`].
@@ -170,8 +256,10 @@ impl Client {
         self.bases.get(node % self.bases.len()).map_or("", String::as_str)
     }
 
-    /// Sends a request once and reads the whole response. The only retry replaces a pooled connection that was closed
-    /// before any of the request was written.
+    /// Sends a request once and reads the whole response. It is repeated only if a pooled connection was closed before
+    /// any of it was written, or if the node has refused it because the client did not know the cluster id yet.
+    ///
+    /// If the request has a `Dunlin-Cluster` header, the caller must check the origin of the response.
     pub async fn send(&self, request: Request) -> Result<Response, ClientError> {
         self.send_within(request, self.timeout).await
     }
@@ -195,7 +283,95 @@ impl Client {
         timeout: Duration,
     ) -> Result<(Response, ResponseBody), ClientError> {
         let turn = request.node.unwrap_or_else(|| self.next.fetch_add(1, Ordering::Relaxed));
-        let base = self.url(turn).to_owned();
+        let base = self.url(turn);
+        if request.headers.contains_key(header::CLUSTER) {
+            return self.exchange(base, request, timeout).await;
+        }
+        self.identify().await?;
+        // An accepted 421 has taught the client its cluster id, so there are at most two rounds.
+        loop {
+            self.identity().check_url(base)?;
+            let id = self.identity().id_to_send();
+            let mut sent = request.clone();
+            if let Some(id) = id {
+                sent = sent.header(header::CLUSTER, &id.to_string());
+            }
+            let (response, body) = self.exchange(base, sent, timeout).await?;
+            self.check_origin(base, &request, &response).await?;
+            let has_learned_id = id == Some(UNKNOWN_CLUSTER) && self.identity().id_to_send() != id;
+            if response.status != StatusCode::MISDIRECTED_REQUEST || !has_learned_id {
+                return Ok((response, body));
+            }
+        }
+    }
+
+    async fn check_origin(&self, base: &str, request: &Request, response: &Response) -> Result<(), ClientError> {
+        let foreign = || ClientError::ForeignResponse { url: base.to_owned(), status: response.status };
+        let Some(origin) = Origin::of(&response.headers) else {
+            return if response.is_connection_refusal() { Ok(()) } else { Err(foreign()) };
+        };
+        if self.identity().needs_survey_for(base, &origin) {
+            Box::pin(self.survey(BTreeMap::from([(base.to_owned(), origin.clone())]))).await;
+            // A node without an id has executed the request, and may yet turn out to be in the intended cluster.
+            if origin.id().is_none() && self.identity().check_agreement().is_err() {
+                return Err(foreign());
+            }
+        }
+        self.identity().check_response(base, &origin)?;
+        if request.can_have(response) { Ok(()) } else { Err(foreign()) }
+    }
+
+    /// Adds the origins of the configured URLs to `found`, and records them.
+    async fn survey(&self, mut found: BTreeMap<String, Origin>) {
+        let mut probes = FuturesUnordered::new();
+        for url in self.identity().seeds().clone() {
+            probes.push(async move {
+                let origin = Origin::of(&self.probe(&url, "/livez").await?.headers)?;
+                Some((url, origin))
+            });
+        }
+        let mut deadline = Instant::now() + SURVEY_TIMEOUT;
+        while let Ok(Some(origin)) = timeout_at(deadline, probes.next()).await {
+            found.extend(origin);
+            if self.identity().is_decisive(&found) {
+                deadline = deadline.min(Instant::now() + SURVEY_GRACE);
+            }
+        }
+        if self.identity().needs_members(&found) {
+            join_all(found.iter_mut().map(|(url, origin)| self.read_members(url, origin))).await;
+        }
+        self.identity().record_survey(&found);
+    }
+
+    /// Leaves the members unknown after a failure.
+    async fn read_members(&self, url: &str, origin: &mut Origin) {
+        // Behind a load balancer, this response may be from another node, so it replaces the whole origin.
+        if let Some(response) = self.probe(url, "/cluster").await
+            && let Some(current) = Origin::of(&response.headers)
+            && let Ok(status) = response.parse::<ClusterStatus>()
+        {
+            *origin = current;
+            origin.set_members(status.members.iter().map(|member| member.id));
+        }
+    }
+
+    async fn probe(&self, url: &str, path: &str) -> Option<Response> {
+        let (response, mut body) = self.exchange(url, Request::raw(Method::GET, path), SURVEY_TIMEOUT).await.ok()?;
+        within(url, SURVEY_TIMEOUT, body.collect_into(response, MAX_RESPONSE_BYTES)).await.ok()
+    }
+
+    fn identity(&self) -> MutexGuard<'_, Identity> {
+        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends a request, and returns the response of any server.
+    async fn exchange(
+        &self,
+        base: &str,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<(Response, ResponseBody), ClientError> {
+        let base = base.to_owned();
         let stalled = self.until_stalled(&base, timeout, request.body.len() as u64);
         let (head, incoming) = tokio::select! {
             biased;
@@ -371,7 +547,7 @@ mod tests {
             let [mut put, mut probe] = [(); 2].map(|()| listener.accept().unwrap().0);
             probe.read_exact(&mut [0]).unwrap();
             probe.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
-            put.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 30\r\n\r\n").unwrap();
+            put.write_all(b"HTTP/1.1 200 OK\r\nDunlin-Node: a\r\nContent-Length: 30\r\n\r\n").unwrap();
             for _ in 0..30 {
                 std::thread::sleep(Duration::from_millis(50));
                 put.write_all(b"x").unwrap();

@@ -6,10 +6,14 @@
 //!
 //! Both distinguish a request that was never sent from one whose outcome is unknown. A write with an unknown outcome is
 //! retried only if the caller allows it.
+//!
+//! A client belongs to one cluster for its whole life, and returns only responses from the nodes of that cluster. See
+//! [`Client::for_cluster`].
 
 mod cluster;
 mod cluster_map;
 mod connection;
+mod identity;
 mod large;
 mod operation;
 mod placement;
@@ -28,9 +32,11 @@ pub use connection::{
     Client, ClientError, FetchError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT,
     ResponseBody,
 };
+pub use dunlin_model::base::ClusterId;
 pub use dunlin_model::filter::{JsonText, Operator};
 pub use hyper::header::HeaderName;
 pub use hyper::{HeaderMap, Method, StatusCode, Uri};
+pub use identity::{DifferentClusters, WrongCluster};
 pub use large::{Download, DownloadPosition, Upload, UploadOptions};
 pub use placement::Placement;
 pub use query::{Condition, ConditionError, Found, Query, QueryPage};

@@ -39,11 +39,11 @@ pub struct OmittedSibling {
 }
 
 impl ReadResult {
-    /// Parses a 200, 404 or 409 response to a GET. Fails if the body of a 409 is malformed.
+    /// Parses a 200, 404 or 409 response to a GET. Fails for any other response, and if it is malformed.
     pub fn parse(response: &Response) -> Result<ReadResult, InvalidResponse> {
-        let context = || response.context().unwrap_or_default().to_owned();
+        let context = response.context().ok_or(InvalidResponse::Field("Dunlin-Context"))?.to_owned();
         match response.status {
-            StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: Vec::new(), context: context() }),
+            StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: Vec::new(), context }),
             StatusCode::CONFLICT => {
                 let conflict: Siblings = response.parse()?;
                 let (mut siblings, mut omitted) = (Vec::new(), Vec::new());
@@ -58,7 +58,8 @@ impl ReadResult {
                 }
                 Ok(ReadResult { omitted, siblings, context: conflict.context })
             }
-            _ => Ok(ReadResult { siblings: vec![single_value(response)], omitted: Vec::new(), context: context() }),
+            StatusCode::OK => Ok(ReadResult { siblings: vec![single_value(response)], omitted: Vec::new(), context }),
+            _ => Err(InvalidResponse::Field("status")),
         }
     }
 

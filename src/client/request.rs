@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dunlin_api::{ProblemDetails, header};
-use hyper::header::{AsHeaderName, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{AsHeaderName, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
@@ -146,6 +146,22 @@ impl Request {
         self.headers.contains_key(header::TRANSACTION) || self.path.starts_with("/transactions/")
     }
 
+    /// Returns false if `response` would look like the value or the absence of the key, but cannot be that. A proxy may
+    /// have changed the path, or removed the framing that reveals a truncated value.
+    pub(super) fn can_have(&self, response: &Response) -> bool {
+        if self.key.is_none() {
+            return true;
+        }
+        if response.status == StatusCode::NOT_FOUND {
+            return response.context().is_some() || self.is_in_transaction();
+        }
+        if !self.is_read() || !response.status.is_success() {
+            return true;
+        }
+        let is_framed = [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| response.headers.contains_key(name));
+        response.context().is_some() && (is_framed || self.method == Method::HEAD)
+    }
+
     /// Returns whether `r` or `w` is `local_quorum`.
     pub(super) fn has_local_quorum(&self) -> bool {
         self.path.split(['?', '&']).any(|parameter| matches!(parameter, "r=local_quorum" | "w=local_quorum"))
@@ -188,6 +204,13 @@ impl Response {
     /// Returns the body of an error response, or `None` if it has another format. Missing text fields are empty.
     pub fn problem(&self) -> Option<ProblemDetails> {
         self.parse().ok()
+    }
+
+    /// Returns whether this is the 503 of a node that closes a connection without reading the request. In version 0.1.0,
+    /// only the body shows that it comes from a node.
+    pub(super) fn is_connection_refusal(&self) -> bool {
+        self.status == StatusCode::SERVICE_UNAVAILABLE
+            && self.problem().is_some_and(|problem| problem.type_uri.starts_with("urn:dunlin:problem:"))
     }
 
     /// Returns the `code` field of an error response.

@@ -101,12 +101,24 @@ pub(super) fn classify(problem: Problem) -> RequestError {
 
 fn transport_error(error: &ClientError) -> RequestError {
     match error {
-        ClientError::Unreachable { .. } => RequestError::Unavailable(error.to_string()),
-        ClientError::Broken { .. } | ClientError::TimedOut { .. } => RequestError::OutcomeUnknown(error.to_string()),
-        ClientError::Url(_)
-        | ClientError::DifferentClusters(..)
-        | ClientError::Security(_)
-        | ClientError::Request(_) => {
+        ClientError::Unreachable { .. }
+        | ClientError::WrongCluster(_)
+        | ClientError::ForeignResponse { status: StatusCode::TOO_MANY_REQUESTS, .. } => {
+            RequestError::Unavailable(error.to_string())
+        }
+        // A proxy, or the HTTP parser of a node, refuses an oversized request without passing it on.
+        ClientError::ForeignResponse { url, status } if matches!(status.as_u16(), 413 | 414 | 431) => {
+            let detail = format!("{url} sent {status}");
+            RequestError::Refused(Problem { status: *status, code: String::new(), detail })
+        }
+        ClientError::DifferentClusters(_) => {
+            let status = StatusCode::MISDIRECTED_REQUEST;
+            RequestError::Refused(Problem { status, code: "wrong_cluster".into(), detail: error.to_string() })
+        }
+        ClientError::ForeignResponse { .. } | ClientError::Broken { .. } | ClientError::TimedOut { .. } => {
+            RequestError::OutcomeUnknown(error.to_string())
+        }
+        ClientError::Url(_) | ClientError::Security(_) | ClientError::Request(_) => {
             let (status, code) = (StatusCode::BAD_REQUEST, String::new());
             RequestError::Refused(Problem { status, code, detail: error.to_string() })
         }

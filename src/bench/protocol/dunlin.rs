@@ -16,12 +16,13 @@ pub(super) async fn send(
     encode(socket.output(), endpoint, request)?;
     let (head, body) = http::exchange(socket).await?;
     let outcome = match (request, head.status) {
+        (_, ..500) if !head.is_from_dunlin => return Err(RequestError::InvalidResponse),
         (Request::Transaction { .. }, 200) => match serde_json::from_slice(&body) {
             Ok(TxnResults { succeeded, .. }) => succeeded.then_some(Outcome::Done).ok_or(RequestError::Comparison)?,
             Err(_) => return Err(RequestError::InvalidResponse),
         },
         (_, 200 | 201 | 204) => Outcome::Done,
-        (Request::Get { .. }, 404) => Outcome::Miss,
+        (Request::Get { .. }, 404) if head.context.is_some() => Outcome::Miss,
         (Request::Get { .. }, 409) => Outcome::Siblings,
         (_, status) => return Err(RequestError::Status(status)),
     };

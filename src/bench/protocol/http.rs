@@ -14,6 +14,7 @@ const MAX_HEADERS: usize = 64;
 pub(super) struct Head {
     pub(super) status: u16,
     pub(super) context: Option<Version>,
+    pub(super) is_from_dunlin: bool,
     /// Position of the body in the response.
     body: Range<usize>,
     is_chunked: bool,
@@ -70,13 +71,16 @@ fn parse(input: &[u8]) -> Result<Option<Head>, RequestError> {
         httparse::Status::Partial => return Ok(None),
     };
     let status = response.code.unwrap_or_default();
-    let mut head = Head { status, context: None, body: at..at, is_chunked: false, closes: false };
+    let mut head =
+        Head { status, context: None, is_from_dunlin: false, body: at..at, is_chunked: false, closes: false };
     let mut length = (status == 204 || status == 304).then_some(0);
     for header in response.headers {
         if header.name.eq_ignore_ascii_case("content-length") {
             length = std::str::from_utf8(header.value).ok().and_then(|text| text.parse::<usize>().ok());
         } else if header.name.eq_ignore_ascii_case("dunlin-context") {
             head.context = Some(Version(header.value.to_vec()));
+        } else if header.name.eq_ignore_ascii_case("dunlin-node") {
+            head.is_from_dunlin = true;
         } else if header.name.eq_ignore_ascii_case("transfer-encoding") {
             (head.is_chunked, length) = (true, Some(0));
         } else if header.name.eq_ignore_ascii_case("connection") {

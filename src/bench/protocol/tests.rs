@@ -44,9 +44,15 @@ async fn exchange(protocol: Protocol, requests: &[Request<'_>], responses: &[&[u
 #[tokio::test]
 async fn fragmented_http_response_is_reassembled_and_truncated_response_fails() {
     let transaction = Request::Transaction { compares: &[], reads: &[], writes: &[] };
-    let ok = b"HTTP/1.1 200 OK\r\nContent-Length: 32\r\n\r\n{\"succeeded\":false,\"results\":[]}";
+    let ok = b"HTTP/1.1 200 OK\r\nDunlin-Node: a\r\nContent-Length: 32\r\n\r\n{\"succeeded\":false,\"results\":[]}";
     let (outcomes, _) = exchange(Protocol::Dunlin, &[GET, transaction, GET], &[ok, ok, b"HTTP/1.1 2"]).await;
     assert_eq!(outcomes, ["Done", "comparison", "connection error: unexpected end of file"]);
+}
+
+#[tokio::test]
+async fn response_of_another_server_is_a_failure() {
+    let (outcomes, _) = exchange(Protocol::Dunlin, &[GET], &[b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"]).await;
+    assert_eq!(outcomes, ["invalid response"]);
 }
 
 #[tokio::test]

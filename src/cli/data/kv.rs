@@ -405,7 +405,7 @@ impl Target {
         match response {
             Ok(response) if self.json => {
                 ignore_broken_pipe(writeln!(output.stdout, "{}", as_json(&response)))?;
-                Ok(exit_of(response.status))
+                Ok(exit_of(&response))
             }
             response => finish(response, output),
         }
@@ -448,7 +448,7 @@ fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Re
         }
         let _ = writeln!(stderr, "context {}", response.context().unwrap_or("unknown"));
     }
-    Ok(exit_of(response.status))
+    Ok(exit_of(&response))
 }
 
 /// Treats a closed pipe, as in `dunlin get | head`, as success.
@@ -459,9 +459,10 @@ fn ignore_broken_pipe(written: io::Result<()>) -> io::Result<()> {
     }
 }
 
-fn exit_of(status: StatusCode) -> Exit {
-    match status {
-        StatusCode::NOT_FOUND => Exit::NotFound,
+fn exit_of(response: &Response) -> Exit {
+    match response.status {
+        // The 404 of an upload or an endpoint has no context.
+        StatusCode::NOT_FOUND if response.context().is_some() => Exit::NotFound,
         StatusCode::CONFLICT => Exit::Siblings,
         status if status.is_success() => Exit::Done,
         _ => Exit::Failed,

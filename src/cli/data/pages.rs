@@ -69,5 +69,5 @@ impl<'a> Pages<'a> {
 
 /// Parses the response to a listing or a query.
 pub(super) fn parse_page(response: &Response) -> Result<Page> {
-    response.parse().map_err(|error| anyhow!("invalid response: {error}; check that --url points to a Dunlin node"))
+    response.parse().map_err(|error| anyhow!("invalid response: {error}"))
 }

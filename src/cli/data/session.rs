@@ -90,14 +90,17 @@ impl Session {
                     self.has_succeeded.store(true, Ordering::Relaxed);
                     return Ok(response);
                 }
-                Err(error @ (ClientError::Unreachable { .. } | ClientError::Broken { .. })) if has_succeeded => {
-                    error.to_string()
-                }
-                Err(error @ (ClientError::Broken { .. } | ClientError::TimedOut { .. }))
-                    if self.nodes.has_several() =>
-                {
-                    error.to_string()
-                }
+                Err(error @ ClientError::ForeignResponse { status, .. }) if is_transient(status) => error.to_string(),
+                Err(
+                    error @ (ClientError::Unreachable { .. }
+                    | ClientError::Broken { .. }
+                    | ClientError::WrongCluster(_)),
+                ) if has_succeeded => error.to_string(),
+                Err(
+                    error @ (ClientError::Broken { .. }
+                    | ClientError::TimedOut { .. }
+                    | ClientError::ForeignResponse { .. }),
+                ) if self.nodes.has_several() => error.to_string(),
                 Err(error) => return Err(error.into()),
             };
             attempts += 1;

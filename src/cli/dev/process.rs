@@ -71,6 +71,8 @@ fn spawn(node: &DevNode, nodes: usize) -> std::io::Result<Child> {
         .args(["serve", "--exit-with-parent", "--config"])
         .arg(node.file())
         .env(SHARDS_VARIABLE, shards)
+        // The variable may be set for commands that use another cluster.
+        .env_remove("DUNLIN_CLUSTER_ID")
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(log)

@@ -70,7 +70,7 @@ impl AdminArgs {
         };
         let client = self.connection.client().map_err(|error| failed(error.to_string()))?;
         let send = async {
-            let node = *self.node.get_or_init(|| first_responding(&client)).await;
+            let node = *self.node.get_or_try_init(|| first_responding(&client)).await?;
             if !LOCAL_PATHS.iter().any(|local| path.starts_with(local)) {
                 return Nodes::starting_at(client, node).send(request).await;
             }
@@ -91,7 +91,7 @@ impl AdminArgs {
         let members = status.members.iter().filter(|member| names.contains(&member.name.as_str()));
         let fetch = async |member: &MemberStatus| -> Option<(String, ClusterStatus)> {
             let url = format!("{scheme}://{}", member.addresses.http);
-            let client = self.connection.login().client([url]).ok()?;
+            let client = self.connection.client_for([url.as_str()]).ok()?;
             let response = timeout(MEMBER_TIMEOUT, client.send(Request::raw(Method::GET, "/cluster"))).await;
             let own: ClusterStatus = response.ok()?.ok()?.parse().ok()?;
             // A loopback address may lead to another node.

@@ -6,6 +6,7 @@ use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, Res
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
@@ -24,6 +25,9 @@ pub(crate) struct ConnectionArgs {
     url: String,
     #[command(flatten)]
     login: LoginArgs,
+    /// All clients of a command derive from this one, so that they belong to the same cluster.
+    #[arg(skip)]
+    first_client: Arc<OnceLock<Result<Client, ClientError>>>,
 }
 
 /// Sends requests to one of the listed nodes until it fails, and then to the next.
@@ -37,7 +41,7 @@ pub(crate) struct Nodes {
 impl ConnectionArgs {
     /// Creates the options for a command that defines its own `--url`.
     pub(super) fn new(url: Option<String>, login: LoginArgs) -> Self {
-        Self { url: url.unwrap_or_else(|| DEFAULT_URL.into()), login }
+        Self { url: url.unwrap_or_else(|| DEFAULT_URL.into()), login, first_client: Arc::default() }
     }
 
     /// Returns the list of URLs as it was given.
@@ -47,17 +51,18 @@ impl ConnectionArgs {
 
     /// Returns a client for the listed nodes. Fails if a URL, file or credential is invalid.
     pub(crate) fn client(&self) -> Result<Client, ClientError> {
-        self.login.client(self.urls())
+        self.client_for(self.urls())
     }
 
-    pub(super) fn login(&self) -> &LoginArgs {
-        &self.login
+    /// Returns a client for any nodes of the same cluster.
+    pub(super) fn client_for<'a>(&self, urls: impl IntoIterator<Item = &'a str>) -> Result<Client, ClientError> {
+        let first = self.first_client.get_or_init(|| self.login.client(self.urls()));
+        first.as_ref().map_err(Clone::clone)?.for_urls(urls)
     }
 
     /// Returns a client that also discovers the other nodes.
     pub(crate) async fn connect(&self) -> anyhow::Result<Cluster> {
-        let security = self.client().map_err(usage)?.security().clone();
-        Cluster::connect_with_security(self.urls(), security).await.map_err(usage)
+        Cluster::connect_through(self.client().map_err(usage)?).await.map_err(usage)
     }
 
     fn urls(&self) -> impl Iterator<Item = &str> {
@@ -96,7 +101,8 @@ impl Nodes {
         request: Request,
         attempt: impl Fn(Request) -> F,
     ) -> Result<(Response, B), ClientError> {
-        let current = self.current.get_or_init(|| async { first_responding(&self.client).await.into() }).await;
+        let find_first = || async { first_responding(&self.client).await.map(AtomicUsize::new) };
+        let current = self.current.get_or_try_init(find_first).await?;
         let first = current.load(Ordering::Relaxed);
         let (mut node, mut rejection) = (first, None);
         loop {
@@ -115,12 +121,12 @@ impl Nodes {
                 }
             };
             let may_have_applied = match &outcome {
-                Err(ClientError::Unreachable { .. }) => false,
-                Err(ClientError::Broken { .. } | ClientError::TimedOut { .. }) => true,
-                // A response without an error code comes from a proxy, which does not know the outcome.
-                Ok((response, _)) if matches!(response.status.as_u16(), 502..=504) => {
-                    response.status != StatusCode::SERVICE_UNAVAILABLE || response.code().is_none()
-                }
+                Err(ClientError::Unreachable { .. } | ClientError::WrongCluster(_)) => false,
+                Err(
+                    ClientError::Broken { .. } | ClientError::TimedOut { .. } | ClientError::ForeignResponse { .. },
+                ) => true,
+                Ok((response, _)) if response.status == StatusCode::SERVICE_UNAVAILABLE => false,
+                Ok((response, _)) if response.status == StatusCode::GATEWAY_TIMEOUT => true,
                 _ => return outcome,
             };
             node += 1;
@@ -152,14 +158,16 @@ impl Nodes {
     }
 }
 
-/// Returns the index of the first node that responds to a probe, or else 0.
+/// Returns the index of the first node of the cluster that responds to a probe, or else 0.
 ///
 /// A node that hangs still accepts connections, and a write that it has received cannot be repeated at another node.
-pub(super) async fn first_responding(client: &Client) -> usize {
+pub(super) async fn first_responding(client: &Client) -> Result<usize, ClientError> {
     if client.nodes() == 1 {
-        return 0;
+        return Ok(0);
     }
-    first_responding_among(client, 0..client.nodes()).await.unwrap_or(0)
+    // This must not count toward the timeout of the probes.
+    client.identify().await?;
+    Ok(first_responding_among(client, 0..client.nodes()).await.unwrap_or(0))
 }
 
 async fn first_responding_among(client: &Client, nodes: Range<usize>) -> Option<usize> {

@@ -1,7 +1,7 @@
 //! Command-line options for authentication and TLS.
 
 use clap::Args;
-use dunlin_client::{Client, ClientError, Security};
+use dunlin_client::{Client, ClientError, ClusterId, Security};
 use std::convert::Infallible;
 use std::fmt;
 use std::path::PathBuf;
@@ -13,6 +13,9 @@ pub struct LoginArgs {
     /// The token or password.
     #[command(flatten)]
     pub credentials: CredentialArgs,
+    /// Use only nodes of the cluster with this id, which `dunlin cluster status` shows [default: that of the URLs]
+    #[arg(long, env = "DUNLIN_CLUSTER_ID", value_name = "ID")]
+    cluster_id: Option<ClusterId>,
     /// CA certificate (PEM) for verifying HTTPS nodes [default: the system's root CAs]
     #[arg(long, env = "DUNLIN_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
@@ -73,7 +76,8 @@ impl LoginArgs {
         if let Some((certificate, key)) = self.certificate.as_ref().zip(self.certificate_key.as_ref()) {
             security = security.certificate(&read(certificate)?, &read(key)?)?;
         }
-        Client::with_security(urls, security)
+        let client = Client::for_cluster(urls, security, self.cluster_id)?;
+        Ok(client.with_warning_handler(|warning| eprintln!("warning: {warning}")))
     }
 }
 

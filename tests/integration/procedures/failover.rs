@@ -1,20 +1,21 @@
 //! Commands with several URLs, the first of which fails.
 
 use super::commands::{fails, path, succeeds};
-use crate::support::manual_cluster::single_node;
+use crate::support::manual_cluster::{Node, single_node};
 use crate::support::requests::expect;
 use dunlin_client::Request;
 use dunlin_host::process::reserved_port::ReservedPort;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-/// Returns the URL of a fake node that passes the probe and sends `responses` to the next requests. It then hangs for as
-/// long as the returned listener exists.
-fn fake_node(responses: Vec<String>) -> (String, TcpListener) {
+/// Returns the URL of a fake node that passes the survey and the probe for the cluster of `like`, and sends `responses`
+/// to the next requests. It then hangs for as long as the returned listener exists.
+fn fake_node(like: &Node, responses: Vec<String>) -> (String, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (url, kept) = (format!("http://{}", listener.local_addr().unwrap()), listener.try_clone().unwrap());
+    let live = response(like, 200);
     std::thread::spawn(move || {
-        for response in [response(200)].into_iter().chain(responses) {
+        for response in [live.clone(), live].into_iter().chain(responses) {
             let (mut stream, _) = listener.accept().unwrap();
             BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
             stream.write_all(response.as_bytes()).unwrap();
@@ -23,8 +24,9 @@ fn fake_node(responses: Vec<String>) -> (String, TcpListener) {
     (url, kept)
 }
 
-fn response(status: u16) -> String {
-    format!("HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
+fn response(like: &Node, status: u16) -> String {
+    let id = like.cluster_id();
+    format!("HTTP/1.1 {status} \r\ndunlin-cluster: {id}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
 }
 
 #[test]
@@ -45,7 +47,7 @@ fn commands_skip_a_node_that_is_down_or_hangs() {
 #[test]
 fn only_safe_requests_are_repeated_after_the_loss_of_a_node() {
     let (cluster, node) = single_node(&[]);
-    let urls = || format!("{},{}", fake_node(vec![String::new()]).0, node.url());
+    let urls = || format!("{},{}", fake_node(&node, vec![String::new()]).0, node.url());
     fails(&["put", "k", "v", "--url", &urls()], "may or may not have been applied");
     expect(201, node.send(Request::put(b"k", "v")));
     assert_eq!(succeeds(&["get", "k", "--url", &urls()]), "v");
@@ -57,11 +59,11 @@ fn only_safe_requests_are_repeated_after_the_loss_of_a_node() {
 fn commands_leave_a_node_that_is_starting_or_begins_to_hang() {
     let (_cluster, node) = single_node(&[]);
     expect(201, node.send(Request::put(b"k", "v")));
-    let starting = fake_node(vec![response(503)]).0;
+    let starting = fake_node(&node, vec![response(&node, 503)]).0;
     succeeds(&["namespace", "list", "--url", &format!("{starting},{}", node.url())]);
-    let (hanging, listener) = fake_node(Vec::new());
+    let (hanging, listener) = fake_node(&node, Vec::new());
     succeeds(&["find", "v", "--url", &format!("{hanging},{}", node.url())]);
-    // The second probe shows that the command has not just waited for the timeout of its request.
+    // A further probe shows that the command has not just waited for the timeout of its request.
     listener.set_nonblocking(true).unwrap();
     let mut requests =
         listener.incoming().map_while(Result::ok).filter_map(|stream| BufReader::new(stream).lines().next());

@@ -196,6 +196,10 @@ impl Node {
         wait_for(&format!("{names:?} to be alive"), || (alive() == names).then_some(()));
     }
 
+    pub(crate) fn cluster_id(&self) -> String {
+        self.send(Request::raw(Method::GET, "/livez")).header("dunlin-cluster").unwrap().to_owned()
+    }
+
     /// Returns the id of the member called `name`.
     pub(crate) fn id_of(&self, name: &str) -> String {
         self.members().into_iter().find(|member| member.0 == name).unwrap().1

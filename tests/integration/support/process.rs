@@ -21,7 +21,7 @@ const LOG_TAIL_LINES: usize = 8;
 /// Returns a command that runs the `dunlin` binary.
 pub(crate) fn dunlin() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
-    command.env_remove("DUNLIN_JOIN").env_remove("DUNLIN_URL").stdin(Stdio::null());
+    command.env_remove("DUNLIN_JOIN").env_remove("DUNLIN_URL").env_remove("DUNLIN_CLUSTER_ID").stdin(Stdio::null());
     // The default depends on the machine.
     command.env("DUNLIN_NODE_SHARDS", "1");
     command

@@ -76,11 +76,14 @@ impl Observed {
             Err(
                 ClientError::Unreachable { .. }
                 | ClientError::Url(_)
-                | ClientError::DifferentClusters(..)
+                | ClientError::DifferentClusters(_)
+                | ClientError::WrongCluster(_)
                 | ClientError::Security(_)
                 | ClientError::Request(_),
             ) => Observed::Unreachable,
-            Err(ClientError::Broken { .. } | ClientError::TimedOut { .. }) => Observed::NoResponse,
+            Err(ClientError::ForeignResponse { .. } | ClientError::Broken { .. } | ClientError::TimedOut { .. }) => {
+                Observed::NoResponse
+            }
         }
     }
 }
