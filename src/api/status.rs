@@ -12,6 +12,9 @@ use utoipa::ToSchema;
 pub struct ClusterStatus {
     /// This node.
     pub node: NodeStatus,
+    /// The id of the cluster, as in the `Dunlin-Cluster` header.
+    #[serde(default)]
+    pub cluster_id: String,
     /// All known members, including this node. A node of the layout that has not been heard from since this node
     /// started is down, and has no incarnation, HTTP address or version.
     pub members: Vec<MemberStatus>,

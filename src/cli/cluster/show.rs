@@ -84,6 +84,9 @@ fn status_table(status: &ClusterStatus) -> String {
     let ready = if status.ready { "ready" } else { "not ready" };
     let _ =
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
+    if !status.cluster_id.is_empty() {
+        let _ = writeln!(out, "cluster id: {}", status.cluster_id);
+    }
     out.push_str(&versions(status));
     for reason in &status.reasons {
         let _ = writeln!(out, "not ready: {reason}");

@@ -37,6 +37,15 @@ impl Setup {
         sources.defaults.extend((!has_directory).then(|| ("node.data_dir", DEFAULT_DIRECTORY.into())));
         let given = read(&sources)?;
         if ticket.is_none() && sources.is_set("cluster.id") && saved_settings(&given.node.data_dir)?.is_none() {
+            // Without a name, the node cannot be one from `dunlin cluster init`.
+            if sources.file.as_os_str().is_empty() && !sources.is_set("node.name") {
+                return Err(usage(format!(
+                    "{} has no saved settings of cluster {}, and a node with cluster.id (or DUNLIN_CLUSTER_ID) never \
+                     creates a cluster. Mount its volume, pass its --config, or add it again with --join TICKET",
+                    given.node.data_dir.display(),
+                    given.cluster.id
+                )));
+            }
             return Ok(Setup { sources, step: Step::Configured, _lock: None, _ports: None });
         }
         let lock = match (has_directory, ticket) {
@@ -108,8 +117,10 @@ impl Setup {
         tracing::warn!(
             cluster = %settings.cluster.id,
             "{} was empty, so this node has created a new cluster; to join an existing cluster instead, delete the \
-             directory and pass --join TICKET",
-            node.data_dir.display()
+             directory and pass --join TICKET. Start it with --cluster-id {} from now on, so that it cannot create \
+             another cluster if its volume is missing",
+            node.data_dir.display(),
+            settings.cluster.id
         );
         Ok(())
     }

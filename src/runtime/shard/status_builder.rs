@@ -83,6 +83,7 @@ impl StatusBuilder {
         self.votes.check(node.missing_votes, Instant::now(), &mut reasons);
         ClusterStatus {
             node: self.node.clone(),
+            cluster_id: view.layout().cluster.to_string(),
             transfers,
             transfer_idle_seconds: node.transfer_idle.as_secs(),
             members: members.into_iter().chain(self.unseen_members(view)).collect(),

@@ -177,6 +177,7 @@ fn node_that_was_meant_to_join_does_not_create_a_cluster() {
     assert_refused(cluster.serve_until_exit("failed", &["--join", ""]), &["not a ticket"]);
     assert_refused(cluster.serve_until_exit("failed", &[]), &["tried to join", "--join TICKET"]);
     assert_refused(cluster.serve_until_exit("cluster/a/data", &[]), &["not empty", "--config"]);
+    assert_refused(cluster.serve_until_exit("lost", &["--cluster-id", &"7".repeat(32)]), &["Mount its volume"]);
     let names = ["--node-name", "x", "--cluster-id", &"7".repeat(32)];
     assert_refused(cluster.serve_until_exit("named", &names), &["there is no initial layout", "dunlin cluster invite"]);
     // A founding node that has lost its data and its layout, but not its settings.

@@ -99,6 +99,7 @@ pub(crate) fn status() -> ClusterStatus {
         cluster_version: 1,
         unavailable: Vec::new(),
         full_nodes: Default::default(),
+        cluster_id: String::new(),
         node: NodeStatus { id: NodeId(1), name: "n1".into() },
         members: vec![
             member(1, MemberState::Alive),
