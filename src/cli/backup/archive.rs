@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! file:   header, block, block, ..., last block
-//! header: "DUNLINBK" | format (1 byte) | encrypted (1 byte) | salt (32 random bytes)
+//! header: "DUNLINBK" | format (1 byte) | encrypted (1 byte) | salt
+//! salt:   cluster id (16 bytes, big-endian; random if it is unknown) | 16 random bytes
 //! block:  length (4 bytes, little-endian) | is last (1 byte) | payload | checksum (32 bytes)
 //! ```
 //!
@@ -12,6 +13,7 @@
 
 use crate::data::import::BACKUP_MAGIC;
 use dunlin_core::store::{ArchiveCipher, SecretKey};
+use dunlin_model::base::ClusterId;
 use std::io::{self, BufRead, Cursor, ErrorKind, Read, Write};
 
 const FORMAT: u8 = 1;
@@ -78,8 +80,12 @@ pub(super) struct ArchiveWriter<W> {
 
 impl<W: Write> ArchiveWriter<W> {
     /// Writes the header. With a `key`, the contents are encrypted.
-    pub(super) fn new(mut output: W, key: Option<&SecretKey>) -> io::Result<Self> {
-        let header = Header { encrypted: key.is_some().into(), salt: rand::random() };
+    pub(super) fn new(mut output: W, key: Option<&SecretKey>, cluster: Option<ClusterId>) -> io::Result<Self> {
+        let mut salt: [u8; 32] = rand::random();
+        if let Some(ClusterId(id)) = cluster {
+            salt[..16].copy_from_slice(&id.to_be_bytes());
+        }
+        let header = Header { encrypted: key.is_some().into(), salt };
         output.write_all(&header.encode())?;
         let cipher = key.map(|key| ArchiveCipher::new(key, &header.salt));
         Ok(ArchiveWriter { output, header, cipher, index: 0, buffer: Vec::new() })
@@ -150,6 +156,11 @@ impl<R: Read> ArchiveReader<R> {
         blake3::hash(&self.header.salt).to_hex().chars().take(16).collect()
     }
 
+    /// Returns whether the header names this cluster. It needs no key.
+    pub(super) fn is_of(&self, ClusterId(id): ClusterId) -> bool {
+        self.header.salt.starts_with(&id.to_be_bytes())
+    }
+
     fn read_block(&mut self, index: u64) -> io::Result<()> {
         let length = u32::from_le_bytes(read_array(&mut self.input)?) as usize;
         if length > MAX_PAYLOAD_BYTES {
@@ -214,7 +225,7 @@ mod tests {
     use super::*;
 
     fn write(line: &str, key: Option<&SecretKey>) -> Vec<u8> {
-        let mut writer = ArchiveWriter::new(Vec::new(), key).unwrap();
+        let mut writer = ArchiveWriter::new(Vec::new(), key, None).unwrap();
         writer.write_line(line).unwrap();
         writer.finish().unwrap()
     }

@@ -3,6 +3,7 @@
 use super::Backup;
 use super::archive::ArchiveWriter;
 use super::manifest::{Contents, Manifest};
+use super::previous::PreviousBackup;
 use super::snapshot::Source;
 use crate::data::session::Session;
 use anyhow::{Result, bail};
@@ -21,21 +22,28 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     if to.exists() && !to.is_file() {
         bail!("it is not a regular file");
     }
-    if to.exists() && !options.force {
+    let is_replacing = to.exists();
+    if is_replacing && !options.force {
         bail!("the file exists; choose another name, or replace it with --force");
     }
     let mut manifest = Manifest::fetch(session).await?;
     manifest.limit_to(options.prefix.as_deref())?;
+    let cluster = session.client().cluster_id();
+    let mut previous = PreviousBackup::default();
+    if is_replacing {
+        previous = PreviousBackup::open(&to, key.map_or(&[], std::slice::from_ref), cluster)?;
+    }
     std::fs::create_dir_all(directory)?;
     // The temporary file has mode 600, and is removed after an error.
     let file = tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(directory)?;
-    let mut archive = ArchiveWriter::new(file, key)?;
+    let mut archive = ArchiveWriter::new(file, key, cluster)?;
     archive.write_line(&serde_json::to_string(&manifest)?)?;
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let (mut keys, mut incomplete) = (0, 0);
     let mut write_line = |line: &Value| {
         if let Some(Value::Array(siblings)) = line.get("siblings") {
             keys += 1;
+            previous.compare(line);
             incomplete += u64::from(siblings.iter().any(|sibling| sibling.get("incomplete").is_some()));
         }
         progress.set_message(format!("{keys} keys"));
@@ -44,9 +52,23 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     let strong = if options.no_snapshot { Vec::new() } else { manifest.strong_prefixes() };
     let source = Source { session, quorum: &options.quorum, prefix: manifest.key_prefix(), strong };
     source.export(directory, &mut write_line).await?;
+    // A URL that was down at the start may now show that the command has chosen the wrong cluster.
+    session.client().verify_urls().await?;
+    previous.check_replaceable()?;
     let file = archive.finish()?;
     file.as_file().sync_all()?;
-    if options.force { file.persist(&to) } else { file.persist_noclobber(&to) }?;
+    if is_replacing && incomplete > 0 {
+        let mut other = to.clone().into_os_string();
+        other.push(".incomplete");
+        file.persist(&other)?;
+        File::open(directory)?.sync_all()?;
+        bail!(
+            "the existing file was kept, because it may have the {incomplete} values that are now incomplete; the new \
+             backup is {}",
+            other.display()
+        );
+    }
+    if is_replacing { file.persist(&to) } else { file.persist_noclobber(&to) }?;
     File::open(directory)?.sync_all()?;
     Ok((manifest.contents(keys), incomplete))
 }

@@ -18,6 +18,9 @@ use std::{fmt, io};
 pub(super) struct Manifest {
     /// When the policies were read, in RFC 3339 format.
     pub(super) created_at: String,
+    /// Absent if the command or the nodes had version 0.1.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) cluster_id: Option<String>,
     pub(super) namespaces: Vec<Namespace>,
     pub(super) credentials: StoredCredentials,
     /// The prefix of all keys, unless the backup is of the whole cluster.
@@ -68,6 +71,7 @@ impl Namespace {
 #[derive(Debug, Serialize)]
 pub(super) struct Contents {
     pub(super) created_at: String,
+    pub(super) cluster_id: Option<String>,
     pub(super) keys: u64,
     namespaces: usize,
     users: usize,
@@ -82,6 +86,7 @@ impl Manifest {
             credentials: fetch_json(session, "/admin/credentials").await?,
             namespaces: fetch_json::<Namespaces>(session, "/admin/namespaces").await?.namespaces,
             prefix: None,
+            cluster_id: session.client().cluster_id().map(|id| id.to_string()),
         })
     }
 
@@ -117,7 +122,14 @@ impl Manifest {
     pub(super) fn contents(&self, keys: u64) -> Contents {
         let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens, .. }, .. } = self;
         let created_at = created_at.clone();
-        Contents { created_at, keys, namespaces: namespaces.len(), users: users.len(), tokens: tokens.len() }
+        Contents {
+            created_at,
+            cluster_id: self.cluster_id.clone(),
+            keys,
+            namespaces: namespaces.len(),
+            users: users.len(),
+            tokens: tokens.len(),
+        }
     }
 }
 

@@ -6,6 +6,7 @@ mod archive;
 mod create;
 mod manifest;
 mod node;
+mod previous;
 mod restore;
 mod snapshot;
 
@@ -13,6 +14,7 @@ use crate::data::exporter::ReadQuorum;
 use crate::data::session::ClusterArgs;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
+use crate::process::shutdown::Signals;
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow, bail};
 use dunlin_core::store::Encryption;
@@ -52,7 +54,7 @@ pub(super) struct Backup {
     /// Encrypt the backup with this key: 32 random bytes or 64 hexadecimal digits
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
-    /// Replace the file if it exists, once the new backup is complete
+    /// Replace the file if it exists, once the new backup is complete. A backup of another cluster is never replaced
     #[arg(long)]
     force: bool,
     /// Back up only the keys with this prefix, taken literally, and their namespaces, without users and tokens
@@ -118,7 +120,15 @@ impl Backup {
         let key = encryption.as_ref().and_then(|encryption| encryption.master_keys.first());
         let to = self.to.display();
         let session = self.cluster.session().map_err(usage)?;
-        let (contents, incomplete) = block_on(create::create(&session, self, key))
+        // Unlike the default action of a signal, cancellation removes the temporary file.
+        let until_interrupted = async {
+            let mut signals = Signals::new()?;
+            tokio::select! {
+                created = create::create(&session, self, key) => created,
+                () = signals.next() => Err(anyhow!("interrupted")),
+            }
+        };
+        let (contents, incomplete) = block_on(until_interrupted)
             .map_err(|error| cannot_start(&error))?
             .map_err(|error| anyhow!("cannot back up {} to {to}: {error:#}", self.cluster.url()))?;
         match key {
@@ -153,7 +163,8 @@ impl Restore {
             return Err(usage("a cluster backup is restored into a running cluster; use --url, not --to"));
         }
         let contents = backup.contents();
-        let description = format!("{contents} from {}", contents.created_at);
+        let source = contents.cluster_id.as_ref().map(|id| format!(" of cluster {id}")).unwrap_or_default();
+        let description = format!("{contents} from {}{source}", contents.created_at);
         if self.check {
             for key in backup.incomplete_keys() {
                 eprintln!("key \"{}\": a value was already incomplete when it was backed up", key.escape_ascii());

@@ -193,7 +193,7 @@ impl<'a> ChangeFeed<'a> {
 impl Spool {
     fn new(directory: &Path) -> io::Result<Spool> {
         let key = SecretKey::new(rand::random());
-        let archive = ArchiveWriter::new(tempfile::tempfile_in(directory)?, Some(&key))?;
+        let archive = ArchiveWriter::new(tempfile::tempfile_in(directory)?, Some(&key), None)?;
         Ok(Spool { archive, key, lines: 0, superseded: BTreeMap::new() })
     }
 

@@ -109,6 +109,11 @@ impl Line {
 }
 
 impl Entry {
+    /// Returns whether a value has not expired at `time`.
+    pub(crate) fn is_live_at(&self, time: SystemTime) -> bool {
+        self.siblings.iter().any(|sibling| sibling.expires_at.is_none_or(|at| at > time))
+    }
+
     /// Returns whether the cluster had lost a part of one of the values.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.siblings.iter().any(|sibling| matches!(sibling.content, Content::Incomplete))

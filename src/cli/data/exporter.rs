@@ -83,6 +83,7 @@ impl<'a> Exporter<'a> {
                 keys.iter().map(|key| text_or_base64(key)).map(|(key, key_b64)| BatchOperation::Get { key, key_b64 });
             let request = Request::raw(Method::POST, "/batch").json(&json!({"ops": Vec::from_iter(ops)}));
             let BatchResults { results } = self.session.fetch(self.session.with_timeout(request)).await?.parse()?;
+            anyhow::ensure!(results.len() == keys.len(), "invalid response: a batch lacks results");
             for (key, result) in keys.iter().zip(results).filter(|(_, result)| result.status != 404) {
                 // A read fails if the values of the batch are too large together.
                 let item = match item_of(result) {

@@ -4,7 +4,7 @@ use super::files::connect;
 use crate::remote::connection::{ConnectionArgs, Nodes};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use dunlin_client::{ClientError, Cluster, Request, Response, StatusCode};
+use dunlin_client::{Client, ClientError, Cluster, Request, Response, StatusCode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -56,6 +56,11 @@ impl Session {
     pub(super) fn new(connection: ConnectionArgs, timeout: Option<String>) -> Result<Session> {
         let nodes = Nodes::new(connection.client()?.with_max_response_bytes(MAX_PAGE_RESPONSE_BYTES));
         Ok(Session { nodes, connection, cluster: OnceCell::new(), timeout, has_succeeded: AtomicBool::new(false) })
+    }
+
+    /// Returns the client for the listed nodes.
+    pub(crate) fn client(&self) -> &Client {
+        self.nodes.client()
     }
 
     /// Returns a client that may use any node of the cluster.

@@ -80,6 +80,10 @@ impl Nodes {
         Nodes { client, current: OnceCell::new_with(Some(node.into())) }
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Returns whether another node can replace one that has failed.
     pub(crate) fn has_several(&self) -> bool {
         self.client.nodes() > 1
