@@ -253,7 +253,11 @@ impl Transaction {
                 {
                     unknown = Some(error);
                 }
-                Err(RequestError::Refused(problem)) if matches!(problem.status.as_u16(), 404 | 409) => {
+                // A node that no longer knows the transaction cannot tell whether an earlier attempt has committed it.
+                Err(RequestError::Refused(problem)) if problem.code == NOT_FOUND => {
+                    return Err(unknown.unwrap_or(RequestError::Refused(problem)));
+                }
+                Err(RequestError::Refused(problem)) if problem.status == StatusCode::CONFLICT => {
                     return Err(RequestError::Refused(problem));
                 }
                 Err(error) => {
