@@ -69,6 +69,8 @@ pub struct Client {
 pub struct ResponseBody {
     /// `None` if the body has been read already.
     incoming: Option<Incoming>,
+    /// hyper reports a broken body once, and then its end.
+    failure: Option<ClientError>,
     url: String,
     /// The longest wait for the next bytes.
     timeout: Duration,
@@ -379,7 +381,7 @@ impl Client {
             waited = stalled => return Err(ClientError::TimedOut { url: base.clone(), timeout_ms: waited.as_millis() }),
         };
         let mut response = Response { status: head.status, headers: head.headers, body: bytes::Bytes::new() };
-        let mut body = ResponseBody { incoming: Some(incoming), url: base, timeout };
+        let mut body = ResponseBody { incoming: Some(incoming), failure: None, url: base, timeout };
         if !response.status.is_success() {
             response = body.collect_into(response, self.max_response_bytes).await?;
         }
@@ -459,12 +461,15 @@ impl Client {
 impl ResponseBody {
     /// Returns the next bytes, or `None` at the end. Fails if none arrive within the timeout of the request.
     pub async fn next(&mut self) -> Result<Option<bytes::Bytes>, ClientError> {
-        let Self { incoming: Some(incoming), url, timeout } = self else { return Ok(None) };
+        let Self { incoming: Some(incoming), failure, url, timeout } = self else { return Ok(None) };
+        if let Some(error) = failure {
+            return Err(error.clone());
+        }
         let url = url.as_str();
         let next = async {
             while let Some(frame) = incoming.frame().await {
-                let frame =
-                    frame.map_err(|error| ClientError::Broken { url: url.to_owned(), reason: cause(&error) })?;
+                let frame = frame.map_err(|error| ClientError::Broken { url: url.to_owned(), reason: cause(&error) });
+                let frame = frame.inspect_err(|error| *failure = Some(error.clone()))?;
                 if let Ok(bytes) = frame.into_data() {
                     return Ok(Some(bytes));
                 }

@@ -7,6 +7,8 @@ use dunlin_client::{
 };
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
@@ -189,19 +191,25 @@ pub(super) async fn receive_file(
         name.push(suffix);
         PathBuf::from(name)
     });
-    let mut download = match saved_position(&request, &partial, &saved) {
+    let mut file = open_exclusively(&partial)?;
+    let started = match saved_position(&request, &partial, &saved) {
         Some(position) => match Download::resume(cluster, request.clone(), position).await {
-            Err(RequestError::Refused(_)) => Download::start(cluster, request.clone()).await?,
-            resumed => resumed?,
+            Err(RequestError::Refused(_)) => Download::start(cluster, request.clone()).await,
+            resumed => resumed,
         },
-        None => Download::start(cluster, request.clone()).await?,
+        None => Download::start(cluster, request.clone()).await,
     };
+    if started.is_err() && file.metadata()?.len() == 0 {
+        fs::remove_file(&partial)?;
+    }
+    let mut download = started?;
     let offset = download.position().offset;
     if offset > 0 {
         let _ = writeln!(stderr, "resuming the download after {offset} bytes");
     }
-    let mut file = File::options().create(true).append(true).open(&partial)?;
     file.set_len(offset)?;
+    // After a power failure, the bytes of an older value must not appear with the version of this one.
+    file.sync_all()?;
     if let Ok(replaced) = path.metadata() {
         file.set_permissions(replaced.permissions())?;
     }
@@ -211,9 +219,21 @@ pub(super) async fn receive_file(
         return Err(error);
     }
     file.sync_all()?;
-    fs::rename(&partial, &path)?;
     fs::remove_file(&saved)?;
+    fs::rename(&partial, &path)?;
     Ok(download)
+}
+
+/// Opens and locks a partial file, so that two commands cannot mix their values in it.
+fn open_exclusively(partial: &Path) -> io::Result<File> {
+    let file = File::options().create(true).append(true).open(partial)?;
+    // Other errors come from file systems without locks, on which a download must still work.
+    let is_locked = flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
+    // The previous holder of the lock may have renamed the file since it was opened.
+    if is_locked || partial.metadata()?.ino() != file.metadata()?.ino() {
+        return Err(io::Error::other("another command is downloading to this file"));
+    }
+    Ok(file)
 }
 
 /// Returns the position at which an interrupted download of `request` continues.

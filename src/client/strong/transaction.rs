@@ -11,6 +11,7 @@ use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -66,6 +67,8 @@ pub struct Transaction {
     marker_prefix: Option<Vec<u8>>,
     /// The first failure after which the transaction is lost, or its writes or depth are unknown. It cannot commit then.
     failure: OnceLock<RequestError>,
+    /// The number of writes and steps without a result. At the commit, their futures have been dropped.
+    unfinished: AtomicUsize,
 }
 
 /// The keys that the runs of a transaction have read most recently. Clones share them.
@@ -119,7 +122,15 @@ impl Transaction {
         let Begun { id, .. } = begun.parse()?;
         let (cluster, coordinator) = (cluster.with_retry_policy(policy), coordinator.with_retry_policy(policy));
         let marker_prefix = options.marker_prefix.clone();
-        Ok(Transaction { cluster, coordinator, id, reads, marker_prefix, failure: OnceLock::new() })
+        Ok(Transaction {
+            cluster,
+            coordinator,
+            id,
+            reads,
+            marker_prefix,
+            failure: OnceLock::new(),
+            unfinished: AtomicUsize::new(0),
+        })
     }
 
     /// Calls `body` in a transaction, and commits if it succeeds. After a conflict or the loss of the transaction, calls
@@ -196,7 +207,10 @@ impl Transaction {
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
         let read_key = request.key.clone().filter(|_| request.method.is_safe());
         let is_batch = request.path.starts_with("/batch");
+        let writes = usize::from(!request.is_read());
+        self.unfinished.fetch_add(writes, Ordering::Relaxed);
         let sent = self.coordinator.send(request.header(header::TRANSACTION, &self.id)).await;
+        self.unfinished.fetch_sub(writes, Ordering::Relaxed);
         let response = sent.and_then(reject_ended).inspect_err(|error| self.record_failure(error))?;
         if let Some(key) = read_key {
             self.reads.add(key);
@@ -218,7 +232,12 @@ impl Transaction {
 
     /// Commits all levels. Only [`RequestError::OutcomeUnknown`] means that the writes may have taken effect. A conflict
     /// is [`RequestError::Refused`] with the code `transaction_conflict`.
+    ///
+    /// Aborts instead if the future of a write was dropped, because the transaction may or may not contain that write.
     pub async fn commit(self) -> Result<(), RequestError> {
+        if self.unfinished.load(Ordering::Relaxed) > 0 {
+            self.failure.get_or_init(|| RequestError::OutcomeUnknown("a write was canceled".into()));
+        }
         let marker = self.marker_prefix.as_deref().map(CommitMarker::new);
         if let Some(marker) = marker.as_ref().filter(|_| self.failure.get().is_none())
             && let Err(error) = self.send(marker.write()).await
