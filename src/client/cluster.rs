@@ -159,8 +159,8 @@ impl Cluster {
         self.delete_prefix_with(prefix, &[], |_| {}).await
     }
 
-    /// Like [`Cluster::delete_prefix`], with any of the query parameters `r`, `w`, `sloppy` and `timeout`. Calls
-    /// `progress` after each batch with the number of keys deleted so far.
+    /// Like [`Cluster::delete_prefix`], with any of the query parameters `r`, `w`, `sloppy` and `timeout`. Strong
+    /// keys are always deleted by a majority. Calls `progress` after each batch with the number of keys deleted so far.
     pub async fn delete_prefix_with(
         &self,
         prefix: &[u8],
@@ -173,6 +173,8 @@ impl Cluster {
         }
         let add = |request: Request, (name, value): &(&str, &str)| request.query(name, value);
         let batch = parameters.iter().fold(Request::raw(Method::POST, "/batch"), add);
+        let strong_batch =
+            parameters.iter().filter(|(name, _)| *name == "timeout").fold(Request::raw(Method::POST, "/batch"), add);
         let list = parameters.iter().filter(|(name, _)| *name != "w").fold(Request::raw(Method::GET, "/kv"), add);
         let list = list.query_bytes("prefix", prefix).query("limit", &MAX_BATCH_OPERATIONS.to_string());
         let attempt_timeout = self.retry.attempt_timeout.saturating_mul(DELETE_BATCH_TIMEOUTS);
@@ -182,7 +184,9 @@ impl Cluster {
         while let Some(position) = cursor {
             let Page { items, next, .. } = cluster.send(list.clone().query("cursor", &position)).await?.parse()?;
             for items in items.chunks(DELETE_BATCH_KEYS) {
-                cluster.delete_listed(&batch, items).await?;
+                let (strong, eventual): (Vec<&Item>, _) = items.iter().partition(|item| item.revision.is_some());
+                cluster.delete_listed(&batch, &eventual).await?;
+                cluster.delete_listed(&strong_batch, &strong).await?;
                 deleted += items.len() as u64;
                 progress(deleted);
             }
@@ -192,8 +196,11 @@ impl Cluster {
     }
 
     /// Deletes keys with the request `batch`, and repeats the operations that fail transiently.
-    async fn delete_listed(&self, batch: &Request, items: &[Item]) -> Result<(), RequestError> {
-        let (started, mut pending) = (Instant::now(), Vec::from_iter(items.iter().map(delete_if_present)));
+    async fn delete_listed(&self, batch: &Request, items: &[&Item]) -> Result<(), RequestError> {
+        if items.is_empty() {
+            return Ok(());
+        }
+        let (started, mut pending) = (Instant::now(), Vec::from_iter(items.iter().copied().map(delete_if_present)));
         loop {
             let BatchResults { results } = self.send(batch.clone().json(&json!({"ops": pending}))).await?.parse()?;
             if results.len() != pending.len() {

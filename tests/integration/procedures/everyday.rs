@@ -116,3 +116,20 @@ fn prefix_is_not_deleted_through_two_clusters() {
     send(&one, Request::put(b"p/key", ""));
     fails(&words("delete --prefix p/ --yes", &format!("{},{}", one.url(), other.url())), "different clusters");
 }
+
+#[test]
+fn quorum_options_work_on_a_prefix_with_strong_keys() {
+    let (cluster, node) = single_node(&["--defaults-timeout", "30s"]);
+    assert!(make_strong(&node, "p/strong/").status.is_success());
+    let url = node.url();
+    let file = super::commands::path(&cluster, "backup");
+    for r in ["1", "all"] {
+        for key in ["p/a", "p/strong/b", "p/z"] {
+            send(&node, Request::put(key.as_bytes(), "v"));
+        }
+        assert_eq!(succeeds(&["export", "--r", r, "--url", &url]).lines().count(), 3);
+        assert!(succeeds(&["backup", "--force", "--to", &file, "--r", r, "--url", &url]).contains("3 keys"));
+        succeeds(&words(&format!("delete --prefix p/ --yes --r {r} --w all --sloppy false"), &url));
+        assert_eq!(succeeds(&words("list", &url)), "");
+    }
+}
