@@ -262,16 +262,38 @@ impl Cluster {
         query.page(&self.send(query.request()).await?)
     }
 
-    /// Reads a key, calls `change` on its siblings, and replaces exactly those siblings with the result.
+    /// Reads a key, calls `change` on its siblings, and replaces them with the result unless the key has changed. If it
+    /// has, starts again until [`RetryPolicy::retry_for`] has passed, and then fails with status 412. The new value has
+    /// the expiry, content type, metadata and stored headers of the newest sibling.
     ///
-    /// Concurrent writes survive as new siblings. Fails with [`RequestError::Refused`] if the siblings are too large to
-    /// be returned in one response.
+    /// The change is applied at most once: a write with an unknown outcome is never repeated. While nodes fail, racing
+    /// updates of an eventual key can become siblings. Fails with the code `siblings` if those exceed one response.
     pub async fn update<V: Into<Bytes>>(
+        &self,
+        key: &[u8],
+        mut change: impl FnMut(&[super::Sibling]) -> V,
+    ) -> Result<(), RequestError> {
+        let cluster = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry });
+        let started = Instant::now();
+        let mut backoff = INITIAL_BACKOFF;
+        loop {
+            match cluster.update_once(key, &mut change).await {
+                Err(RequestError::Refused(Problem { status: StatusCode::PRECONDITION_FAILED, .. }))
+                    if started.elapsed() < self.retry.retry_for => {}
+                result => return result,
+            }
+            tokio::time::sleep(backoff.mul_f64(rand::random())).await;
+            backoff = (2 * backoff).min(MAX_BACKOFF);
+        }
+    }
+
+    async fn update_once<V: Into<Bytes>>(
         &self,
         key: &[u8],
         change: impl FnOnce(&[super::Sibling]) -> V,
     ) -> Result<(), RequestError> {
-        let read = self.get(key).await?;
+        let response = self.send(Request::get(key)).await?;
+        let read = ReadResult::parse(&response)?;
         if !read.omitted.is_empty() {
             let detail = format!("the siblings are too large for one response ({} omitted)", read.omitted.len());
             return Err(RequestError::Refused(Problem {
@@ -280,8 +302,15 @@ impl Cluster {
                 detail,
             }));
         }
-        let request = Request::put(key, change(&read.siblings)).context(&read.context);
-        self.send(request).await.map(drop)
+        let write = read.replacement(key, change(&read.siblings).into())?;
+        let Some(newest) = read.siblings.first() else { return self.send(write).await.map(drop) };
+        match self.send(write.clone().keep_ttl()).await {
+            // The cluster does not support `ttl=keep` yet.
+            Err(RequestError::Refused(problem)) if problem.status == StatusCode::BAD_REQUEST => {
+                self.send(write.query("ttl", &newest.remaining_ttl(&response))).await.map(drop)
+            }
+            sent => sent.map(drop),
+        }
     }
 
     /// Sends a request, trying near nodes first, and among those the key's primaries. A write tries the primaries in

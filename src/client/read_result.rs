@@ -1,11 +1,15 @@
 //! The parsed result of reading a key.
 
-use super::request::{InvalidResponse, Response};
+use super::request::{InvalidResponse, Request, Response};
 use bytes::Bytes;
-use dunlin_api::{Siblings, header};
+use dunlin_api::{Siblings, Timestamp, header};
 use hyper::StatusCode;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, DATE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// How far the `Date` header of a new response can lag, because it is rounded down and cached.
+const MAX_DATE_AGE: Duration = Duration::from_secs(2);
 
 /// The values of a key: none, one, or several siblings from concurrent writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +31,8 @@ pub struct Sibling {
     pub content_type: String,
     /// The value's `Dunlin-Meta-*` headers, keyed by lowercase name without the prefix.
     pub metadata: BTreeMap<String, String>,
+    /// When the value expires, by the cluster time.
+    pub expires_at: Option<Timestamp>,
 }
 
 /// A sibling whose value is too large for the response that lists it.
@@ -54,13 +60,24 @@ impl ReadResult {
                     }
                     let value = sibling.value_bytes().ok_or(InvalidResponse::Field("value_b64"))?.into();
                     let (content_type, metadata) = (sibling.content_type, sibling.metadata.unwrap_or_default());
-                    siblings.push(Sibling { value, content_type, metadata });
+                    siblings.push(Sibling { value, content_type, metadata, expires_at: sibling.expires_at });
                 }
                 Ok(ReadResult { omitted, siblings, context: conflict.context })
             }
-            StatusCode::OK => Ok(ReadResult { siblings: vec![single_value(response)], omitted: Vec::new(), context }),
+            StatusCode::OK => Ok(ReadResult { siblings: vec![single_value(response)?], omitted: Vec::new(), context }),
             _ => Err(InvalidResponse::Field("status")),
         }
+    }
+
+    /// Returns a write with the attributes of the newest sibling, except for its expiry. It fails if the key has changed.
+    pub(super) fn replacement(&self, key: &[u8], value: Bytes) -> Result<Request, InvalidResponse> {
+        let mut request = Request::put(key, value);
+        let Some(newest) = self.siblings.first() else { return Ok(request.header(IF_NONE_MATCH, "*")) };
+        for (name, value) in &newest.metadata {
+            let name = HeaderName::try_from(format!("{}{name}", header::META_PREFIX));
+            request = request.header(name.map_err(|_| InvalidResponse::Field("metadata"))?, value);
+        }
+        Ok(request.header(CONTENT_TYPE, &newest.content_type).header(IF_MATCH, &format!("\"{}\"", self.context)))
     }
 
     /// Returns the value if the key has exactly one.
@@ -72,12 +89,27 @@ impl ReadResult {
     }
 }
 
-fn single_value(response: &Response) -> Sibling {
+impl Sibling {
+    /// Returns the `ttl` parameter that gives a new value about the same expiry. `response` is that of the read.
+    pub(super) fn remaining_ttl(&self, response: &Response) -> String {
+        let Some(Timestamp(expires_at)) = self.expires_at else { return "none".into() };
+        let mut now = SystemTime::now();
+        // The local clock may be wrong, and the node's has only whole seconds.
+        if let Some(date) = response.header(DATE).and_then(|date| httpdate::parse_http_date(date).ok()) {
+            now = now.clamp(date, date + MAX_DATE_AGE);
+        }
+        let left = (UNIX_EPOCH + Duration::from_millis(expires_at.0)).duration_since(now).unwrap_or_default();
+        format!("{}ms", left.as_millis().max(1))
+    }
+}
+
+fn single_value(response: &Response) -> Result<Sibling, InvalidResponse> {
     let text = |value: &hyper::header::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let named = response
         .headers
         .iter()
         .filter_map(|(name, value)| Some((name.as_str().strip_prefix(header::META_PREFIX)?.to_owned(), text(value))));
     let content_type = response.headers.get(CONTENT_TYPE).map(text).unwrap_or_default();
-    Sibling { value: response.body.clone(), content_type, metadata: named.collect() }
+    let expires_at = serde_json::from_value(response.header(header::EXPIRES_AT).into())?;
+    Ok(Sibling { value: response.body.clone(), content_type, metadata: named.collect(), expires_at })
 }

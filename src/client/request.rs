@@ -141,6 +141,11 @@ impl Request {
         self.header(header::CONTEXT, token)
     }
 
+    /// Makes a write keep the expiry of the value that it replaces. Nodes of version 0.1.0 refuse it.
+    pub fn keep_ttl(self) -> Request {
+        self.query("ttl", "keep")
+    }
+
     /// Returns whether the request is served by the node that began its transaction.
     pub(super) fn is_in_transaction(&self) -> bool {
         self.headers.contains_key(header::TRANSACTION) || self.path.starts_with("/transactions/")

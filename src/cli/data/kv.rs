@@ -95,7 +95,7 @@ pub struct PutArgs {
     /// Content type to store with the value
     #[arg(long)]
     pub content_type: Option<String>,
-    /// Time to live, e.g. 10m, 1h or 7d, or none to override the namespace's default
+    /// Time to live, e.g. 10m, 1h or 7d; none to override the namespace's default; or keep for the current expiry
     #[arg(long)]
     pub ttl: Option<String>,
     #[command(flatten)]

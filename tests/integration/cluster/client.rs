@@ -1,7 +1,7 @@
 //! The high-level Rust client against a real cluster.
 
 use crate::support::dev_cluster;
-use crate::support::manual_cluster::{Node, free_port_pair};
+use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_node};
 use crate::support::process::{runtime, wait_for};
 use dunlin_client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy};
 use futures_util::future::join_all;
@@ -94,6 +94,33 @@ fn update_merges_concurrent_values() {
             matches!(&refused, Err(RequestError::Refused(problem)) if problem.code == "parameter_invalid"),
             "{refused:?}"
         );
+    });
+}
+
+#[test]
+fn racing_updates_all_apply_and_keep_the_attributes() {
+    let (_files, node) = single_node(&["--defaults-timeout", "30s"]);
+    assert!(make_strong(&node, "strong").status.is_success());
+    let add_one = |siblings: &[dunlin_client::Sibling]| vec![siblings.first().map_or(0, |one| one.value[0]) + 1];
+    runtime().block_on(async {
+        let long = Duration::from_secs(60);
+        let patient = RetryPolicy { attempt_timeout: long, retry_for: long, ..RetryPolicy::default() };
+        let cluster = Cluster::connect([node.url()]).await.unwrap().with_retry_policy(patient);
+        for key in ["eventual", "strong"].map(str::as_bytes) {
+            assert_eq!(join_all((0..5).map(|_| cluster.update(key, add_one))).await, vec![Ok(()); 5]);
+            assert_eq!(cluster.get(key).await.unwrap().value().unwrap()[..], [5]);
+
+            let mut put = Request::put(key, vec![0]).query("ttl", "1h");
+            for (name, value) in [("content-type", "a/b"), ("dunlin-meta-owner", "ada"), ("content-language", "de")] {
+                put = put.header(name.parse().unwrap(), value);
+            }
+            cluster.send(put).await.unwrap();
+            let mut expected = cluster.get(key).await.unwrap().siblings;
+            expected[0].value = vec![1].into();
+            assert!(expected[0].expires_at.is_some());
+            cluster.update(key, add_one).await.unwrap();
+            assert_eq!(cluster.get(key).await.unwrap().siblings, expected);
+        }
     });
 }
 
