@@ -7,5 +7,6 @@ mod everyday;
 mod failover;
 mod golden;
 mod import;
+mod origin;
 mod restarts;
 mod revocation;

@@ -1,0 +1,218 @@
+//! Commands and the Rust client with another cluster, another server or a faulty proxy at one of their URLs.
+
+use super::commands::{fails, path, run, send, succeeds};
+use crate::support::manual_cluster::single_node;
+use crate::support::process::runtime;
+use dunlin_client::{
+    Client, Cluster, InDoubt, Method, Request, RequestError, RetryPolicy, Transaction, TransactionOptions,
+};
+use futures_util::FutureExt;
+use rustix::fs::{FlockOperation, flock};
+use std::fs;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::runtime::Runtime;
+
+const NODE: &str = "dunlin-node: fake\r\n";
+const KEY: &str = "dunlin-node: fake\r\ndunlin-context: token\r\n";
+
+/// A server that maps each request line to a response. It stops on drop.
+struct FakeServer {
+    url: String,
+    _stop: tokio::sync::oneshot::Sender<()>,
+}
+
+impl FakeServer {
+    fn start(respond: impl Fn(&str) -> String + Clone + Send + 'static) -> FakeServer {
+        let runtime = runtime();
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        runtime.spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let respond = respond.clone();
+                tokio::spawn(async move {
+                    let mut stream = BufReader::new(stream);
+                    let mut line = String::new();
+                    stream.read_line(&mut line).await?;
+                    let response = respond(&line);
+                    stream.write_all(response.as_bytes()).await?;
+                    stream.shutdown().await?;
+                    // Closing a socket with unread bytes would reset the connection.
+                    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+                });
+            }
+        });
+        let (stop, stopped) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || runtime.block_on(stopped));
+        FakeServer { url, _stop: stop }
+    }
+}
+
+fn response(status: u16, headers: &str, body: &str) -> String {
+    format!("HTTP/1.1 {status} \r\n{headers}connection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+}
+
+fn connect(runtime: &Runtime, urls: &str) -> Cluster {
+    let long = Duration::from_secs(60);
+    let patient = RetryPolicy { attempt_timeout: long, retry_for: long, in_doubt: InDoubt::Retry };
+    runtime.block_on(Cluster::connect(urls.split(','))).unwrap().with_retry_policy(patient)
+}
+
+#[test]
+fn node_of_another_cluster_gets_no_write_and_replaces_no_backup() {
+    let [(files, right), (_files, wrong)] = [(); 2].map(|()| single_node(&["--defaults-timeout", "30s"]));
+    let id = right.cluster_id();
+    let tie = format!("{},{}", wrong.url(), right.url());
+    let majority = format!("{tie},{}", right.url().replace("127.0.0.1", "localhost"));
+    assert!(succeeds(&["put", "k", "v", "--url", &majority]).contains("is in the wrong cluster"));
+    assert!(succeeds(&["cluster", "status", "--url", &majority]).contains(&format!("cluster id: {id}")));
+    assert!(succeeds(&["get", "k", "--url", &tie, "--cluster-id", &id]).starts_with('v'));
+    assert_eq!(run(&["put", "k", "v", "--url", &wrong.url(), "--cluster-id", &id]).0, Some(3));
+    for line in ["get k", "put k v", "export", "increment k", "watch", "shell", "namespace list", "bench"] {
+        let output = fails(&Vec::from_iter(line.split(' ').chain(["--url", &tie])), "different clusters");
+        assert!(output.contains(&id) && output.contains("--cluster-id"), "{output}");
+    }
+    let runtime = runtime();
+    let cluster = connect(&runtime, &majority);
+    for _ in 0..3 {
+        runtime.block_on(cluster.put(b"k", "v")).unwrap();
+    }
+    assert_eq!(succeeds(&["list", "--url", &wrong.url()]), "");
+
+    let file = path(&files, "backup");
+    let key = path(&files, "key");
+    fs::write(&key, "7".repeat(64)).unwrap();
+    fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    let is_kept = |reason: &str| {
+        let before = fs::read(&file).unwrap();
+        fails(&["backup", "--force", "--to", &file, "--url", &wrong.url()], reason);
+        assert_eq!(fs::read(&file).unwrap(), before);
+    };
+    succeeds(&["backup", "--to", &file, "--url", &majority, "--encryption-key-file", &key]);
+    is_kept("may be of another cluster");
+    succeeds(&["backup", "--force", "--to", &file, "--url", &majority]);
+    is_kept(&format!("backup of cluster {id}"));
+
+    // A backup of version 0.1.0 has no cluster id.
+    fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/v2/backup"), &file).unwrap();
+    is_kept("seems to be of another cluster");
+    succeeds(&["restore", &file, "--url", &wrong.url()]);
+    succeeds(&["backup", "--force", "--to", &file, "--url", &wrong.url(), "--user", "root:golden"]);
+}
+
+#[test]
+fn response_of_another_server_or_endpoint_is_no_result() {
+    let (files, node) = single_node(&["--defaults-timeout", "30s"]);
+    send(&node, Request::put(b"k", "v"));
+    for (status, headers) in [(200, ""), (204, ""), (404, ""), (503, ""), (404, NODE)] {
+        let server = FakeServer::start(move |_| response(status, headers, ""));
+        for line in ["get k", "put k v", "delete k"] {
+            let (exit, output) = run(&Vec::from_iter(line.split(' ').chain(["--url", &server.url])));
+            assert!(exit == Some(3) && output.contains("may or may not"), "{status}, {line}: {output}");
+        }
+        assert_eq!(succeeds(&["get", "k", "--url", &format!("{},{}", server.url, node.url())]), "v");
+    }
+    let no_endpoint = FakeServer::start(|_| response(404, NODE, r#"{"code": "not_found"}"#));
+    assert_eq!(run(&["touch", "k", "--ttl", "1m", "--url", &no_endpoint.url]).0, Some(3));
+
+    let partial = fs::File::create(files.path("value.partial")).unwrap();
+    flock(&partial, FlockOperation::LockExclusive).unwrap();
+    fails(&["get", "k", "--output", &path(&files, "value"), "--url", &node.url()], "another command");
+}
+
+#[test]
+fn truncated_value_is_an_error_and_replaces_no_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("value");
+    fs::write(&file, "good").unwrap();
+    for framing in ["", "content-length: 9\r\n", "transfer-encoding: chunked\r\n"] {
+        let server =
+            FakeServer::start(move |_| format!("HTTP/1.1 200 \r\n{KEY}etag: \"a\"\r\n{framing}\r\n1\r\na\r\n"));
+        for output in ["-", file.to_str().unwrap()] {
+            assert_eq!(run(&["get", "k", "--output", output, "--url", &server.url]).0, Some(3), "{framing}");
+        }
+        assert_eq!(fs::read(&file).unwrap(), b"good");
+    }
+    let server = FakeServer::start(|_| format!("HTTP/1.1 200 \r\n{KEY}content-length: 9\r\n\r\n"));
+    runtime().block_on(async {
+        let (_, mut body) = Client::new([&server.url]).unwrap().open(Request::get(b"k")).await.unwrap();
+        assert!(body.next().await.is_err());
+        assert!(body.next().await.is_err(), "the failure must not be followed by a regular end");
+    });
+}
+
+#[test]
+fn response_to_a_canceled_request_reaches_no_other_request() {
+    runtime().block_on(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
+        let receive = async || {
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            stream.read_line(&mut String::new()).await.unwrap();
+            stream
+        };
+        let request = Request::raw(Method::GET, "/");
+        let mut first = tokio::select! {
+            stream = receive() => stream,
+            result = client.send(request.clone()) => panic!("{result:?}"),
+        };
+        first.write_all(format!("HTTP/1.1 200 \r\n{NODE}content-length: 3\r\n\r\nold").as_bytes()).await.unwrap();
+        let respond = async {
+            let mut second = tokio::select! {
+                stream = receive() => stream,
+                // The client may reuse the connection once it has discarded the first response.
+                Ok(_) = first.get_mut().read_u8() => first,
+            };
+            second.write_all(response(200, NODE, "new").as_bytes()).await.unwrap();
+            second
+        };
+        assert_eq!(tokio::join!(client.send(request), respond).0.unwrap().body, "new");
+    });
+}
+
+#[test]
+fn change_with_an_unknown_outcome_is_not_applied_again() {
+    static COMMITS: AtomicUsize = AtomicUsize::new(0);
+    static WRITES: AtomicUsize = AtomicUsize::new(0);
+    let server = FakeServer::start(|line| {
+        if line.starts_with("PUT") {
+            WRITES.fetch_add(1, Ordering::Relaxed);
+            response(502, "", "")
+        } else if !line.contains("/commit") {
+            response(200, KEY, r#"{"id": "t", "depth": 1}"#)
+        } else if COMMITS.fetch_add(1, Ordering::Relaxed) == 0 {
+            response(504, NODE, r#"{"code": "outcome_unknown"}"#)
+        } else {
+            response(404, NODE, r#"{"code": "transaction_not_found"}"#)
+        }
+    });
+    let runtime = runtime();
+    let cluster = connect(&runtime, &server.url);
+    runtime.block_on(async {
+        assert!(matches!(cluster.update(b"k", |_| "v").await, Err(RequestError::OutcomeUnknown(_))));
+        assert_eq!(WRITES.load(Ordering::Relaxed), 1);
+
+        let options = TransactionOptions::default();
+        let result = Transaction::run(&cluster, &options, async |_| Ok(())).await;
+        assert!(matches!(result, Err(RequestError::OutcomeUnknown(_))), "{result:?}");
+
+        let transaction = Transaction::begin(&cluster, &options).await.unwrap();
+        assert!(transaction.put(b"k", "canceled").now_or_never().is_none());
+        assert!(matches!(transaction.commit().await, Err(RequestError::Unavailable(_))));
+        assert_eq!(COMMITS.load(Ordering::Relaxed), 2);
+    });
+}
+
+#[test]
+fn update_computes_the_ttl_for_a_node_that_cannot_keep_it() {
+    let server = FakeServer::start(|line| {
+        if line.starts_with("GET") {
+            let times = "date: Sat, 01 Jan 2000 00:00:00 GMT\r\ndunlin-expires-at: 2000-01-01T00:01:00.000Z\r\n";
+            return response(200, &format!("{KEY}{times}"), "old");
+        }
+        response(if line.contains("?ttl=58000ms ") { 204 } else { 400 }, KEY, "")
+    });
+    let runtime = runtime();
+    assert_eq!(runtime.block_on(connect(&runtime, &server.url).update(b"k", |_| "new")), Ok(()));
+}
