@@ -67,6 +67,26 @@ def test_stored_headers_follow_the_bytes_that_they_describe(admin: Console, clus
     assert (saved["Content-Encoding"], saved["Cache-Control"]) == (None, "max-age=600")
 
 
+def test_response_of_another_server_or_cluster_is_not_a_success(admin: Console, cluster: Cluster) -> None:
+    cluster.put("origin", "old", {"Dunlin-TTL": "3600"})
+    before = cluster.get("origin").headers
+    admin.open("keys", key="origin")
+    admin.button("Edit").click()
+    admin.dialog.get_by_label("Value").fill("new")
+    headers: dict[str, str] = {}
+    success = {"results": [{"status": 204}]}
+    admin.page.route(re.compile("/batch"), lambda route: route.fulfill(json=success, headers=headers), times=2)
+    admin.button("Save").click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text("may or may not have been made")
+    headers["Dunlin-Cluster"] = "7" * 32
+    admin.button("Save").click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text("now leads to cluster 7777")
+
+    with admin.page.expect_request(re.compile("/batch")) as sent:
+        admin.submit("Save")
+    assert sent.value.headers["dunlin-cluster"] == before["Dunlin-Cluster"]
+
+
 def test_scripts_in_keys_and_values_do_not_run(admin: Console, cluster: Cluster) -> None:
     """The `page` fixture fails on an alert, and on an attempt that only the security policy stops."""
     markup = "<img src=x onerror=alert(1)><script>alert(2)</script>"

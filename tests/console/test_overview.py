@@ -77,10 +77,11 @@ def test_overview_shows_each_step_of_an_upgrade(admin: Console) -> None:
     newest = {"node1": 8, "node2": 7, "node3": 8}
 
     def with_versions(route: Route) -> None:
-        status = route.fetch().json()
+        response = route.fetch()
+        status = response.json()
         for member in status["members"]:
             member["cluster_versions"]["newest"] = newest[member["name"]]
-        route.fulfill(json=status | {"cluster_version": 7})
+        route.fulfill(response=response, json=status | {"cluster_version": 7})
 
     main = admin.page.get_by_role("main")
     expect(admin.region("Health")).to_contain_text(HEALTHY)

@@ -78,6 +78,8 @@ export async function download(key, sibling, name) {
   const anchor = Object.assign(document.createElement('a'), { download: name });
   if (sibling.bytes === undefined && !sendsCredentials()) {
     // The browser streams a link to disk, but cannot add an `Authorization` header to it.
+    // Nor does it check the origin of the response.
+    await request('HEAD', pathOf(key, { sibling: sibling.id }));
     anchor.href = urlOf(pathOf(key, { sibling: sibling.id }));
   } else {
     // A blob URL has the origin of the console, so it must not have a type that the browser would render.

@@ -14,6 +14,9 @@ export const session = new Store({});
 let authorization = sessionStorage.getItem(STORAGE_KEY);
 let clockOffsetMs = 0;
 
+/** The id in the first response. The page uses no other cluster until it is reloaded. */
+let clusterId = null;
+
 /** An error response. `status` is 0 if the node did not respond. */
 export class ApiError extends Error {
   constructor({ status = 0, code, detail, title }) {
@@ -30,11 +33,29 @@ export const sendsCredentials = () => authorization !== null;
 export const serverNow = () => Date.now() + clockOffsetMs;
 
 /** `X-Requested-With` makes the node omit the `Basic` challenge, which would open the browser's login dialog. */
-const commonHeaders = () => ({ 'X-Requested-With': 'console', ...(authorization && { Authorization: authorization }) });
+const commonHeaders = () => ({
+  'X-Requested-With': 'console',
+  ...(authorization && { Authorization: authorization }),
+  ...(clusterId && { 'Dunlin-Cluster': clusterId }),
+});
 
-function noResponse(method) {
+function noResponse(method, explanation = '') {
   const outcome = method === 'GET' || method === 'HEAD' ? '' : ' The change may or may not have been made.';
-  return new ApiError({ detail: `The node did not respond.${outcome}` });
+  return new ApiError({ detail: `The node did not respond.${explanation}${outcome}` });
+}
+
+/** Returns an error unless the response is from a node of the page's cluster. `header` returns one of its headers. */
+function originError(method, status, header) {
+  const found = header('Dunlin-Cluster');
+  // A node of version 0.1.0 sends only its name.
+  if (!found) return header('Dunlin-Node') ? null : noResponse(method, ` A proxy or server sent status ${status}.`);
+  clusterId ??= found;
+  if (found === clusterId) return null;
+  return new ApiError({
+    status: 421,
+    code: 'wrong_cluster',
+    detail: `This address now leads to cluster ${found} instead of ${clusterId}. Reload the page to use that cluster.`,
+  });
 }
 
 function errorOf(status, body, sentAuthorization) {
@@ -42,7 +63,7 @@ function errorOf(status, body, sentAuthorization) {
   try {
     problem = JSON.parse(body);
   } catch {
-    // A HEAD response has no body, and a proxy may respond with HTML.
+    // A HEAD response has no body.
   }
   const error = new ApiError({ ...problem, status });
   if (status === 401 && (sentAuthorization ?? null) === authorization) {
@@ -62,6 +83,8 @@ export async function request(method, path, { headers, body, signal, accept = []
   const response = await fetch(urlOf(path), { method, headers, body, signal, cache: 'no-store' }).catch(() => {
     throw noResponse(method);
   });
+  const error = originError(method, response.status, (name) => response.headers.get(name));
+  if (error) throw error;
   const date = Date.parse(response.headers.get('Date'));
   // The header has whole seconds, so a small difference is only rounding.
   if (date) clockOffsetMs = Math.abs(date - Date.now()) > 2000 ? date - Date.now() : 0;
@@ -87,8 +110,12 @@ export function upload(path, blob, { headers, signal, onProgress }) {
     for (const [name, value] of Object.entries(headers)) xhr.setRequestHeader(name, value);
     xhr.upload.onprogress = (event) => onProgress?.(event.loaded / event.total);
     xhr.onerror = xhr.onabort = () => reject(noResponse('PUT'));
-    xhr.onload = () =>
-      xhr.status < 300 ? resolve() : reject(errorOf(xhr.status, xhr.responseText, headers.Authorization));
+    xhr.onload = () => {
+      const error = originError('PUT', xhr.status, (name) => xhr.getResponseHeader(name));
+      if (error) reject(error);
+      else if (xhr.status < 300) resolve();
+      else reject(errorOf(xhr.status, xhr.responseText, headers.Authorization));
+    };
     signal?.addEventListener('abort', () => xhr.abort());
     xhr.send(blob);
   });
