@@ -10,13 +10,14 @@ SOURCE = Path(__file__).parent / "src/dunlin/_async_client.py"
 TARGET = SOURCE.with_name("_client.py")
 
 HEADER = '''# Generated from _async_client.py by generate_sync.py. Do not edit.
-# ruff: noqa: I001, UP028
+# ruff: noqa: C416, I001, UP028
 """The synchronous client."""'''
 
 # Regular expressions and their replacements, applied in order.
 RULES = {
     r'\A""".*"""': HEADER,
-    r"cluster client for the tasks of one event loop": "thread-safe cluster client",
+    r"for asyncio": "with blocking calls",
+    r"import asyncio\n": "",
     r"an `async with`": "a `with`",
     r"\b(async|await) ": "",
     r"\basyncio\b": "time",
@@ -25,7 +26,7 @@ RULES = {
     r"\bAwaitable\[(\w+)\]": r"\1",
     r"\bAsyncGenerator\[(\w+), None\]": r"Generator[\1, None, None]",
     r"\bAsync(?=[A-Z])": "",
-    r"\ba(close|read|iter_bytes)\b": r"\1",
+    r"\ba(close|iter_raw)\b": r"\1",
     r"\b__a(enter|exit)__": r"__\1__",
 }
 

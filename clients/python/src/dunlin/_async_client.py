@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, BinaryIO, TypeVar, cast
 
 import httpx
 
-from ._concurrency import AsyncScheduler
-from ._connection import POLL_SECONDS, Connection, failure_of, in_pieces, response_of
-from ._delivery import Attempt, Outcome, Response, Steps
+from ._concurrency import AsyncSession, AsyncSessions, PoolSettings
+from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, response_of
+from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
 from ._large import Download, Uploads
 from ._lock import Lock
 from ._operations import Page, Where, query_of
@@ -43,12 +44,13 @@ T = TypeVar("T")
 
 
 class AsyncClient(Connection):
-    """A cluster client for the tasks of one event loop. Call `close`, or use it in an `async with` block."""
+    """A cluster client for asyncio. Call `close`, or use it in an `async with` block.
 
-    def _open(self, limits: httpx.Limits, **settings: Any) -> None:
-        self._http = httpx.AsyncClient(limits=limits, **settings)
-        self._lock_http = httpx.AsyncClient(limits=self._lock_limits(), **settings)
-        self._scheduler = AsyncScheduler(lambda steps: self._drive(steps, self._lock_http))
+    Threads and forked processes can share it. An interrupted write has an unknown outcome, and affects no other call.
+    """
+
+    def _open(self, settings: PoolSettings) -> None:
+        self._sessions = AsyncSessions(settings, lambda steps: self._drive(steps, is_limited=False))
 
     async def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
@@ -258,17 +260,28 @@ class AsyncClient(Connection):
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
         while True:
             await asyncio.sleep(watch.attempt.after)
+            session = await self._sessions.current()
+            http = session.pool.take(watch.attempt.url)
             try:
-                async with self._http.stream(**self._request(watch.attempt)) as response:
-                    if response.status_code == 200:
-                        watch.connected()
-                        async for chunk in response.aiter_bytes():
-                            for event in watch.receive(chunk):
-                                yield event
-                    body = b"" if response.is_closed else await response.aread()
-                watch.ended(Response(response.status_code, dict(response.headers), body))
+                async with session.requesting(is_limited=False):
+                    response = await http.send(self._request(watch.attempt), stream=True)
+                if response.status_code != 200:
+                    watch.ended(await self._receive(watch.attempt, response))
+                    continue
+                watch.connected()
+                async for chunk in response.aiter_raw():
+                    for event in watch.receive(chunk):
+                        yield event
+                    # After a fork, the rest of the stream belongs to the parent.
+                    if await self._sessions.current() is not session:
+                        watch.reconnect()
+                        break
+                else:
+                    watch.ended(ConnectionFailure(sent=True))
             except httpx.TransportError as error:
                 watch.ended(failure_of(error))
+            finally:
+                await session.discard(http)
 
     @asynccontextmanager
     async def transaction(
@@ -276,7 +289,8 @@ class AsyncClient(Connection):
     ) -> AsyncIterator[AsyncClient]:
         """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
 
-        It includes this client's requests from the current thread or task. New tasks inherit it.
+        It includes this client's requests from the current thread or task. New tasks inherit it, and signal handlers
+        do not. In a process that is forked within the block, requests and the commit raise `RuntimeError`.
         A transaction can contain 63 nested blocks, not counting those that were discarded.
         The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`. That error
         also replaces an exception of the block, which may then have been caused by inconsistent values.
@@ -287,8 +301,12 @@ class AsyncClient(Connection):
         known even if a node fails during the commit. The transaction then also writes one key with this prefix, which
         expires after 10 minutes. Omit it for a transaction that only reads.
         """
-        async with self._level(Transaction(self._operations, marker_prefix), ttl, exclusive):
-            yield self
+        level = Transaction(self._operations, marker_prefix)
+        try:
+            async with self._level(level, ttl, exclusive):
+                yield self
+        finally:
+            level.deactivate()
 
     async def transact(
         self,
@@ -307,7 +325,7 @@ class AsyncClient(Connection):
         No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
         The options are those of `transaction`.
         """
-        reruns = Reruns(0.0 if self._operations.transaction.get() else self._operations.options.retry_for)
+        reruns = Reruns(0.0 if self._operations.active_transaction() else self._operations.options.retry_for)
         while True:
             level = Transaction(self._operations, marker_prefix, reruns.reads)
             try:
@@ -317,6 +335,8 @@ class AsyncClient(Connection):
                 if level.may_have_committed:
                     raise
                 await asyncio.sleep(reruns.pause_after(error))
+            finally:
+                level.deactivate()
 
     @asynccontextmanager
     async def lock(self, key: str | bytes, *, ttl: Ttl = 10.0, wait: Ttl | None = None) -> AsyncIterator[Lock]:
@@ -324,31 +344,33 @@ class AsyncClient(Connection):
 
         Raises `LockLost` at the end of the block if another client may have held the lock too. A paused process can
         lose a lock without noticing in time, so pass `Lock.revision` to the protected resource as a fencing token.
+        After a fork, only the parent holds the lock.
 
         ttl: how long the lock outlives this process. A value below 5 seconds is extended to between 3.4 and 5
         seconds, so that the lock survives the failure of a node.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit.
         """
         lock = Lock(self._operations, key, ttl, wait)
+        session = await self._sessions.current()
         try:
-            async with self._scheduler.waiting(lock):
-                while (pause := await self._run_unlimited(lock._try_acquire())) is not None:
+            async with session.waiting(lock):
+                while (pause := await self._run(lock._try_acquire(), is_limited=False)) is not None:
                     await asyncio.sleep(pause)
         except BaseException:
-            await self._run_unlimited(lock._waiter.leave(has_lock=False))
+            await self._drive(lock._give_up(), is_limited=False)
             raise
         try:
-            async with self._scheduler.renewing(lock):
-                await self._run_unlimited(lock._waiter.leave(has_lock=True))
+            async with session.renewing(lock):
+                await self._drive(lock._waiter.leave(has_lock=True), is_limited=False)
                 yield lock
-        finally:
-            await self._run_unlimited(lock._release())
+        except BaseException as error:
+            await self._drive(lock._release(error), is_limited=False)
+            raise
+        await self._drive(lock._release(None), is_limited=False)
 
     async def close(self) -> None:
-        """Closes the connection pools, which clients from `with_options` share."""
-        await self._scheduler.close()
-        await self._lock_http.aclose()
-        await self._http.aclose()
+        """Closes the connection pools of this process, which clients from `with_options` share."""
+        await self._sessions.close()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -360,14 +382,16 @@ class AsyncClient(Connection):
     async def _level(self, level: Transaction, ttl: Ttl | None, exclusive: str | bytes | None) -> AsyncIterator[None]:
         await self._run(level.begin(ttl, exclusive))
         try:
-            with level.active():
-                yield
-                await self._run(level.write_marker())
+            level.activate()
+            yield
+            await self._run(level.write_marker())
+            level.deactivate()
         except BaseException as error:
+            level.deactivate()
             try:
-                await self._run(level.validate(error))
+                await self._drive(level.validate(error))
             finally:
-                await self._run(level.discard())
+                await self._drive(level.discard(error))
             raise
         await self._run(level.keep())
 
@@ -387,34 +411,53 @@ class AsyncClient(Connection):
             if (cursor := page.next) is None:
                 return
 
-    async def _run_unlimited(self, steps: Steps[T]) -> T:
-        return await self._run(steps, self._lock_http)
-
-    async def _run(self, steps: Steps[T], pool: httpx.AsyncClient | None = None) -> T:
+    async def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         await self._check_nodes()
-        return await self._drive(steps, pool or self._http)
+        return await self._drive(steps, is_limited=is_limited)
 
     async def _check_nodes(self) -> None:
+        session = await self._sessions.current()
         nodes = self._operations.nodes
         for steps in (*nodes.due_probes(), *nodes.due_measurements()):
-            self._scheduler.start(steps)
+            session.start(steps)
         while nodes.awaits_measurements():
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _drive(self, steps: Steps[T], pool: httpx.AsyncClient) -> T:
+    async def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(await self._send(attempt, pool))
+                attempt = steps.send(await self._send(attempt, is_limited=is_limited))
         except StopIteration as done:
             result: T = done.value
             return result
 
-    async def _send(self, attempt: Attempt, pool: httpx.AsyncClient) -> Outcome:
+    async def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         if attempt.after:
             await asyncio.sleep(attempt.after)
+        session = await self._sessions.current()
+        last_start = time.monotonic() + attempt.request.timeout + GRACE_SECONDS
+        async with session.requesting(is_limited=is_limited):
+            if time.monotonic() > last_start:
+                return ConnectionFailure(sent=False, reason="the client has reached max_connections")
+            return await self._exchange(attempt, session)
+
+    async def _exchange(self, attempt: Attempt, session: AsyncSession) -> Outcome:
+        http = session.pool.take(attempt.url)
         try:
-            request = in_pieces(pool.build_request(**self._request(attempt)))
-            return response_of(await pool.send(request), attempt.url)
+            outcome = await self._receive(attempt, await http.send(self._request(attempt), stream=True))
         except httpx.TransportError as error:
-            return failure_of(error)
+            outcome = failure_of(error)
+        except BaseException:
+            await session.discard(http)
+            raise
+        if isinstance(outcome, ConnectionFailure):
+            await session.discard(http)
+            return outcome
+        for surplus in session.pool.put(attempt.url, http):
+            await session.discard(surplus)
+        return outcome
+
+    async def _receive(self, attempt: Attempt, response: httpx.Response) -> Outcome:
+        body = b"".join([chunk async for chunk in response.aiter_raw()])
+        return response_of(response, body, attempt.url)

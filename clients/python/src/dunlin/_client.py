@@ -1,5 +1,5 @@
 # Generated from _async_client.py by generate_sync.py. Do not edit.
-# ruff: noqa: I001, UP028
+# ruff: noqa: C416, I001, UP028
 """The synchronous client."""
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from typing import Any, BinaryIO, TypeVar, cast
 
 import httpx
 
-from ._concurrency import Scheduler
-from ._connection import POLL_SECONDS, Connection, failure_of, in_pieces, response_of
-from ._delivery import Attempt, Outcome, Response, Steps
+from ._concurrency import Session, Sessions, PoolSettings
+from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, response_of
+from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
 from ._large import Download, Uploads
 from ._lock import Lock
 from ._operations import Page, Where, query_of
@@ -45,12 +45,13 @@ T = TypeVar("T")
 
 
 class Client(Connection):
-    """A thread-safe cluster client. Call `close`, or use it in a `with` block."""
+    """A cluster client with blocking calls. Call `close`, or use it in a `with` block.
 
-    def _open(self, limits: httpx.Limits, **settings: Any) -> None:
-        self._http = httpx.Client(limits=limits, **settings)
-        self._lock_http = httpx.Client(limits=self._lock_limits(), **settings)
-        self._scheduler = Scheduler(lambda steps: self._drive(steps, self._lock_http))
+    Threads and forked processes can share it. An interrupted write has an unknown outcome, and affects no other call.
+    """
+
+    def _open(self, settings: PoolSettings) -> None:
+        self._sessions = Sessions(settings, lambda steps: self._drive(steps, is_limited=False))
 
     def get(self, key: str | bytes) -> Entry:
         """Returns all values of a key. The entry of an absent key is empty and falsy."""
@@ -260,17 +261,28 @@ class Client(Connection):
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
         while True:
             time.sleep(watch.attempt.after)
+            session = self._sessions.current()
+            http = session.pool.take(watch.attempt.url)
             try:
-                with self._http.stream(**self._request(watch.attempt)) as response:
-                    if response.status_code == 200:
-                        watch.connected()
-                        for chunk in response.iter_bytes():
-                            for event in watch.receive(chunk):
-                                yield event
-                    body = b"" if response.is_closed else response.read()
-                watch.ended(Response(response.status_code, dict(response.headers), body))
+                with session.requesting(is_limited=False):
+                    response = http.send(self._request(watch.attempt), stream=True)
+                if response.status_code != 200:
+                    watch.ended(self._receive(watch.attempt, response))
+                    continue
+                watch.connected()
+                for chunk in response.iter_raw():
+                    for event in watch.receive(chunk):
+                        yield event
+                    # After a fork, the rest of the stream belongs to the parent.
+                    if self._sessions.current() is not session:
+                        watch.reconnect()
+                        break
+                else:
+                    watch.ended(ConnectionFailure(sent=True))
             except httpx.TransportError as error:
                 watch.ended(failure_of(error))
+            finally:
+                session.discard(http)
 
     @contextmanager
     def transaction(
@@ -278,7 +290,8 @@ class Client(Connection):
     ) -> Iterator[Client]:
         """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
 
-        It includes this client's requests from the current thread or task. New tasks inherit it.
+        It includes this client's requests from the current thread or task. New tasks inherit it, and signal handlers
+        do not. In a process that is forked within the block, requests and the commit raise `RuntimeError`.
         A transaction can contain 63 nested blocks, not counting those that were discarded.
         The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`. That error
         also replaces an exception of the block, which may then have been caused by inconsistent values.
@@ -289,8 +302,12 @@ class Client(Connection):
         known even if a node fails during the commit. The transaction then also writes one key with this prefix, which
         expires after 10 minutes. Omit it for a transaction that only reads.
         """
-        with self._level(Transaction(self._operations, marker_prefix), ttl, exclusive):
-            yield self
+        level = Transaction(self._operations, marker_prefix)
+        try:
+            with self._level(level, ttl, exclusive):
+                yield self
+        finally:
+            level.deactivate()
 
     def transact(
         self,
@@ -309,7 +326,7 @@ class Client(Connection):
         No new run starts after `retry_for` seconds. Within another transaction, `body` runs once in a nested one.
         The options are those of `transaction`.
         """
-        reruns = Reruns(0.0 if self._operations.transaction.get() else self._operations.options.retry_for)
+        reruns = Reruns(0.0 if self._operations.active_transaction() else self._operations.options.retry_for)
         while True:
             level = Transaction(self._operations, marker_prefix, reruns.reads)
             try:
@@ -319,6 +336,8 @@ class Client(Connection):
                 if level.may_have_committed:
                     raise
                 time.sleep(reruns.pause_after(error))
+            finally:
+                level.deactivate()
 
     @contextmanager
     def lock(self, key: str | bytes, *, ttl: Ttl = 10.0, wait: Ttl | None = None) -> Iterator[Lock]:
@@ -326,31 +345,33 @@ class Client(Connection):
 
         Raises `LockLost` at the end of the block if another client may have held the lock too. A paused process can
         lose a lock without noticing in time, so pass `Lock.revision` to the protected resource as a fencing token.
+        After a fork, only the parent holds the lock.
 
         ttl: how long the lock outlives this process. A value below 5 seconds is extended to between 3.4 and 5
         seconds, so that the lock survives the failure of a node.
         wait: how long to wait for another holder before raising `LockHeld`. The default is no limit.
         """
         lock = Lock(self._operations, key, ttl, wait)
+        session = self._sessions.current()
         try:
-            with self._scheduler.waiting(lock):
-                while (pause := self._run_unlimited(lock._try_acquire())) is not None:
+            with session.waiting(lock):
+                while (pause := self._run(lock._try_acquire(), is_limited=False)) is not None:
                     time.sleep(pause)
         except BaseException:
-            self._run_unlimited(lock._waiter.leave(has_lock=False))
+            self._drive(lock._give_up(), is_limited=False)
             raise
         try:
-            with self._scheduler.renewing(lock):
-                self._run_unlimited(lock._waiter.leave(has_lock=True))
+            with session.renewing(lock):
+                self._drive(lock._waiter.leave(has_lock=True), is_limited=False)
                 yield lock
-        finally:
-            self._run_unlimited(lock._release())
+        except BaseException as error:
+            self._drive(lock._release(error), is_limited=False)
+            raise
+        self._drive(lock._release(None), is_limited=False)
 
     def close(self) -> None:
-        """Closes the connection pools, which clients from `with_options` share."""
-        self._scheduler.close()
-        self._lock_http.close()
-        self._http.close()
+        """Closes the connection pools of this process, which clients from `with_options` share."""
+        self._sessions.close()
 
     def __enter__(self) -> Client:
         return self
@@ -362,14 +383,16 @@ class Client(Connection):
     def _level(self, level: Transaction, ttl: Ttl | None, exclusive: str | bytes | None) -> Iterator[None]:
         self._run(level.begin(ttl, exclusive))
         try:
-            with level.active():
-                yield
-                self._run(level.write_marker())
+            level.activate()
+            yield
+            self._run(level.write_marker())
+            level.deactivate()
         except BaseException as error:
+            level.deactivate()
             try:
-                self._run(level.validate(error))
+                self._drive(level.validate(error))
             finally:
-                self._run(level.discard())
+                self._drive(level.discard(error))
             raise
         self._run(level.keep())
 
@@ -389,34 +412,53 @@ class Client(Connection):
             if (cursor := page.next) is None:
                 return
 
-    def _run_unlimited(self, steps: Steps[T]) -> T:
-        return self._run(steps, self._lock_http)
-
-    def _run(self, steps: Steps[T], pool: httpx.Client | None = None) -> T:
+    def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         self._check_nodes()
-        return self._drive(steps, pool or self._http)
+        return self._drive(steps, is_limited=is_limited)
 
     def _check_nodes(self) -> None:
+        session = self._sessions.current()
         nodes = self._operations.nodes
         for steps in (*nodes.due_probes(), *nodes.due_measurements()):
-            self._scheduler.start(steps)
+            session.start(steps)
         while nodes.awaits_measurements():
             time.sleep(POLL_SECONDS)
 
-    def _drive(self, steps: Steps[T], pool: httpx.Client) -> T:
+    def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
             attempt = next(steps)
             while True:
-                attempt = steps.send(self._send(attempt, pool))
+                attempt = steps.send(self._send(attempt, is_limited=is_limited))
         except StopIteration as done:
             result: T = done.value
             return result
 
-    def _send(self, attempt: Attempt, pool: httpx.Client) -> Outcome:
+    def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         if attempt.after:
             time.sleep(attempt.after)
+        session = self._sessions.current()
+        last_start = time.monotonic() + attempt.request.timeout + GRACE_SECONDS
+        with session.requesting(is_limited=is_limited):
+            if time.monotonic() > last_start:
+                return ConnectionFailure(sent=False, reason="the client has reached max_connections")
+            return self._exchange(attempt, session)
+
+    def _exchange(self, attempt: Attempt, session: Session) -> Outcome:
+        http = session.pool.take(attempt.url)
         try:
-            request = in_pieces(pool.build_request(**self._request(attempt)))
-            return response_of(pool.send(request), attempt.url)
+            outcome = self._receive(attempt, http.send(self._request(attempt), stream=True))
         except httpx.TransportError as error:
-            return failure_of(error)
+            outcome = failure_of(error)
+        except BaseException:
+            session.discard(http)
+            raise
+        if isinstance(outcome, ConnectionFailure):
+            session.discard(http)
+            return outcome
+        for surplus in session.pool.put(attempt.url, http):
+            session.discard(surplus)
+        return outcome
+
+    def _receive(self, attempt: Attempt, response: httpx.Response) -> Outcome:
+        body = b"".join([chunk for chunk in response.iter_raw()])
+        return response_of(response, body, attempt.url)

@@ -1,27 +1,96 @@
-"""The concurrency of locks and probes: threads for `Client`, and tasks for `AsyncClient`."""
+"""Connections and background work: per process for `Client`, and per process and event loop for `AsyncClient`.
+
+The main thread never takes a lock here. A signal handler could otherwise wait for the code that it has interrupted,
+or leave the lock held by raising an exception.
+"""
 
 from __future__ import annotations
 
+import _thread
 import asyncio
+import queue
+import ssl
+import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, contextmanager
-from typing import Any
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
 from weakref import WeakValueDictionary
+
+import httpx
 
 from ._delivery import Steps
 from ._lock import Lock
+from ._process import current_process, is_from_signal_handler, is_main_thread
+from ._transport import IDLE_SECONDS, Transport
 
 MAX_QUEUED_WAITERS = 16
 """How many waiters of one client join the queue of one lock. The others wait in the process, and send no requests."""
 
+H = TypeVar("H", httpx.Client, httpx.AsyncClient)
 
-class Scheduler:
-    """Runs requests in the background, and limits the waiters for each lock."""
 
-    def __init__(self, run: Callable[[Steps[None]], None]) -> None:
-        self._run, self._is_closed = run, False
+@dataclass
+class PoolSettings:
+    """The state that all sessions of a client share."""
+
+    tls: ssl.SSLContext
+    max_requests: int
+    max_idle_per_url: int
+    is_closed: bool = False
+
+    def check_open(self) -> None:
+        """Raises `RuntimeError` after `close`."""
+        if self.is_closed:
+            raise RuntimeError("the client has been closed")
+
+
+class Pool(Generic[H]):
+    """Idle connections, each in its own httpx client.
+
+    A request owns its connection, and returns it only after a complete response. An interrupted request therefore
+    cannot leave its response for another one.
+    """
+
+    def __init__(self, settings: PoolSettings, connect: Callable[[], H]) -> None:
+        self._settings = settings
+        self._connect: Callable[[], H] = connect
+        self._idle: dict[str, list[H]] = {}
+
+    def take(self, url: str) -> H:
+        """Returns an idle or a new connection."""
+        try:
+            return self._idle.setdefault(url, []).pop()
+        except IndexError:
+            return self._connect()
+
+    def put(self, url: str, http: H) -> Iterator[H]:
+        """Adds an idle connection, and returns those that the caller must close."""
+        self._idle[url].append(http)
+        return self._trim(url, 0 if self._settings.is_closed else self._settings.max_idle_per_url)
+
+    def drain(self) -> Iterator[H]:
+        """Removes and yields all idle connections."""
+        for url in self._idle.copy():
+            yield from self._trim(url, 0)
+
+    def _trim(self, url: str, limit: int) -> Iterator[H]:
+        # Another thread may take the last connection.
+        with suppress(IndexError):
+            while len(self._idle[url]) > limit:
+                yield self._idle[url].pop(0)
+
+
+class Session:
+    """The connections, limits and background requests of one process."""
+
+    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], None]) -> None:
+        self._settings = settings
+        self._run = run
+        self._requests = threading.Semaphore(settings.max_requests)
         self._waiters: WeakValueDictionary[bytes, threading.Semaphore] = WeakValueDictionary()
+        self.pool = Pool(settings, lambda: httpx.Client(transport=Transport(settings.tls), trust_env=False))
 
     def start(self, steps: Steps[None]) -> None:
         """Runs `steps` without waiting for them."""
@@ -29,16 +98,33 @@ class Scheduler:
         def run() -> None:
             try:
                 self._run(steps)
-            except Exception:
-                # Closing the pool breaks the requests in progress.
-                if not self._is_closed:
+            except RuntimeError:
+                if not self._settings.is_closed:
                     raise
 
-        threading.Thread(target=run, name="dunlin-request", daemon=True).start()
+        try:
+            # Unlike `Thread.start`, this takes no lock.
+            _thread.start_new_thread(run, ())
+        except RuntimeError as error:
+            if is_from_signal_handler(error):
+                raise
+            # Python 3.12 starts no threads in `atexit` functions.
+            run()
+
+    def requesting(self, *, is_limited: bool) -> AbstractContextManager[object]:
+        """Encloses one request, and applies `max_connections` to it if `is_limited`."""
+        return self._requests if is_limited and not is_main_thread() else nullcontext()
+
+    def discard(self, http: httpx.Client) -> None:
+        """Closes a connection."""
+        http.close()
 
     @contextmanager
     def waiting(self, lock: Lock) -> Iterator[None]:
         """Lets `MAX_QUEUED_WAITERS` threads into a block at a time. Raises `LockHeld` when the waiting time ends."""
+        if is_main_thread():
+            yield
+            return
         semaphore = self._waiters.setdefault(lock._key, threading.Semaphore(MAX_QUEUED_WAITERS))
         if not semaphore.acquire(timeout=min(lock._waiter.remaining(), threading.TIMEOUT_MAX)):
             raise lock._waiter.timeout_error()
@@ -50,36 +136,99 @@ class Scheduler:
     @contextmanager
     def renewing(self, lock: Lock) -> Iterator[None]:
         """Renews `lock` during a block."""
-        released = threading.Event()
+        # Unlike `Event.set`, `SimpleQueue.put` is atomic and never blocks.
+        released: queue.SimpleQueue[None] = queue.SimpleQueue()
 
         def renew() -> None:
             for pause in lock._start_renewals(self.start):
-                if released.wait(pause):
+                with suppress(queue.Empty):
+                    released.get(timeout=pause)
                     return
 
-        threading.Thread(target=renew, name="dunlin-lock", daemon=True).start()
+        try:
+            _thread.start_new_thread(renew, ())
+            yield
+        finally:
+            released.put(None)
+
+    def close(self) -> None:
+        """Closes the idle connections. Requests in progress close their own."""
+        for http in self.pool.drain():
+            http.close()
+
+
+class Sessions:
+    """Gives each process its own `Session`."""
+
+    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], None]) -> None:
+        self._settings = settings
+        self._run = run
+        self._sessions: dict[object, Session] = {}
+
+    def current(self) -> Session:
+        """Returns the caller's session. Raises `RuntimeError` after `close`."""
+        self._settings.check_open()
+        process = current_process()
+        if process not in self._sessions:
+            self._close_idle()
+            self._sessions.setdefault(process, Session(self._settings, self._run))
+        return self._sessions[process]
+
+    def close(self) -> None:
+        """Closes the client in this process."""
+        self._settings.is_closed = True
+        self._close_idle()
+
+    def _close_idle(self) -> None:
+        for session in self._sessions.copy().values():
+            session.close()
+
+
+class AsyncSession:
+    """Like `Session`, for one event loop."""
+
+    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
+        self._settings = settings
+        self._run = run
+        self._process = current_process()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._requests = asyncio.Semaphore(settings.max_requests)
+        self._waiters: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
+        self._lifetime = self._close_with_loop()
+        limits = httpx.Limits(keepalive_expiry=IDLE_SECONDS)
+        self.pool = Pool(settings, lambda: httpx.AsyncClient(verify=settings.tls, limits=limits, trust_env=False))
+
+    async def open(self) -> None:
+        """Makes the event loop close this session when it shuts down its generators, as `asyncio.run` does."""
+        await anext(self._lifetime)
+
+    async def _close_with_loop(self) -> AsyncGenerator[None, None]:
         try:
             yield
         finally:
-            released.set()
-
-    def close(self) -> None:
-        """Abandons the requests in progress."""
-        self._is_closed = True
-
-
-class AsyncScheduler:
-    """Like `Scheduler`, for asyncio."""
-
-    def __init__(self, run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
-        self._run = run
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._waiters: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
+            for http in self.pool.drain():
+                await self.discard(http)
 
     def start(self, steps: Steps[None]) -> None:
+        if self._settings.is_closed:
+            return
         task = asyncio.create_task(self._run(steps))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    @asynccontextmanager
+    async def requesting(self, *, is_limited: bool) -> AsyncIterator[None]:
+        cancellations = _cancellations()
+        async with self._requests if is_limited else nullcontext():
+            yield
+        # httpx loses a cancellation that coincides with one of its own, as at the end of connecting.
+        if _cancellations() > cancellations:
+            raise asyncio.CancelledError
+
+    async def discard(self, http: httpx.AsyncClient) -> None:
+        # A child would remove the socket from the selector that it shares with its parent.
+        if self._process == current_process():
+            await http.aclose()
 
     @asynccontextmanager
     async def waiting(self, lock: Lock) -> AsyncIterator[None]:
@@ -110,3 +259,37 @@ class AsyncScheduler:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._lifetime.aclose()
+
+
+class AsyncSessions:
+    """Gives each event loop of each process its own `AsyncSession`."""
+
+    def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
+        self._settings = settings
+        self._run = run
+        self._sessions: dict[tuple[object, asyncio.AbstractEventLoop], AsyncSession] = {}
+
+    async def current(self) -> AsyncSession:
+        self._settings.check_open()
+        owner = (current_process(), asyncio.get_running_loop())
+        if owner not in self._sessions:
+            for process, loop in self._sessions.copy():
+                if loop.is_closed():
+                    self._sessions.pop((process, loop), None)
+            self._sessions[owner] = AsyncSession(self._settings, self._run)
+            await self._sessions[owner].open()
+        return self._sessions[owner]
+
+    async def close(self) -> None:
+        """Closes the client in this process. Other event loops close their connections when they end."""
+        self._settings.is_closed = True
+        if session := self._sessions.pop((current_process(), asyncio.get_running_loop()), None):
+            await session.close()
+
+
+def _cancellations() -> int:
+    """Returns how often the current task has been cancelled. Python 3.10 does not count that."""
+    if sys.version_info >= (3, 11) and (task := asyncio.current_task()):
+        return task.cancelling()
+    return 0

@@ -7,10 +7,11 @@ import copy
 import ssl
 from collections.abc import AsyncIterator, Iterable, Iterator
 from os import PathLike
-from typing import TYPE_CHECKING, Any, TypedDict, TypeVar
+from typing import TYPE_CHECKING, TypedDict, TypeVar
 
 import httpx
 
+from ._concurrency import PoolSettings
 from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Response
 from ._operations import Operations
 
@@ -32,12 +33,8 @@ MIN_BYTES_PER_SECOND = 32 << 10
 PIECE_BYTES = 64 << 10
 """A longer body is sent in pieces of this size, because httpx applies its write timeout to each piece."""
 
-IDLE_SECONDS = 10.0
-"""Idle timeout for pooled connections. It must be well below the server's 30 seconds."""
-
-LOCK_IDLE_CONNECTIONS = 8
-"""Idle connections in the pool for locks and probes, unless there are more nodes. The pool's cost for each request
-grows with the product of its idle and its total connections."""
+MIN_IDLE_CONNECTIONS = 8
+"""Idle connections that are kept for each URL, unless its share of `max_connections` is larger."""
 
 POLL_SECONDS = 0.002
 """How often the first requests check whether the nodes have been measured."""
@@ -79,31 +76,25 @@ class Connection:
         user: a name and password, instead of a token.
         ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.
         certificate: the PEM files of a client certificate and its key.
-        max_connections: the maximum number of concurrent requests. Further requests wait. Locks do not count.
+        max_connections: the maximum number of concurrent requests. Further requests wait. The limit applies to each
+        process and event loop. Locks, watches and the main thread of `Client` do not count.
         options: request options. `with_options` overrides individual ones.
         """
         if token is not None and user is not None:
             raise ValueError("pass either token or user, not both")
+        if max_connections < 1:
+            raise ValueError("max_connections must be at least 1")
         urls = urls.replace(",", " ").split() if isinstance(urls, str) else urls
         self._operations = Operations(Nodes(urls), options or Options())
         self._credentials = {} if token is None else {"authorization": f"Bearer {token}"}
         if user is not None:
             self._credentials = {"authorization": "Basic " + base64.b64encode(":".join(user).encode()).decode()}
-        self._open(
-            verify=_tls_context(ca, certificate),
-            limits=httpx.Limits(max_connections=max_connections, keepalive_expiry=IDLE_SECONDS),
-            # Ignore proxy settings in the environment.
-            trust_env=False,
-        )
+        idle = max(MIN_IDLE_CONNECTIONS, max_connections // len(self._operations.nodes.ordered()))
+        self._open(PoolSettings(_tls_context(ca, certificate), max_connections, idle))
 
-    def _open(self, limits: httpx.Limits, **settings: Any) -> None:
-        """Creates the connection pools."""
+    def _open(self, settings: PoolSettings) -> None:
+        """Prepares the connection pools."""
         raise NotImplementedError
-
-    def _lock_limits(self) -> httpx.Limits:
-        """Returns the limits of the pool for locks and probes. A renewal must never wait for a connection."""
-        idle = max(LOCK_IDLE_CONNECTIONS, len(self._operations.nodes.ordered()))
-        return httpx.Limits(max_connections=None, max_keepalive_connections=idle, keepalive_expiry=IDLE_SECONDS)
 
     def with_options(self: C, **changes: Unpack[OptionChanges]) -> C:
         """Returns a client with different `Options` that shares this pool, e.g. `db.with_options(w="all")`."""
@@ -111,17 +102,17 @@ class Connection:
         other._operations = self._operations.with_options(**changes)
         return other
 
-    def _request(self, attempt: Attempt) -> dict[str, Any]:
+    def _request(self, attempt: Attempt) -> httpx.Request:
         request = attempt.request
         waiting = request.timeout + GRACE_SECONDS
         reading = waiting + len(request.body or b"") // MIN_BYTES_PER_SECOND
-        return {
-            "method": request.method,
-            "url": attempt.url + request.path,
-            "headers": {**self._credentials, **request.headers},
-            "content": request.body,
-            "timeout": httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading),
-        }
+        timeout = httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading)
+        # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
+        headers = {"user-agent": "dunlin-python", **self._credentials, **request.headers}
+        built = httpx.Request(request.method, attempt.url + request.path, headers=headers, content=request.body)
+        built.extensions = {"timeout": timeout.as_dict()}
+        built.stream = _Pieces(built.content)
+        return built
 
 
 class _Pieces(httpx.ByteStream):
@@ -135,22 +126,16 @@ class _Pieces(httpx.ByteStream):
             yield piece
 
 
-def in_pieces(request: httpx.Request) -> httpx.Request:
-    """Makes the write timeout of `request` restart whenever a piece of its body has been sent."""
-    request.stream = _Pieces(request.content)
-    return request
-
-
-def response_of(response: httpx.Response, url: str) -> Response:
+def response_of(response: httpx.Response, body: bytes, url: str) -> Response:
     """Converts an httpx response from the node at `url`."""
-    return Response(response.status_code, dict(response.headers), response.content, url)
+    return Response(response.status_code, dict(response.headers), body, url)
 
 
 def failure_of(error: httpx.TransportError) -> ConnectionFailure:
     """Converts an httpx error and determines whether the request may have been sent."""
     if isinstance(error, httpx.LocalProtocolError | httpx.UnsupportedProtocol):
         raise error
-    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
+    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
     return ConnectionFailure(not unsent, str(error) or type(error).__name__)
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import itertools
 import json
 import math
-import random
 import time
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -16,6 +15,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from . import errors
 from ._placement import Placement
+from ._process import RANDOM
 from ._proximity import TOLERANCE_SECONDS, Proximity
 
 T = TypeVar("T")
@@ -107,7 +107,7 @@ class Response:
         """Returns the body as a JSON object, or an empty one if it is not an object."""
         try:
             members = json.loads(self.body)
-        except ValueError:
+        except (json.JSONDecodeError, UnicodeDecodeError):
             return {}
         return members if isinstance(members, dict) else {}
 
@@ -146,7 +146,7 @@ class Nodes:
         self._urls = [url.rstrip("/") for url in urls]
         if not self._urls:
             raise ValueError("a client needs the URL of at least one node")
-        self._counter = itertools.count(random.randrange(len(self._urls)))
+        self._counter = itertools.count(RANDOM.randrange(len(self._urls)))
         self._probe_at: dict[str, float] = {}
         self._names: dict[str, str] = {}
         self._placement = Placement()
@@ -168,7 +168,7 @@ class Nodes:
             primaries = self._placement.primaries(request.key)
             # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
             if not request.writes:
-                primaries = random.sample(primaries, len(primaries))
+                primaries = RANDOM.sample(primaries, len(primaries))
             positions = {name: position for position, name in enumerate(primaries)}
             urls.sort(key=lambda url: (ranks[url], positions.get(self._names.get(url, ""), len(positions))))
         return urls
@@ -216,8 +216,9 @@ class Nodes:
         now = time.monotonic()
         for url, measure_at in self._measure_at.items():
             if now >= measure_at:
-                self._measure_at[url] = now + MEASURE_SECONDS
                 self._wait_until = min(self._wait_until, now + MAX_INITIAL_WAIT_SECONDS)
+                # A measurement is repeated if it fails, or if a fork or the end of an event loop interrupts it.
+                self._measure_at[url] = now + PROBE_SECONDS
                 yield self._measure(url)
 
     def awaits_measurements(self) -> bool:
@@ -237,8 +238,7 @@ class Nodes:
                     self._wait_until = min(self._wait_until, time.monotonic() + INITIAL_WAIT_SECONDS)
                 if location.round_trip <= TOLERANCE_SECONDS:
                     break
-        else:
-            self._measure_at[url] = time.monotonic() + PROBE_SECONDS
+            self._measure_at[url] = time.monotonic() + MEASURE_SECONDS
         self._unmeasured.discard(url)
 
     def refresh_placement(self) -> Steps[None]:
@@ -284,7 +284,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         if isinstance(failure, errors.DiskFull):
             raise _final_error(failure, in_doubt)
         # Jitter keeps clients from retrying in lockstep.
-        after = max(retry_after, backoff) * random.uniform(1.0, 1.5)
+        after = max(retry_after, backoff) * RANDOM.uniform(1.0, 1.5)
         backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
 
 

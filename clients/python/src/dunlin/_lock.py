@@ -14,8 +14,9 @@ from dataclasses import replace
 from . import errors
 from ._delivery import Options, Steps
 from ._operations import READ_STATUSES, Operations
+from ._process import current_process
 from ._translation import key_of, milliseconds, path_of, seconds_of
-from .values import Delete, Get, Put, Touch, Ttl, key_bytes, key_text
+from .values import Compare, Delete, Get, Put, Touch, Ttl, key_bytes, key_text
 
 RENEWALS_PER_TTL = 5
 """How often a lock is renewed within its time to live."""
@@ -60,12 +61,16 @@ class Lock:
         self._interval = max(seconds_of(ttl) / RENEWALS_PER_TTL, MIN_INTERVAL_SECONDS)
         self._lease = max(seconds_of(ttl), FAILOVER_SECONDS + 2 * self._interval)
         self._renewed_at, self._has_ended = -math.inf, False
+        self._process = current_process()
+        self._may_hold_key = False
         self.revision = 0
         """The fencing token. It is higher than that of every earlier holder, and renewals do not change it."""
 
     @property
     def lost(self) -> bool:
         """Whether another client may hold the lock now, because it was deleted or could not be renewed in time."""
+        if self._process != current_process():
+            return True
         return self._has_ended or time.monotonic() >= self._renewed_at + self._lease
 
     def _try_acquire(self) -> Steps[float | None]:
@@ -84,9 +89,11 @@ class Lock:
     def _take(self) -> Steps[bool]:
         """Creates the key unless another client holds it."""
         sent_at, create = time.monotonic(), Put(self._key, self._holder, ttl=self._lease)
+        self._may_hold_key = True
         succeeded, result = yield from self._operations.execute(create, if_revision=0, otherwise=Get(self._key))
         # The key has this holder if an attempt with an unknown outcome has taken effect.
         if not succeeded and result.get("value") != self._holder:
+            self._may_hold_key = False
             return False
         self.revision = result["revision"]
         if not succeeded or time.monotonic() >= sent_at + self._interval:
@@ -118,19 +125,36 @@ class Lock:
             else:
                 self._has_ended = True
 
-    def _release(self) -> Steps[None]:
-        was_lost, self._has_ended = self.lost, True
+    def _give_up(self) -> Steps[None]:
+        """Undoes an acquisition that has failed or was interrupted."""
+        if self._may_hold_key:
+            # If this fails, the lock expires.
+            with suppress(errors.DunlinError):
+                once = self._operations.with_options(retry_for=0.0)
+                yield from once.txn([Compare(self._key, value=self._holder)], [Delete(self._key)], [])
+        yield from self._waiter.leave(has_lock=False)
+
+    def _release(self, cause: BaseException | None) -> Steps[None]:
+        """Ends the block, which has raised `cause`. `LockLost` never replaces a cancellation or an exit."""
+        was_lost = self.lost
+        self._has_ended = True
+        if self._process == current_process():
+            was_lost |= yield from self._delete()
+        if was_lost and (cause is None or isinstance(cause, Exception)):
+            raise errors.LockLost(f"the lock {key_text(self._key)!r} was lost before its block ended")
+
+    def _delete(self) -> Steps[bool]:
+        """Deletes the key. Returns whether this holder is known to have lost it before."""
         # If this fails, the lock expires.
         with suppress(errors.DunlinError):
             try:
                 once = self._operations.with_options(repeat_writes=False)
                 succeeded, _ = yield from once.execute(Delete(self._key), if_revision=self.revision)
-                was_lost |= not succeeded
+                return not succeeded
             except errors.OutcomeUnknown:
                 # The first attempt may have deleted the key, so a false comparison does not mean that it was lost.
                 yield from self._operations.execute(Delete(self._key), if_revision=self.revision)
-        if was_lost:
-            raise errors.LockLost(f"the lock {key_text(self._key)!r} was lost before its block ended")
+        return False
 
 
 class Waiter:

@@ -13,6 +13,7 @@ from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
 from ._delivery import MAX_BACKOFF_SECONDS, Nodes, Options, Request, Response, Steps, deliver
+from ._process import current_process, current_signal_handler
 from ._translation import (
     batch_item_of,
     body_of,
@@ -94,6 +95,16 @@ class OpenTransaction:
     """The node that began the transaction."""
     reads: list[bytes] | None
     """Collects the keys that are read. `None` unless a failed transaction is run again."""
+    process: object = field(default_factory=current_process)
+    signal_handler: object = field(default_factory=current_signal_handler)
+    """The call of a signal handler that began the transaction, if any."""
+    unfinished: set[object] = field(default_factory=set)
+    """The nested levels that are neither kept nor known to be discarded."""
+
+    def check_process(self) -> None:
+        """Raises `RuntimeError` in a process that has inherited the transaction."""
+        if self.process != current_process():
+            raise RuntimeError("the transaction belongs to the parent process: fork outside of its block")
 
 
 @dataclass(frozen=True)
@@ -114,6 +125,14 @@ class Operations:
     def with_options(self, **changes: Any) -> Operations:
         """Returns the operations with different options."""
         return replace(self, options=replace(self.options, **changes))
+
+    def active_transaction(self) -> OpenTransaction | None:
+        """Returns the caller's transaction. A signal handler is not part of the transaction that it interrupts."""
+        transaction = self.transaction.get()
+        if transaction is None or transaction.signal_handler is not current_signal_handler():
+            return None
+        transaction.check_process()
+        return transaction
 
     def at_node_of(self, transaction: OpenTransaction) -> Operations:
         """Returns the operations for the requests of a transaction."""
@@ -237,7 +256,7 @@ class Operations:
 
     def apply(self, operation: Increment | Touch) -> Steps[Result]:
         """Runs an operation that has no route of its own, and raises its error."""
-        if self.transaction.get() is None:
+        if self.active_transaction() is None:
             # Unlike a batch, this request fails as a whole, so that it is retried on another node.
             _, members = yield from self.execute(operation)
             result = result_of(operation, members)
@@ -259,7 +278,7 @@ class Operations:
         self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
     ) -> Steps[TxnResult]:
         """Runs a one-shot transaction."""
-        if self.transaction.get() is not None:
+        if self.active_transaction() is not None:
             raise ValueError("txn() commits at once, so it cannot be part of another transaction")
         succeeded, results = yield from self._send_txn(compare, then, otherwise)
         branch = then if succeeded else otherwise
@@ -307,7 +326,7 @@ class Operations:
         rounds: int = 1,
     ) -> Steps[Response]:
         """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
-        transaction = None if path.startswith("/transactions") else self.transaction.get()
+        transaction = None if path.startswith("/transactions") else self.active_transaction()
         operations = self if transaction is None else self.at_node_of(transaction)
         if transaction is not None:
             headers = {**(headers or {}), "dunlin-transaction": transaction.id}
@@ -338,7 +357,7 @@ class Operations:
         return response
 
     def _record_reads(self, keys: Iterable[bytes]) -> None:
-        if (transaction := self.transaction.get()) and transaction.reads is not None:
+        if (transaction := self.active_transaction()) and transaction.reads is not None:
             transaction.reads.extend(keys)
 
     def _query_parameters(self, *, listing: bool) -> dict[str, Any]:

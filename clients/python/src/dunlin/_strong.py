@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import random
 import time
 import uuid
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import Any
 
 from . import errors
 from ._delivery import INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, Steps
 from ._operations import OpenTransaction, Operations
+from ._process import RANDOM, current_process
 from ._translation import bytes_field, milliseconds
 from .values import Compare, Condition, Entry, Get, Put, Ttl, key_bytes
 
@@ -68,17 +67,19 @@ class Transaction:
         """`reads` has the keys that earlier runs have read, if a failed transaction is run again."""
         self._operations = operations.with_options(r=None, w=None, sloppy=None, repeat_writes=False)
         self._reads, self._depth = reads, 0
+        self._previous = operations.transaction.get()
         self._marker_prefix = marker_prefix
         self._marker: CommitMarker | None = None
         self.may_have_committed = False
 
     def begin(self, ttl: Ttl | None, exclusive: str | bytes | None) -> Steps[None]:
         """Opens the level."""
-        if outer := self._operations.transaction.get():
+        if outer := self._operations.active_transaction():
             self._open = outer
             if (ttl, exclusive, self._marker_prefix) != (None, None, None):
                 raise ValueError("only the outermost transaction can have ttl, exclusive or marker_prefix")
             self._depth = yield from self._change_depth("begin")
+            outer.unfinished.add(self)
             return
         operations = self._operations
         settings: dict[str, Any] = {} if ttl is None else {"ttl": milliseconds(ttl)}
@@ -94,14 +95,14 @@ class Transaction:
         )
         self._open, self._depth = OpenTransaction(response.json()["id"], response.url, self._reads), 1
 
-    @contextmanager
-    def active(self) -> Iterator[None]:
+    def activate(self) -> None:
         """Makes the requests of the current thread or task part of the transaction."""
-        previous = self._operations.transaction.set(self._open)
-        try:
-            yield
-        finally:
-            self._operations.transaction.reset(previous)
+        self._operations.transaction.set(self._open)
+
+    def deactivate(self) -> None:
+        """Undoes `activate`. Callers repeat it, because an exception from a signal handler can skip any one call."""
+        if self._depth == 1 and self._operations.transaction.get() is self._open:
+            self._operations.transaction.set(self._previous)
 
     def write_marker(self) -> Steps[None]:
         """Adds the commit marker, if the transaction has a prefix for it. The level must be active."""
@@ -111,8 +112,13 @@ class Transaction:
 
     def keep(self) -> Steps[None]:
         """Commits the outermost level. A nested level stays open, and is committed or discarded with its parent."""
+        self._open.check_process()
         if self._depth > 1:
+            self._open.unfinished.discard(self)
             return
+        if self._open.unfinished:
+            yield from self._abort()
+            raise errors.TransactionNotFound("the transaction was aborted, because a nested block has not finished")
         last_start, unknown = time.monotonic() + self._operations.options.retry_for, None
         operations = self._operations.at_node_of(self._open)
         while True:
@@ -144,6 +150,8 @@ class Transaction:
 
     def validate(self, cause: BaseException) -> Steps[None]:
         """Raises an error instead of `cause` unless the reads of the outermost level are known to be consistent."""
+        if self._open.process != current_process():
+            return
         if self._depth > 1 or not isinstance(cause, Exception) or isinstance(cause, Reruns.ERRORS):
             return
         try:
@@ -153,13 +161,20 @@ class Transaction:
             if isinstance(error, Reruns.ERRORS):
                 raise error from cause
 
-    def discard(self) -> Steps[None]:
-        """Discards the writes of this level, and of the levels that were opened within it."""
+    def discard(self, cause: BaseException) -> Steps[None]:
+        """Discards the writes of this level and of those within it. No error replaces a cancellation or an exit."""
+        if self._open.process != current_process():
+            return
         if self._depth == 1:
             yield from self._abort()
             return
-        while (yield from self._change_depth("rollback")) >= self._depth:
-            pass
+        try:
+            while (yield from self._change_depth("rollback")) >= self._depth:
+                pass
+            self._open.unfinished.discard(self)
+        except errors.DunlinError:
+            if isinstance(cause, Exception):
+                raise
 
     def _change_depth(self, step: str) -> Steps[int]:
         try:
@@ -203,4 +218,4 @@ class Reruns:
         if time.monotonic() >= self._last_start:
             raise error
         self._backoff = min(2 * self._backoff, MAX_BACKOFF_SECONDS)
-        return random.uniform(0.0, self._backoff)
+        return RANDOM.uniform(0.0, self._backoff)

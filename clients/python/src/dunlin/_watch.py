@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import random
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 from urllib.parse import quote
 
 from ._delivery import Attempt, Nodes, Options, Outcome, Request, Response, Steps, deliver
+from ._process import RANDOM
 from ._translation import entry_of_item, key_of, listed
 from .values import Entry, Listed, key_bytes
 
@@ -59,10 +59,14 @@ class Watch:
         if not self._is_connected:
             self.attempt = self._steps.send(outcome)
             return
-        self._is_connected = False
         self._nodes.failed(self.attempt.url)
+        self.reconnect()
+
+    def reconnect(self) -> None:
+        """Selects an attempt that continues behind the last complete event."""
+        self._is_connected = False
         self._received.clear()
-        self._steps = self._deliver(RECONNECT_SECONDS * random.uniform(0.5, 1.5))
+        self._steps = self._deliver(RECONNECT_SECONDS * RANDOM.uniform(0.5, 1.5))
         self.attempt = next(self._steps)
 
     def receive(self, chunk: bytes) -> list[Event]:

@@ -1,0 +1,61 @@
+"""Detects forks and signal handlers."""
+
+from __future__ import annotations
+
+import inspect
+import itertools
+import os
+import random
+import threading
+import traceback
+from types import FrameType
+
+RANDOM = random.SystemRandom()
+"""The source of jitter. It has no state that processes could share, and leaves the application's generator alone."""
+
+_forks = 0
+
+
+def _count_fork() -> None:
+    global _forks
+    _forks += 1
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_count_fork)
+
+
+def current_process() -> object:
+    """Returns a value that differs between a process and all its descendants."""
+    # A descendant can reuse a process id, and a fork in C code, as in uWSGI, may run no hooks.
+    return os.getpid(), _forks
+
+
+def is_main_thread() -> bool:
+    """Returns whether signal handlers can interrupt the current thread."""
+    return threading.get_ident() == threading.main_thread().ident
+
+
+def current_signal_handler() -> FrameType | None:
+    """Returns the frame of the innermost signal handler among the callers."""
+    frame = inspect.currentframe() if is_main_thread() else None
+    while frame is not None and not _is_signal_handler(frame):
+        frame = frame.f_back
+    return frame
+
+
+def is_from_signal_handler(error: BaseException) -> bool:
+    """Returns whether a signal handler has raised `error`. Its type does not tell: `TimeoutError` is an `OSError`."""
+    return any(_is_signal_handler(frame) for frame, _ in traceback.walk_tb(error.__traceback__))
+
+
+def _is_signal_handler(frame: FrameType) -> bool:
+    """Recognizes a handler by two consecutive arguments: a signal number and the frame that it has interrupted."""
+    names = inspect.getargs(frame.f_code)
+    if frame.f_back is None or (len(names.args) < 2 and names.varargs is None):
+        return False
+    variables = frame.f_locals
+    arguments = [variables.get(name) for name in names.args]
+    if names.varargs is not None and type(variables.get(names.varargs)) is tuple:
+        arguments += variables[names.varargs]
+    return any(type(first) is int and second is frame.f_back for first, second in itertools.pairwise(arguments))
