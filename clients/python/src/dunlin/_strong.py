@@ -121,6 +121,7 @@ class Transaction:
             raise errors.TransactionNotFound("the transaction was aborted, because a nested block has not finished")
         last_start, unknown = time.monotonic() + self._operations.options.retry_for, None
         operations = self._operations.at_node_of(self._open)
+        self.may_have_committed = True
         while True:
             try:
                 yield from operations.send("POST", f"/transactions/{self._open.id}/commit")
@@ -135,16 +136,18 @@ class Transaction:
                     self.may_have_committed = False
                     raise errors.Unavailable("the transaction was aborted after its commit had failed") from error
                 # A repeated commit returns the first outcome, and never writes twice.
-                unknown, self.may_have_committed = error, True
+                unknown = error
                 if time.monotonic() >= last_start:
                     raise
-            except (errors.TransactionConflict, errors.TransactionNotFound):
+            except errors.TransactionConflict:
                 self.may_have_committed = False
                 raise
             except errors.DunlinError as error:
                 yield from self._abort()
                 if unknown is None:
+                    self.may_have_committed = False
                     raise
+                # Even a 404 says nothing about the earlier attempt: the node may have forgotten the transaction.
                 raise unknown from error
             operations = dataclasses.replace(self._operations, delay=MAX_BACKOFF_SECONDS / 4)
 
