@@ -11,8 +11,8 @@ from typing import Any, BinaryIO, TypeVar, cast
 import httpx
 
 from ._concurrency import AsyncSession, AsyncSessions, PoolSettings
-from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, response_of
-from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
+from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
+from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
 from ._large import Download, Uploads
 from ._lock import Lock
 from ._operations import Page, Where, query_of
@@ -261,6 +261,9 @@ class AsyncClient(Connection):
         while True:
             await asyncio.sleep(watch.attempt.after)
             session = await self._sessions.current()
+            if refusal := await self._refusal(watch.attempt, session):
+                watch.ended(refusal)
+                continue
             http = session.pool.take(watch.attempt.url)
             try:
                 async with session.requesting(is_limited=False):
@@ -268,12 +271,15 @@ class AsyncClient(Connection):
                 if response.status_code != 200:
                     watch.ended(await self._receive(watch.attempt, response))
                     continue
+                if isinstance(outcome := self._outcome(watch.attempt, response, b""), ConnectionFailure):
+                    watch.ended(outcome)
+                    continue
                 watch.connected()
                 async for chunk in response.aiter_raw():
                     for event in watch.receive(chunk):
                         yield event
                     # After a fork, the rest of the stream belongs to the parent.
-                    if await self._sessions.current() is not session:
+                    if await self._sessions.current() is not session or await self._refusal(watch.attempt, session):
                         watch.reconnect()
                         break
                 else:
@@ -417,11 +423,35 @@ class AsyncClient(Connection):
 
     async def _check_nodes(self) -> None:
         session = await self._sessions.current()
+        await self._discover(session)
         nodes = self._operations.nodes
         for steps in (*nodes.due_probes(), *nodes.due_measurements()):
             session.start(steps)
         while nodes.awaits_measurements():
             await asyncio.sleep(POLL_SECONDS)
+
+    async def _discover(self, session: AsyncSession) -> None:
+        identity = self._identity
+        if not identity.is_discovery_due():
+            return
+        started = time.monotonic()
+        deadline = started + identity.discovery_timeout()
+        if not (pending := session.discovery):
+            pending = set()
+            for probe in identity.probes(pending):
+                session.start(probe)
+            # Other requests share the probes only if no exception has kept one from starting.
+            session.discovery = pending
+        while pending and not identity.is_settled() and time.monotonic() < deadline:
+            await asyncio.sleep(POLL_SECONDS)
+        session.discovery = set()
+        identity.end_discovery(time.monotonic() - started)
+
+    async def _refusal(self, attempt: Attempt, session: AsyncSession) -> ConnectionFailure | None:
+        if not attempt.request.is_checked:
+            return None
+        await self._discover(session)
+        return self._identity.refusal(attempt.url)
 
     async def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
@@ -436,6 +466,8 @@ class AsyncClient(Connection):
         if attempt.after:
             await asyncio.sleep(attempt.after)
         session = await self._sessions.current()
+        if refusal := await self._refusal(attempt, session):
+            return refusal
         last_start = time.monotonic() + attempt.request.timeout + GRACE_SECONDS
         async with session.requesting(is_limited=is_limited):
             if time.monotonic() > last_start:
@@ -460,4 +492,7 @@ class AsyncClient(Connection):
 
     async def _receive(self, attempt: Attempt, response: httpx.Response) -> Outcome:
         body = b"".join([chunk async for chunk in response.aiter_raw()])
-        return response_of(response, body, attempt.url)
+        outcome = self._outcome(attempt, response, body)
+        if isinstance(outcome, Response) and may_be_truncated(attempt.request, outcome):
+            return ConnectionFailure(sent=True, reason="a proxy has removed the length of the response")
+        return outcome

@@ -12,8 +12,8 @@ from typing import Any, BinaryIO, TypeVar, cast
 import httpx
 
 from ._concurrency import Session, Sessions, PoolSettings
-from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, response_of
-from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
+from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
+from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
 from ._large import Download, Uploads
 from ._lock import Lock
 from ._operations import Page, Where, query_of
@@ -262,6 +262,9 @@ class Client(Connection):
         while True:
             time.sleep(watch.attempt.after)
             session = self._sessions.current()
+            if refusal := self._refusal(watch.attempt, session):
+                watch.ended(refusal)
+                continue
             http = session.pool.take(watch.attempt.url)
             try:
                 with session.requesting(is_limited=False):
@@ -269,12 +272,15 @@ class Client(Connection):
                 if response.status_code != 200:
                     watch.ended(self._receive(watch.attempt, response))
                     continue
+                if isinstance(outcome := self._outcome(watch.attempt, response, b""), ConnectionFailure):
+                    watch.ended(outcome)
+                    continue
                 watch.connected()
                 for chunk in response.iter_raw():
                     for event in watch.receive(chunk):
                         yield event
                     # After a fork, the rest of the stream belongs to the parent.
-                    if self._sessions.current() is not session:
+                    if self._sessions.current() is not session or self._refusal(watch.attempt, session):
                         watch.reconnect()
                         break
                 else:
@@ -418,11 +424,35 @@ class Client(Connection):
 
     def _check_nodes(self) -> None:
         session = self._sessions.current()
+        self._discover(session)
         nodes = self._operations.nodes
         for steps in (*nodes.due_probes(), *nodes.due_measurements()):
             session.start(steps)
         while nodes.awaits_measurements():
             time.sleep(POLL_SECONDS)
+
+    def _discover(self, session: Session) -> None:
+        identity = self._identity
+        if not identity.is_discovery_due():
+            return
+        started = time.monotonic()
+        deadline = started + identity.discovery_timeout()
+        if not (pending := session.discovery):
+            pending = set()
+            for probe in identity.probes(pending):
+                session.start(probe)
+            # Other requests share the probes only if no exception has kept one from starting.
+            session.discovery = pending
+        while pending and not identity.is_settled() and time.monotonic() < deadline:
+            time.sleep(POLL_SECONDS)
+        session.discovery = set()
+        identity.end_discovery(time.monotonic() - started)
+
+    def _refusal(self, attempt: Attempt, session: Session) -> ConnectionFailure | None:
+        if not attempt.request.is_checked:
+            return None
+        self._discover(session)
+        return self._identity.refusal(attempt.url)
 
     def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
@@ -437,6 +467,8 @@ class Client(Connection):
         if attempt.after:
             time.sleep(attempt.after)
         session = self._sessions.current()
+        if refusal := self._refusal(attempt, session):
+            return refusal
         last_start = time.monotonic() + attempt.request.timeout + GRACE_SECONDS
         with session.requesting(is_limited=is_limited):
             if time.monotonic() > last_start:
@@ -461,4 +493,7 @@ class Client(Connection):
 
     def _receive(self, attempt: Attempt, response: httpx.Response) -> Outcome:
         body = b"".join([chunk for chunk in response.iter_raw()])
-        return response_of(response, body, attempt.url)
+        outcome = self._outcome(attempt, response, body)
+        if isinstance(outcome, Response) and may_be_truncated(attempt.request, outcome):
+            return ConnectionFailure(sent=True, reason="a proxy has removed the length of the response")
+        return outcome

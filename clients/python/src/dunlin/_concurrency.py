@@ -90,6 +90,8 @@ class Session:
         self._run = run
         self._requests = threading.Semaphore(settings.max_requests)
         self._waiters: WeakValueDictionary[bytes, threading.Semaphore] = WeakValueDictionary()
+        self.discovery: set[str] = set()
+        """The URLs that are being asked for their cluster."""
         self.pool = Pool(settings, lambda: httpx.Client(transport=Transport(settings.tls), trust_env=False))
 
     def start(self, steps: Steps[None]) -> None:
@@ -196,6 +198,7 @@ class AsyncSession:
         self._waiters: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
         self._lifetime = self._close_with_loop()
         limits = httpx.Limits(keepalive_expiry=IDLE_SECONDS)
+        self.discovery: set[str] = set()
         self.pool = Pool(settings, lambda: httpx.AsyncClient(verify=settings.tls, limits=limits, trust_env=False))
 
     async def open(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import copy
+import re
 import ssl
 from collections.abc import AsyncIterator, Iterable, Iterator
 from os import PathLike
@@ -12,7 +13,8 @@ from typing import TYPE_CHECKING, TypedDict, TypeVar
 import httpx
 
 from ._concurrency import PoolSettings
-from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Response
+from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Outcome, Request, Response
+from ._identity import Identity
 from ._operations import Operations
 
 if TYPE_CHECKING:
@@ -37,7 +39,7 @@ MIN_IDLE_CONNECTIONS = 8
 """Idle connections that are kept for each URL, unless its share of `max_connections` is larger."""
 
 POLL_SECONDS = 0.002
-"""How often the first requests check whether the nodes have been measured."""
+"""How often the first requests check whether the nodes have been identified and measured."""
 
 Path = str | PathLike[str]
 C = TypeVar("C", bound="Connection")
@@ -61,6 +63,7 @@ class Connection:
         self,
         urls: str | Iterable[str] = DEFAULT_URL,
         *,
+        cluster_id: str | None = None,
         token: str | None = None,
         user: tuple[str, str] | None = None,
         ca: Path | None = None,
@@ -72,6 +75,8 @@ class Connection:
 
         urls: one or more nodes, as `http://host:port` or `https://host:port`. List several for failover and routing.
         A string can list several, separated by commas.
+        cluster_id: the id of the cluster, as in the `Dunlin-Cluster` response header. Nodes of other clusters are not
+        used. By default, the client asks its URLs before the first request.
         token: a bearer token.
         user: a name and password, instead of a token.
         ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.
@@ -82,15 +87,26 @@ class Connection:
         """
         if token is not None and user is not None:
             raise ValueError("pass either token or user, not both")
+        if token is not None and not re.fullmatch("[ -~]*[!-~]", token):
+            raise ValueError("token must be printable ASCII, without a trailing space or newline")
         if max_connections < 1:
             raise ValueError("max_connections must be at least 1")
-        urls = urls.replace(",", " ").split() if isinstance(urls, str) else urls
+        urls = urls.replace(",", " ").split() if isinstance(urls, str) else [*urls]
+        for url in urls:
+            if httpx.URL(url).scheme not in ("http", "https") or "?" in url or "#" in url:
+                raise ValueError(f"the URL {url!r} must start with http:// or https://, and have no query or fragment")
         self._operations = Operations(Nodes(urls), options or Options())
+        self._identity = Identity(self._operations.nodes, cluster_id)
         self._credentials = {} if token is None else {"authorization": f"Bearer {token}"}
         if user is not None:
             self._credentials = {"authorization": "Basic " + base64.b64encode(":".join(user).encode()).decode()}
         idle = max(MIN_IDLE_CONNECTIONS, max_connections // len(self._operations.nodes.ordered()))
         self._open(PoolSettings(_tls_context(ca, certificate), max_connections, idle))
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The id of the cluster, which never changes. Unless configured, it is `None` until a node has shown one."""
+        return self._identity.cluster_id
 
     def _open(self, settings: PoolSettings) -> None:
         """Prepares the connection pools."""
@@ -109,10 +125,19 @@ class Connection:
         timeout = httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading)
         # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
         headers = {"user-agent": "dunlin-python", **self._credentials, **request.headers}
+        if self.cluster_id is not None:
+            headers["dunlin-cluster"] = self.cluster_id
+        if request.method in ("GET", "HEAD"):
+            # The stored Cache-Control of a value may allow a proxy to cache it.
+            headers["cache-control"] = "no-cache, no-transform"
         built = httpx.Request(request.method, attempt.url + request.path, headers=headers, content=request.body)
         built.extensions = {"timeout": timeout.as_dict()}
         built.stream = _Pieces(built.content)
         return built
+
+    def _outcome(self, attempt: Attempt, received: httpx.Response, body: bytes) -> Outcome:
+        response = Response(received.status_code, dict(received.headers), body, attempt.url)
+        return self._identity.check(attempt, response) if attempt.request.is_checked else response
 
 
 class _Pieces(httpx.ByteStream):
@@ -126,14 +151,16 @@ class _Pieces(httpx.ByteStream):
             yield piece
 
 
-def response_of(response: httpx.Response, body: bytes, url: str) -> Response:
-    """Converts an httpx response from the node at `url`."""
-    return Response(response.status_code, dict(response.headers), body, url)
+def may_be_truncated(request: Request, response: Response) -> bool:
+    """Returns whether only the closing of the connection has ended a body, which a failure does too (RFC 9112, 6.3)."""
+    if request.method == "HEAD" or not request.is_checked or response.status not in (200, 206):
+        return False
+    return "content-length" not in response.headers and "transfer-encoding" not in response.headers
 
 
 def failure_of(error: httpx.TransportError) -> ConnectionFailure:
     """Converts an httpx error and determines whether the request may have been sent."""
-    if isinstance(error, httpx.LocalProtocolError | httpx.UnsupportedProtocol):
+    if isinstance(error, httpx.LocalProtocolError):
         raise error
     unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
     return ConnectionFailure(not unsent, str(error) or type(error).__name__)

@@ -8,9 +8,10 @@ from __future__ import annotations
 import itertools
 import json
 import math
+import re
 import time
 from collections.abc import Generator, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias, TypeVar
 
 from . import errors
@@ -28,6 +29,12 @@ INITIAL_BACKOFF_SECONDS = 0.05
 
 MAX_BACKOFF_SECONDS = 1.0
 """Maximum backoff."""
+
+MAX_MISDIRECTED_ROUNDS = 6
+"""How often in a row all URLs may lead to wrong servers. A load balancer may choose a right one in the next round."""
+
+NORMALIZABLE_KEY = re.compile(rb"^/|//|(^|/)\.\.?(/|$)")
+"""Matches the keys that become other keys if a proxy decodes and normalizes the path."""
 
 RING_SECONDS = 1.0
 """Timeout for fetching the ring. The request that triggered the refresh waits for it."""
@@ -81,6 +88,8 @@ class Request:
     """The key to route by, for single-key requests."""
     preferred: str | None = None
     """The URL of a node that is tried first, even if it has failed."""
+    is_checked: bool = True
+    """Whether the client checks the origin of the response. Otherwise the sender does."""
 
     @property
     def is_in_transaction(self) -> bool:
@@ -103,6 +112,11 @@ class Response:
     url: str | None = None
     """The URL of the node that has responded."""
 
+    @property
+    def is_from_node(self) -> bool:
+        """Whether a Dunlin node of any cluster has sent the response."""
+        return "dunlin-node" in self.headers or "dunlin-cluster" in self.headers
+
     def json(self) -> dict[str, Any]:
         """Returns the body as a JSON object, or an empty one if it is not an object."""
         try:
@@ -114,11 +128,15 @@ class Response:
 
 @dataclass(frozen=True)
 class ConnectionFailure:
-    """A request that got no response."""
+    """A request that got no complete response from the client's cluster."""
 
     sent: bool
     """Whether the request may have reached the node."""
     reason: str = ""
+    kind: type[errors.DunlinError] | None = None
+    """The error to raise, unless the network has failed."""
+    status: int | None = None
+    """The status of a response from another server."""
 
 
 @dataclass(frozen=True)
@@ -143,12 +161,13 @@ class Nodes:
     """
 
     def __init__(self, urls: Iterable[str]) -> None:
-        self._urls = [url.rstrip("/") for url in urls]
+        self._urls = [*dict.fromkeys(url.rstrip("/") for url in urls)]
         if not self._urls:
             raise ValueError("a client needs the URL of at least one node")
         self._counter = itertools.count(RANDOM.randrange(len(self._urls)))
         self._probe_at: dict[str, float] = {}
         self._names: dict[str, str] = {}
+        self._preserves_paths: set[str] = set()
         self._placement = Placement()
         self._silent: set[str] = set()
         self._proximity = Proximity(self._urls)
@@ -241,6 +260,24 @@ class Nodes:
             self._measure_at[url] = time.monotonic() + MEASURE_SECONDS
         self._unmeasured.discard(url)
 
+    def send(self, attempt: Attempt) -> Steps[Outcome]:
+        """Makes an attempt, unless a proxy at its URL would change the key."""
+        url = attempt.url
+        if url not in self._preserves_paths and NORMALIZABLE_KEY.search(attempt.request.key or b""):
+            for path in ("/livez%2F..%2Flivez", "/%2Flivez"):
+                probe = Request("GET", path, attempt.request.timeout, is_checked=False)
+                outcome = yield replace(attempt, request=probe)
+                attempt = replace(attempt, after=0.0)
+                if isinstance(outcome, ConnectionFailure):
+                    return replace(outcome, sent=False)
+                if outcome.status >= 500 or outcome.status == 421:
+                    return ConnectionFailure(False, f"it has responded with the status {outcome.status}")
+                if outcome.status == 200 and outcome.is_from_node:
+                    reason = f"a proxy at {url} would change this key: configure it not to normalize paths"
+                    return ConnectionFailure(False, reason, errors.Misdirected)
+            self._preserves_paths.add(url)
+        return (yield attempt)
+
     def refresh_placement(self) -> Steps[None]:
         """Fetches the ring if that is due. A failure is not an error, because any node can serve any request."""
         if len(self._urls) == 1 or not self._placement.count_request():
@@ -263,15 +300,19 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         yield from nodes.refresh_placement()
     last_start = time.monotonic() + options.retry_for
     backoff, in_doubt = INITIAL_BACKOFF_SECONDS, False
+    misdirected_rounds = 0
     while True:
         retry_after = 0.0
+        misdirected_rounds += 1
         for url in nodes.ordered(request):
-            outcome = yield Attempt(url, request, after)
+            outcome = yield from nodes.send(Attempt(url, request, after))
             after = 0.0
             if isinstance(outcome, Response) and outcome.status in request.results:
                 nodes.responded(url, outcome)
                 return outcome
             failure = _failure(outcome, url)
+            if not isinstance(failure, errors.Misdirected):
+                misdirected_rounds = 0
             in_doubt |= request.writes and isinstance(failure, errors.OutcomeUnknown)
             # A healthy node responds with an error if the node of the transaction has failed.
             is_forwarded = isinstance(outcome, Response) and request.is_in_transaction and url != request.preferred
@@ -281,7 +322,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
             if not _is_retryable(failure, request, options) or time.monotonic() >= last_start:
                 raise _final_error(failure, in_doubt)
             retry_after = max(retry_after, _retry_after(outcome))
-        if isinstance(failure, errors.DiskFull):
+        if isinstance(failure, errors.DiskFull) or misdirected_rounds >= MAX_MISDIRECTED_ROUNDS:
             raise _final_error(failure, in_doubt)
         # Jitter keeps clients from retrying in lockstep.
         after = max(retry_after, backoff) * RANDOM.uniform(1.0, 1.5)
@@ -291,6 +332,8 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
 def _failure(outcome: Outcome, url: str) -> errors.DunlinError:
     if isinstance(outcome, Response):
         return errors.from_answer(outcome.status, outcome.json())
+    if outcome.kind is not None:
+        return outcome.kind(outcome.reason, status=outcome.status)
     if outcome.sent:
         return errors.OutcomeUnknown(f"{url} did not respond to the request: {outcome.reason}")
     return errors.Unreachable(f"{url} is unreachable: {outcome.reason}")

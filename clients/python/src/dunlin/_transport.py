@@ -59,8 +59,6 @@ class Transport(httpx.BaseTransport):
             self._socket = None
 
     def _connect(self, url: httpx.URL, timeout: float) -> socket.socket:
-        if url.scheme not in ("http", "https"):
-            raise httpx.UnsupportedProtocol("the URL of a node must start with http:// or https://")
         host = url.raw_host.decode()
         default_port = 443 if url.scheme == "https" else 80
         self._socket = socket.create_connection((host, url.port or default_port), timeout)

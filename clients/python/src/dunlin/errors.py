@@ -205,6 +205,14 @@ class Unreachable(Unavailable):
     """The client could not connect to a node."""
 
 
+class Misdirected(Unavailable):
+    """A URL does not lead to the cluster's API, but for example to another web server. Nothing was written."""
+
+
+class WrongCluster(Misdirected, code="wrong_cluster"):
+    """A URL leads to another cluster, or the URLs disagree on the cluster. Nothing was written."""
+
+
 class OutcomeUnknown(DunlinError, code="outcome_unknown"):
     """The request timed out or the connection broke. A write may or may not have been applied.
 
