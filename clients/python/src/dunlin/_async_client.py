@@ -144,13 +144,17 @@ class AsyncClient(Connection):
             size += len(data)
         return size
 
-    async def stream(self, key: str | bytes, *, sibling: str | None = None, start: int = 0) -> AsyncIterator[bytes]:
+    async def stream(
+        self, key: str | bytes, *, sibling: str | None = None, start: int = 0, only_if: Seen | None = None
+    ) -> AsyncIterator[bytes]:
         """Yields a value of any size in pieces of up to 8 MiB, from byte `start` on.
 
         Raises `NotFound`, `SiblingsFound` unless `sibling` is the id of one, or `PreconditionFailed` if the key changes
         before the last piece.
+
+        only_if: a `Head` that must be unchanged. To resume a download with `start`, pass the same one to both calls.
         """
-        download = Download(self._operations, key, sibling, start)
+        download = Download(self._operations, key, sibling, start, only_if)
         while data := await self._run(download.next()):
             yield data
 

@@ -145,13 +145,17 @@ class Client(Connection):
             size += len(data)
         return size
 
-    def stream(self, key: str | bytes, *, sibling: str | None = None, start: int = 0) -> Iterator[bytes]:
+    def stream(
+        self, key: str | bytes, *, sibling: str | None = None, start: int = 0, only_if: Seen | None = None
+    ) -> Iterator[bytes]:
         """Yields a value of any size in pieces of up to 8 MiB, from byte `start` on.
 
         Raises `NotFound`, `SiblingsFound` unless `sibling` is the id of one, or `PreconditionFailed` if the key changes
         before the last piece.
+
+        only_if: a `Head` that must be unchanged. To resume a download with `start`, pass the same one to both calls.
         """
-        download = Download(self._operations, key, sibling, start)
+        download = Download(self._operations, key, sibling, start, only_if)
         while data := self._run(download.next()):
             yield data
 

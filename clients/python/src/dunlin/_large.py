@@ -11,8 +11,8 @@ from urllib.parse import quote
 from . import errors
 from ._delivery import Response, Steps
 from ._operations import Operations
-from ._translation import META, body_of, bytes_field, conditions, path_of, put_attributes, written
-from .values import Put, Upload, Written, check_type, key_text
+from ._translation import META, body_of, bytes_field, conditions, context_of, path_of, put_attributes, written
+from .values import Put, Seen, Upload, Written, check_type, key_text
 
 PART_BYTES = 8 << 20
 """The size of a part or a range. A failure repeats at most this much. 10,000 parts hold 78 GiB."""
@@ -80,31 +80,47 @@ class Uploads:
 class Download:
     """Reads one version of a value in ranges, each of which can come from any node."""
 
-    def __init__(self, operations: Operations, key: str | bytes, sibling: str | None, start: int) -> None:
+    def __init__(
+        self, operations: Operations, key: str | bytes, sibling: str | None, start: int, only_if: Seen | None
+    ) -> None:
+        if start < 0:
+            raise ValueError("start must not be negative")
         self._operations, self._key, self._offset = operations, key, start
         self._parameters: dict[str, Any] = {} if sibling is None else {"sibling": sibling}
-        self._etag: str | None = None
+        self._context = "" if only_if is None else only_if.context
+        self._version: object = None
         self._size: int | None = None
 
     def next(self) -> Steps[bytes]:
         """Returns the next range, which is empty at the end of the value."""
         if self._size is not None and self._offset >= self._size:
             return b""
-        headers = {"range": f"bytes={self._offset}-{self._offset + PART_BYTES - 1}", "accept-encoding": "identity"}
-        if self._etag is not None:
-            headers["if-match"] = self._etag
+        headers = {"range": f"bytes={self._offset}-{self._offset + PART_BYTES - 1}"}
+        if self._context:
+            headers["if-match"] = f'"{self._context}"'
         path, results = path_of(self._key), frozenset({200, 206, 416})
         response = yield from self._operations.send(
             "GET", path, self._parameters, headers, results=results, rounds=PART_TIMEOUTS
         )
         size = _total_size(response)
-        if self._size not in (None, size):
+        if self._size not in (None, size) or self._version not in (None, _version(response)):
             raise errors.PreconditionFailed("the value changed during the download", status=412)
-        self._etag, self._size = self._etag or response.headers.get("etag"), size
+        self._context = self._context or context_of(response)
+        self._version = _version(response)
+        self._size = size
+        expected = f"bytes {self._offset}-{self._offset + len(response.body) - 1}/{size}"
+        if response.status == 206 and response.headers.get("content-range") != expected:
+            raise errors.DunlinError(f"a proxy at {response.url} has not returned the requested range", status=206)
         # A 200 is the whole value, for example from a proxy that ignores ranges.
         data = {200: response.body[self._offset :], 206: response.body, 416: b""}[response.status]
         self._offset += len(data)
         return data
+
+
+def _version(response: Response) -> object:
+    """Distinguishes values with the same ETag, which does not change when a sibling replaces an expired one."""
+    headers = response.headers
+    return headers.get("dunlin-revision") or (headers.get("last-modified"), headers.get("dunlin-expires-at"))
 
 
 def _total_size(response: Response) -> int:
@@ -115,7 +131,9 @@ def _total_size(response: Response) -> int:
 def _read_part(file: BinaryIO) -> bytes:
     """Reads a whole part, even from a pipe or socket that returns less at a time."""
     part = bytearray()
-    while len(part) < PART_BYTES and (data := file.read(PART_BYTES - len(part))):
+    while len(part) < PART_BYTES and (data := file.read(PART_BYTES - len(part))) != b"":
+        if data is None:
+            raise ValueError("the file must be in blocking mode")
         check_type("the file's content", data, (bytes, bytearray, memoryview), 'bytes; open the file with mode "rb"')
         part += data
     return bytes(part)

@@ -154,9 +154,7 @@ class Operations:
 
     def head(self, key: str | bytes) -> Steps[Head]:
         """Reads a key's context and metadata."""
-        # A compressing proxy would change or drop Content-Length.
-        identity = {"accept-encoding": "identity"}
-        newest = yield from self.send("HEAD", path_of(key), {"resolve": "newest"}, identity, results=READ_STATUSES)
+        newest = yield from self.send("HEAD", path_of(key), {"resolve": "newest"}, results=READ_STATUSES)
         if newest.status == 404:
             return Head(key_text(key), context_of(newest), 0)
         siblings = int(newest.headers.get("dunlin-siblings", "1"))
