@@ -54,7 +54,7 @@ MAX_INITIAL_WAIT_SECONDS = 2.0
 
 @dataclass(frozen=True)
 class Options:
-    """Request options. `None` selects the server's default."""
+    """Request options. `None` selects the server's default. `r`, `w` and `sloppy` affect only eventual keys."""
 
     r: int | str | None = None
     """Read quorum: a number, "one", "quorum", "local_quorum" or "all". With 1, a plain write reads no other replica."""
@@ -88,6 +88,8 @@ class Request:
     """The key to route by, for single-key requests."""
     preferred: str | None = None
     """The URL of a node that is tried first, even if it has failed."""
+    strong_path: str | None = None
+    """The path without `r`, `w` and `sloppy`, which is used if the node refuses them for a strong key."""
     is_checked: bool = True
     """Whether the client checks the origin of the response. Otherwise the sender does."""
 
@@ -111,6 +113,8 @@ class Response:
     body: bytes
     url: str | None = None
     """The URL of the node that has responded."""
+    is_repeat: bool = False
+    """Whether an earlier attempt of this write may have been applied."""
 
     @property
     def is_from_node(self) -> bool:
@@ -307,9 +311,12 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         for url in nodes.ordered(request):
             outcome = yield from nodes.send(Attempt(url, request, after))
             after = 0.0
+            if request.strong_path is not None and (yield from _refuses_quorum(url, request, outcome)):
+                request = replace(request, path=request.strong_path, strong_path=None)
+                outcome = yield Attempt(url, request, 0.0)
             if isinstance(outcome, Response) and outcome.status in request.results:
                 nodes.responded(url, outcome)
-                return outcome
+                return replace(outcome, is_repeat=True) if in_doubt else outcome
             failure = _failure(outcome, url)
             if not isinstance(failure, errors.Misdirected):
                 misdirected_rounds = 0
@@ -320,13 +327,27 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
             if not is_forwarded and isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull):
                 nodes.failed(url, outcome)
             if not _is_retryable(failure, request, options) or time.monotonic() >= last_start:
-                raise _final_error(failure, in_doubt)
+                raise final_error(failure, in_doubt)
             retry_after = max(retry_after, _retry_after(outcome))
         if isinstance(failure, errors.DiskFull) or misdirected_rounds >= MAX_MISDIRECTED_ROUNDS:
-            raise _final_error(failure, in_doubt)
+            raise final_error(failure, in_doubt)
         # Jitter keeps clients from retrying in lockstep.
         after = max(retry_after, backoff) * RANDOM.uniform(1.0, 1.5)
         backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
+
+
+def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
+    """Returns whether an error says that `r`, `w` or `sloppy` was given for a strong key."""
+    return problem.get("parameter") in ("r", "w", "sloppy") and "strong key" in problem.get("detail", "")
+
+
+def _refuses_quorum(url: str, request: Request, outcome: Outcome) -> Steps[bool]:
+    if not isinstance(outcome, Response) or outcome.status != 400:
+        return False
+    if request.method == "HEAD":
+        # Only a body tells a strong key from an invalid quorum.
+        outcome = yield Attempt(url, replace(request, method="GET"), 0.0)
+    return isinstance(outcome, Response) and is_quorum_of_strong_key(outcome.json())
 
 
 def _failure(outcome: Outcome, url: str) -> errors.DunlinError:
@@ -345,7 +366,7 @@ def _is_retryable(failure: errors.DunlinError, request: Request, options: Option
     return isinstance(failure, errors.Unavailable | errors.DiskFull)
 
 
-def _final_error(failure: errors.DunlinError, in_doubt: bool) -> errors.DunlinError:
+def final_error(failure: errors.DunlinError, in_doubt: bool) -> errors.DunlinError:
     """Returns the error to raise. After an attempt with an unknown outcome, the overall outcome is unknown too."""
     if not in_doubt or isinstance(failure, errors.OutcomeUnknown):
         return failure

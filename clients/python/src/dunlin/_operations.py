@@ -12,7 +12,17 @@ from typing import Any, TypeAlias
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
-from ._delivery import MAX_BACKOFF_SECONDS, Nodes, Options, Request, Response, Steps, deliver
+from ._delivery import (
+    MAX_BACKOFF_SECONDS,
+    Nodes,
+    Options,
+    Request,
+    Response,
+    Steps,
+    deliver,
+    final_error,
+    is_quorum_of_strong_key,
+)
 from ._process import current_process, current_signal_handler
 from ._translation import (
     batch_item_of,
@@ -240,16 +250,38 @@ class Operations:
 
     def batch(self, operations: Sequence[Operation]) -> Steps[list[Result]]:
         """Runs operations in as few batch requests as the server's limits allow."""
+        # All operations are encoded first, so that a wrong type is reported before anything is written.
+        items = [*map(batch_item_of, operations)]
+        strong = self.with_options(r=None, w=None, sloppy=None)
         results: list[Result] = []
-        # All parts are encoded first, so that a wrong type is reported before anything is written.
-        for part, items in [(part, [*map(batch_item_of, part)]) for part in _split_batch(operations)]:
-            body = json.dumps({"ops": items}).encode()
-            writes = any(not isinstance(operation, Get) for operation in part)
-            rounds = 1 + len(part) // BATCH_CONCURRENCY
-            response = yield from self.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
-            output = response.json()["results"]
-            results += [result_of(operation, members) for operation, members in zip(part, output, strict=True)]
+        try:
+            for part in _split_batch(operations):
+                indexes = range(len(results), len(results) + len(part))
+                results += yield from self._send_batch(part, [items[index] for index in indexes])
+                # A node refuses all operations on a strong key alike, so they stay in order.
+                if refused := [index for index in indexes if _is_quorum_refused(results[index])]:
+                    part = [operations[index] for index in refused]
+                    repeated = yield from strong._send_batch(part, [items[index] for index in refused])
+                    for index, result in zip(refused, repeated, strict=True):
+                        results[index] = result
+        except errors.DunlinError as error:
+            if any(isinstance(result, Written | int | errors.OutcomeUnknown) for result in results):
+                raise errors.OutcomeUnknown(f"a part of the batch has run, and the rest failed: {error}") from error
+            raise
         self._record_reads(key_bytes(result.key) for result in results if isinstance(result, Entry))
+        return results
+
+    def _send_batch(self, operations: Sequence[Operation], items: list[dict[str, Any]]) -> Steps[list[Result]]:
+        body = json.dumps({"ops": items}).encode()
+        writes = any(not isinstance(operation, Get) for operation in operations)
+        rounds = 1 + len(operations) // BATCH_CONCURRENCY
+        response = yield from self.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
+        results = []
+        for operation, members in zip(operations, response.json()["results"], strict=True):
+            result = result_of(operation, members)
+            if isinstance(result, errors.DunlinError) and not isinstance(operation, Get):
+                result = final_error(result, response.is_repeat)
+            results.append(result)
         return results
 
     def apply(self, operation: Increment | Touch) -> Steps[Result]:
@@ -269,8 +301,9 @@ class Operations:
     ) -> Steps[tuple[bool, dict[str, Any]]]:
         """Runs a one-shot transaction on one key. Returns whether the revision has matched, and the result's fields."""
         compare = [] if if_revision is None else [Compare(operation.key, revision=if_revision)]
-        succeeded, results = yield from self._send_txn(compare, [operation], [] if otherwise is None else [otherwise])
-        return succeeded, next(iter(results), {})
+        response = yield from self._send_txn(compare, [operation], [] if otherwise is None else [otherwise])
+        outcome = response.json()
+        return outcome["succeeded"], next(iter(outcome["results"]), {})
 
     def txn(
         self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
@@ -278,13 +311,17 @@ class Operations:
         """Runs a one-shot transaction."""
         if self.active_transaction() is not None:
             raise ValueError("txn() commits at once, so it cannot be part of another transaction")
-        succeeded, results = yield from self._send_txn(compare, then, otherwise)
+        response = yield from self._send_txn(compare, then, otherwise)
+        outcome = response.json()
+        succeeded = outcome["succeeded"]
+        if response.is_repeat and not succeeded:
+            raise errors.OutcomeUnknown("a comparison is false, perhaps because an earlier attempt has been applied")
         branch = then if succeeded else otherwise
-        return TxnResult(succeeded, [result_of(*pair) for pair in zip(branch, results, strict=True)])
+        return TxnResult(succeeded, [result_of(*pair) for pair in zip(branch, outcome["results"], strict=True)])
 
     def _send_txn(
         self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
-    ) -> Steps[tuple[bool, list[dict[str, Any]]]]:
+    ) -> Steps[Response]:
         txn = {
             "if": [*map(comparison_of, compare)],
             "then": [*map(batch_item_of, then)],
@@ -292,8 +329,7 @@ class Operations:
         }
         writes = any(not isinstance(operation, Get) for operation in (*then, *otherwise))
         operations = self.with_options(r=None, w=None, sloppy=None)
-        outcome = (yield from operations.send("POST", "/txn", body=json.dumps(txn).encode(), writes=writes)).json()
-        return outcome["succeeded"], outcome["results"]
+        return (yield from operations.send("POST", "/txn", body=json.dumps(txn).encode(), writes=writes))
 
     def page(
         self, prefix: str | bytes, start: str | bytes, cursor: str | None, values: bool, limit: int | None = None
@@ -328,13 +364,16 @@ class Operations:
         operations = self if transaction is None else self.at_node_of(transaction)
         if transaction is not None:
             headers = {**(headers or {}), "dunlin-transaction": transaction.id}
-        query = {**self._query_parameters(listing=(method, path) in LISTINGS), **(parameters or {})}
+        query = urlencode({"timeout": milliseconds(self.options.timeout), **(parameters or {})}, quote_via=quote)
+        # All keys of a transaction are strong.
+        quorum = self._quorum_query(listing=(method, path) in LISTINGS) if transaction is None else ""
         for name, text in (headers or {}).items():
             if not re.fullmatch("[ -~]*", text):
                 raise ValueError(f"{name} is {text!r}: header values must be printable ASCII")
         request = Request(
             method=method,
-            path=f"{path}?{urlencode(query, quote_via=quote)}",
+            path=f"{path}?{query}{quorum}",
+            strong_path=f"{path}?{query}" if quorum else None,
             timeout=self.options.timeout * rounds,
             headers=headers or {},
             body=body,
@@ -358,11 +397,11 @@ class Operations:
         if (transaction := self.active_transaction()) and transaction.reads is not None:
             transaction.reads.extend(keys)
 
-    def _query_parameters(self, *, listing: bool) -> dict[str, Any]:
+    def _quorum_query(self, *, listing: bool) -> str:
         r, w, sloppy = self.options.r, self.options.w, self.options.sloppy
         parameters = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
         given = {name: value for name, value in parameters.items() if value is not None}
-        return {**given, "timeout": milliseconds(self.options.timeout)}
+        return "&" + urlencode(given) if given else ""
 
 
 def query_of(value: str | bytes | None, where: Where, prefix: str | bytes, *, values: bool) -> dict[str, Any]:
@@ -372,6 +411,10 @@ def query_of(value: str | bytes | None, where: Where, prefix: str | bytes, *, va
         check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
     query = {"where": [dict(condition) for condition in where], "limit": PAGE_ITEMS, "values": values}
     return {**query, **bytes_field("prefix", prefix), **({} if value is None else bytes_field("value", value))}
+
+
+def _is_quorum_refused(result: Result) -> bool:
+    return isinstance(result, errors.DunlinError) and is_quorum_of_strong_key(result.members)
 
 
 def _split_batch(operations: Sequence[Operation]) -> Iterable[list[Operation]]:

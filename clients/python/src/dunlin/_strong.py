@@ -14,7 +14,7 @@ from ._delivery import INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, Steps
 from ._operations import OpenTransaction, Operations
 from ._process import RANDOM, current_process
 from ._translation import bytes_field, milliseconds
-from .values import Compare, Condition, Entry, Get, Put, Ttl, key_bytes
+from .values import Condition, Get, Put, Ttl, key_bytes
 
 EXCLUSIVE_TIMEOUT_SECONDS = 10.0
 """The minimum timeout for beginning an exclusive transaction, which involves every partition."""
@@ -47,10 +47,10 @@ class CommitMarker:
         abort = Put(self._key, "aborted", ttl=ABORTED_TTL_SECONDS)
         operations = self._operations.with_options(repeat_writes=True)
         try:
-            outcome = yield from operations.txn([Compare(self._key, exists=False)], [abort], [Get(self._key)])
+            _, result = yield from operations.execute(abort, if_revision=0, otherwise=Get(self._key))
         except errors.DunlinError:
             return None
-        if any(isinstance(result, Entry) and result.value == b"committed" for result in outcome.results):
+        if result.get("value") == "committed":
             return True
         # Later, the marker of a commit may have expired.
         return False if 0 <= time.time() - self._created < COMMITTED_TTL_SECONDS / 2 else None
