@@ -18,6 +18,7 @@ from ._lock import Lock
 from ._operations import Page, Where, query_of
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
+from ._update import Update
 from ._watch import Event, Watch
 from .values import (
     Compare,
@@ -30,6 +31,7 @@ from .values import (
     Merge,
     Operation,
     Put,
+    PutTtl,
     Result,
     Seen,
     Touch,
@@ -67,7 +69,8 @@ class AsyncClient(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
         context: Seen | str | None = None,
         only_if: Condition | Seen | None = None,
     ) -> Written:
@@ -77,9 +80,14 @@ class AsyncClient(Connection):
         writes remain as siblings. By default, the write supersedes all current values.
         only_if: an `Entry` that must be unchanged, `Condition.ABSENT` or `Condition.PRESENT`. Raises
         `PreconditionFailed` if the condition is false. During a fault, only a strong key guarantees one winner.
-        ttl: seconds, or a timedelta, until the value expires.
+        ttl: seconds, or a timedelta, until the value expires. "keep" keeps the expiry of the superseded value, and
+        "none" overrides the default of the namespace.
+        headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
+        value. These and "keep" need cluster version 3.
         """
-        return await self._run(self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if)))
+        return await self._run(
+            self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if, headers))
+        )
 
     async def post(
         self,
@@ -87,10 +95,11 @@ class AsyncClient(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
     ) -> Written:
         """Writes a value under a new key that the server generates."""
-        return await self._run(self._operations.post(Put("", value, content_type, metadata, ttl)))
+        return await self._run(self._operations.post(Put("", value, content_type, metadata, ttl, headers=headers)))
 
     async def delete(
         self, key: str | bytes, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
@@ -128,12 +137,13 @@ class AsyncClient(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
         context: Seen | str | None = None,
         only_if: Condition | Seen | None = None,
     ) -> Written:
         """Like `put`, but reads a value of any size from a binary file, 8 MiB at a time."""
-        put = Put(key, b"", content_type, metadata, ttl, context, only_if)
+        put = Put(key, b"", content_type, metadata, ttl, context, only_if, headers)
         return await self._run(Uploads(self._operations).put_file(file, put))
 
     async def get_file(self, key: str | bytes, file: BinaryIO, *, sibling: str | None = None) -> int:
@@ -164,10 +174,13 @@ class AsyncClient(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
     ) -> Upload:
         """Starts a value that is sent in parts. Another process can continue the upload within 24 idle hours."""
-        return await self._run(Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl)))
+        return await self._run(
+            Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers))
+        )
 
     async def put_part(self, upload: Upload, number: int, data: bytes) -> None:
         """Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently."""
@@ -189,15 +202,20 @@ class AsyncClient(Connection):
         await self._run(Uploads(self._operations).abort(upload))
 
     async def update(self, key: str | bytes, change: Merge) -> Written:
-        """Reads a key, calls `change` with its zero or more values, and writes the result.
+        """Reads a key, calls `change` with its zero or more values, and writes the result if the key is unchanged.
 
-        Concurrent writes remain as siblings, which the next update passes to `change`.
+        After a concurrent write it starts again, so `change` may run several times. It raises `PreconditionFailed`
+        after six times `retry_for`, and `ValueOmitted` if one of several siblings is above 1 MiB. It never repeats a
+        write after `OutcomeUnknown`, even with `repeat_writes`.
+
+        The value keeps the content type, metadata, headers and expiry of the newest sibling. To change them, return a
+        `Sibling`. During a fault, racing updates of an eventual key can become siblings.
         """
-        return await self._run(self._operations.update(key, change))
+        return await self._run(Update(self._operations, key).apply(change))
 
     async def resolve(self, key: str | bytes, merge: Merge) -> Entry:
-        """Reads a key. If it has several values, first replaces them with the result of `merge`."""
-        return await self._run(self._operations.resolve(key, merge))
+        """Reads a key. If it has several values, first replaces them with the result of `merge`, as `update` does."""
+        return await self._run(Update(self._operations, key).resolve(merge))
 
     async def batch(self, operations: Iterable[Operation]) -> Sequence[Result]:
         """Runs many operations in few requests and returns their results in order.

@@ -19,6 +19,7 @@ from ._lock import Lock
 from ._operations import Page, Where, query_of
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
+from ._update import Update
 from ._watch import Event, Watch
 from .values import (
     Compare,
@@ -31,6 +32,7 @@ from .values import (
     Merge,
     Operation,
     Put,
+    PutTtl,
     Result,
     Seen,
     Touch,
@@ -68,7 +70,8 @@ class Client(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
         context: Seen | str | None = None,
         only_if: Condition | Seen | None = None,
     ) -> Written:
@@ -78,9 +81,14 @@ class Client(Connection):
         writes remain as siblings. By default, the write supersedes all current values.
         only_if: an `Entry` that must be unchanged, `Condition.ABSENT` or `Condition.PRESENT`. Raises
         `PreconditionFailed` if the condition is false. During a fault, only a strong key guarantees one winner.
-        ttl: seconds, or a timedelta, until the value expires.
+        ttl: seconds, or a timedelta, until the value expires. "keep" keeps the expiry of the superseded value, and
+        "none" overrides the default of the namespace.
+        headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
+        value. These and "keep" need cluster version 3.
         """
-        return self._run(self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if)))
+        return self._run(
+            self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if, headers))
+        )
 
     def post(
         self,
@@ -88,10 +96,11 @@ class Client(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
     ) -> Written:
         """Writes a value under a new key that the server generates."""
-        return self._run(self._operations.post(Put("", value, content_type, metadata, ttl)))
+        return self._run(self._operations.post(Put("", value, content_type, metadata, ttl, headers=headers)))
 
     def delete(
         self, key: str | bytes, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
@@ -129,12 +138,13 @@ class Client(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
         context: Seen | str | None = None,
         only_if: Condition | Seen | None = None,
     ) -> Written:
         """Like `put`, but reads a value of any size from a binary file, 8 MiB at a time."""
-        put = Put(key, b"", content_type, metadata, ttl, context, only_if)
+        put = Put(key, b"", content_type, metadata, ttl, context, only_if, headers)
         return self._run(Uploads(self._operations).put_file(file, put))
 
     def get_file(self, key: str | bytes, file: BinaryIO, *, sibling: str | None = None) -> int:
@@ -165,10 +175,13 @@ class Client(Connection):
         *,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: Ttl | None = None,
+        headers: Mapping[str, str] | None = None,
+        ttl: PutTtl | None = None,
     ) -> Upload:
         """Starts a value that is sent in parts. Another process can continue the upload within 24 idle hours."""
-        return self._run(Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl)))
+        return self._run(
+            Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers))
+        )
 
     def put_part(self, upload: Upload, number: int, data: bytes) -> None:
         """Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently."""
@@ -190,15 +203,20 @@ class Client(Connection):
         self._run(Uploads(self._operations).abort(upload))
 
     def update(self, key: str | bytes, change: Merge) -> Written:
-        """Reads a key, calls `change` with its zero or more values, and writes the result.
+        """Reads a key, calls `change` with its zero or more values, and writes the result if the key is unchanged.
 
-        Concurrent writes remain as siblings, which the next update passes to `change`.
+        After a concurrent write it starts again, so `change` may run several times. It raises `PreconditionFailed`
+        after six times `retry_for`, and `ValueOmitted` if one of several siblings is above 1 MiB. It never repeats a
+        write after `OutcomeUnknown`, even with `repeat_writes`.
+
+        The value keeps the content type, metadata, headers and expiry of the newest sibling. To change them, return a
+        `Sibling`. During a fault, racing updates of an eventual key can become siblings.
         """
-        return self._run(self._operations.update(key, change))
+        return self._run(Update(self._operations, key).apply(change))
 
     def resolve(self, key: str | bytes, merge: Merge) -> Entry:
-        """Reads a key. If it has several values, first replaces them with the result of `merge`."""
-        return self._run(self._operations.resolve(key, merge))
+        """Reads a key. If it has several values, first replaces them with the result of `merge`, as `update` does."""
+        return self._run(Update(self._operations, key).resolve(merge))
 
     def batch(self, operations: Iterable[Operation]) -> Sequence[Result]:
         """Runs many operations in few requests and returns their results in order.

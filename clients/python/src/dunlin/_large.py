@@ -11,7 +11,15 @@ from urllib.parse import quote
 from . import errors
 from ._delivery import Response, Steps
 from ._operations import Operations
-from ._translation import META, body_of, bytes_field, conditions, context_of, path_of, put_attributes, written
+from ._translation import (
+    attribute_fields,
+    body_of,
+    bytes_field,
+    conditions,
+    context_of,
+    path_of,
+    written,
+)
 from .values import Put, Seen, Upload, Written, check_type, key_text
 
 PART_BYTES = 8 << 20
@@ -31,9 +39,7 @@ class Uploads:
 
     def begin(self, put: Put) -> Steps[Upload]:
         """Creates an upload with the key and the attributes of `put`."""
-        headers, ttl = put_attributes(put)
-        metadata = {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)}
-        body = {**bytes_field("key", put.key), "content_type": headers["content-type"], "metadata": metadata, **ttl}
+        body = {**bytes_field("key", put.key), **attribute_fields(put)}
         created = frozenset({201})
         response = yield from self._sending.send("POST", "/uploads", body=json.dumps(body).encode(), results=created)
         return Upload(response.json()["id"], key_text(put.key))

@@ -49,7 +49,6 @@ from .values import (
     Get,
     Head,
     Increment,
-    Merge,
     Operation,
     Put,
     Result,
@@ -180,6 +179,7 @@ class Operations:
             metadata=attributes.metadata,
             modified=attributes.modified,
             expires_at=attributes.expires_at,
+            headers=attributes.headers,
         )
 
     def put(self, put: Put) -> Steps[Written]:
@@ -187,12 +187,14 @@ class Operations:
         headers, ttl = put_attributes(put)
         results = frozenset({201, 204})
         response = yield from self.send("PUT", path_of(put.key), ttl, headers, body_of(put.value), results)
+        _check_headers_stored(put, response)
         return written(put.key, response)
 
     def post(self, put: Put) -> Steps[Written]:
         """Writes a value under a generated key. `put.key` is ignored."""
         headers, ttl = put_attributes(put)
         response = yield from self.send("POST", "/kv", ttl, headers, body_of(put.value), frozenset({201}))
+        _check_headers_stored(put, response)
         # A proxy may make the location absolute. Generated keys contain no slash.
         return written(response.headers["location"].rpartition("/")[2], response)
 
@@ -232,21 +234,6 @@ class Operations:
                 elif isinstance(result, errors.DunlinError) and not isinstance(result, errors.PreconditionFailed):
                     raise result
             keys, operations = failed, replace(operations, delay=MAX_BACKOFF_SECONDS)
-
-    def resolve(self, key: str | bytes, merge: Merge) -> Steps[Entry]:
-        """Reads a key and merges its siblings, if any."""
-        entry = yield from self.get(key)
-        while len(entry.siblings) > 1 or entry.truncated:
-            if entry.truncated and len(entry.siblings) < 2:
-                raise errors.ValueOmitted(f"{entry.key!r} has siblings too large to merge: read them with stream()")
-            yield from self.put(Put(key, merge(entry.siblings), context=entry))
-            entry = yield from self.get(key)
-        return entry
-
-    def update(self, key: str | bytes, change: Merge) -> Steps[Written]:
-        """Reads a key and writes the result of `change`."""
-        entry = yield from self.get(key)
-        return (yield from self.put(Put(key, change(entry.siblings), context=entry)))
 
     def batch(self, operations: Sequence[Operation]) -> Steps[list[Result]]:
         """Runs operations in as few batch requests as the server's limits allow."""
@@ -411,6 +398,11 @@ def query_of(value: str | bytes | None, where: Where, prefix: str | bytes, *, va
         check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
     query = {"where": [dict(condition) for condition in where], "limit": PAGE_ITEMS, "values": values}
     return {**query, **bytes_field("prefix", prefix), **({} if value is None else bytes_field("value", value))}
+
+
+def _check_headers_stored(put: Put, response: Response) -> None:
+    if put.headers and "dunlin-cluster" not in response.headers:
+        raise errors.DunlinError(f"{response.url} has stored the value without its headers: upgrade the cluster")
 
 
 def _is_quorum_refused(result: Result) -> bool:

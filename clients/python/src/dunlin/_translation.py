@@ -36,6 +36,7 @@ from .values import (
 
 OCTET_STREAM = "application/octet-stream"
 META = "dunlin-meta-"
+STORED_HEADERS = ("cache-control", "content-disposition", "content-encoding", "content-language")
 
 
 # Requests
@@ -75,6 +76,7 @@ def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
     """Returns the headers and query parameters of a put. A `Sibling` value supplies the defaults."""
     check_type("content_type", put.content_type or "", str, "str")
     check_type("metadata", put.metadata or {}, Mapping, "a mapping")
+    check_type("headers", put.headers or {}, Mapping, "a mapping")
     attributes = put.value if isinstance(put.value, Sibling) else Sibling(b"", OCTET_STREAM)
     content_type = "text/plain; charset=utf-8" if isinstance(put.value, str) else attributes.content_type
     headers = {"content-type": put.content_type or content_type, **conditions(put)}
@@ -82,10 +84,32 @@ def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
         check_type("a metadata name", name, str, "str")
         check_type(f"metadata[{name!r}]", text, str, "str")
         headers[META + name.lower()] = text
+    for name, text in (attributes.headers if put.headers is None else put.headers).items():
+        if str(name).lower() not in STORED_HEADERS:
+            raise ValueError(f"the header {name!r} cannot be stored; use metadata, or one of {STORED_HEADERS}")
+        check_type(f"headers[{name!r}]", text, str, "str")
+        headers[name.lower()] = text
     ttl = put.ttl
+    if isinstance(ttl, str) and ttl in ("keep", "none"):
+        return headers, {"ttl": ttl}
     if ttl is None and attributes.expires_at is not None:
         ttl = attributes.expires_at - datetime.now(timezone.utc)
     return headers, {} if ttl is None else {"ttl": milliseconds(ttl)}
+
+
+def attribute_fields(put: Put) -> dict[str, Any]:
+    """Returns the attributes of a put as the JSON fields of a batch operation or an upload."""
+    headers, ttl = put_attributes(put)
+    metadata = {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)}
+    fields = {"content_type": headers["content-type"], "metadata": metadata, **ttl}
+    # Nodes of version 0.1.0 refuse the field even if it is empty.
+    if stored := _stored_headers(headers):
+        fields["headers"] = stored
+    return fields
+
+
+def _stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    return {name: headers[name] for name in STORED_HEADERS if name in headers}
 
 
 def conditions(write: Put | Delete) -> dict[str, str]:
@@ -116,13 +140,12 @@ def batch_item_of(operation: Operation) -> dict[str, Any]:
         check_type("by", operation.by, int, "int")
         item |= {} if operation.ttl is None else {"ttl": milliseconds(operation.ttl)}
         return {"op": "increment", **item, "by": operation.by}
-    headers, ttl = put_attributes(operation) if isinstance(operation, Put) else (conditions(operation), {})
+    headers = conditions(operation)
     members = {"dunlin-context": "context", "if-match": "if_match", "if-none-match": "if_none_match"}
     item |= {members[name]: text for name, text in headers.items() if name in members}
     if isinstance(operation, Delete):
         return {"op": "delete", **item}
-    metadata = {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)}
-    item |= {"content_type": headers["content-type"], "metadata": metadata, **ttl}
+    item |= attribute_fields(operation)
     return {"op": "put", **item, "value_b64": _base64(body_of(operation.value))}
 
 
@@ -167,12 +190,17 @@ def sibling_of_response(response: Response) -> Sibling:
     """Parses a response that contains a single value."""
     headers = response.headers
     modified = headers.get("last-modified")
+    stored = _stored_headers(headers)
+    # This is the default for a value without a stored Cache-Control.
+    if stored.get("cache-control") == "no-cache":
+        del stored["cache-control"]
     return Sibling(
         value=response.body,
         content_type=headers.get("content-type", OCTET_STREAM),
         metadata={name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)},
         modified=parsedate_to_datetime(modified) if modified else None,
         expires_at=_time(headers.get("dunlin-expires-at")),
+        headers=stored,
     )
 
 
@@ -222,6 +250,7 @@ def _sibling(members: Mapping[str, Any]) -> Sibling:
         expires_at=_time(members.get("expires_at")),
         id=members.get("id"),
         node=members.get("node"),
+        headers=members.get("headers", {}),
     )
 
 

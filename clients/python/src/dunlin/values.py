@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, Protocol, TypeAlias, runtime_checkable
+from typing import Any, Literal, Protocol, TypeAlias, runtime_checkable
 
 from . import errors
 
@@ -46,6 +46,8 @@ class Sibling:
     """The id of this sibling. Set only if the key has several values."""
     node: str | None = None
     """The node that coordinated the write, if known. Set only if the key has several values."""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    """The stored headers by lowercase name. `value` is not decoded according to `content-encoding`."""
 
     @property
     def text(self) -> str:
@@ -76,10 +78,13 @@ class Upload:
 
 
 Value: TypeAlias = bytes | str | Sibling
-"""A value to write. `str` is stored as UTF-8 `text/plain`. A `Sibling` keeps its type, metadata and expiry."""
+"""A value to write. `str` is stored as UTF-8 `text/plain`. A `Sibling` keeps its type, metadata, headers and expiry."""
 
 Ttl: TypeAlias = float | timedelta
 """A time to live, in seconds or as a timedelta."""
+
+PutTtl: TypeAlias = Ttl | Literal["keep", "none"]
+"""A time to live, "keep" for the expiry of the superseded value, or "none" to override the namespace's default."""
 
 Merge: TypeAlias = Callable[[tuple[Sibling, ...]], Value]
 """A function that merges a key's values into one."""
@@ -149,6 +154,7 @@ class Head:
     metadata: Mapping[str, str] = field(default_factory=dict)
     modified: datetime | None = None
     expires_at: datetime | None = None
+    headers: Mapping[str, str] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         return self.siblings > 0
@@ -200,9 +206,10 @@ class Put:
     value: Value
     content_type: str | None = None
     metadata: Mapping[str, str] | None = None
-    ttl: Ttl | None = None
+    ttl: PutTtl | None = None
     context: Seen | str | None = None
     only_if: Condition | Seen | None = None
+    headers: Mapping[str, str] | None = None
 
 
 @dataclass(frozen=True)

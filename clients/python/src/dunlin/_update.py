@@ -1,0 +1,87 @@
+"""Conditional read-modify-write of one key, as generators of HTTP requests."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+from . import errors
+from ._delivery import Steps
+from ._operations import ENVELOPE, READ_STATUSES, Operations
+from ._process import RANDOM
+from ._translation import body_of, path_of
+from .values import Condition, Entry, Merge, Put, Sibling, Value, Written
+
+CONFLICT_RETRY_FACTOR = 6
+"""Conflicts are retried for this multiple of `retry_for`, because racing calls can succeed only one at a time."""
+
+MAX_CONFLICT_BACKOFF_SECONDS = 4.0
+"""The longest pause after a conflict."""
+
+
+class Update:
+    """One call of `update` or `resolve`."""
+
+    def __init__(self, operations: Operations, key: str | bytes) -> None:
+        # A repeated write could succeed on both sides of a partition.
+        self._operations = operations.with_options(repeat_writes=False)
+        self._key = key
+        self._last_start = time.monotonic() + CONFLICT_RETRY_FACTOR * operations.options.retry_for
+        self._backoff = 0.0
+        self._can_keep_expiry = True
+
+    def apply(self, change: Merge) -> Steps[Written]:
+        """Replaces the key's values with the result of `change`."""
+        while True:
+            entry = yield from self._read()
+            if written := (yield from self._write(entry, change(entry.siblings))):
+                return written
+
+    def resolve(self, merge: Merge) -> Steps[Entry]:
+        """Merges the key's siblings, if any, and returns its entry."""
+        while len((entry := (yield from self._read())).siblings) > 1:
+            yield from self._write(entry, merge(entry.siblings))
+        return entry
+
+    def _read(self) -> Steps[Entry]:
+        entry = yield from replace(self._operations, delay=RANDOM.uniform(0.0, self._backoff)).get(self._key)
+        if entry.truncated:
+            raise errors.ValueOmitted(f"{entry.key!r} has siblings too large to merge: read them with stream()")
+        if len(entry.siblings) == 1 and entry.only.headers:
+            # Nodes and proxies add to the headers of a response. JSON has exactly the stored ones.
+            response = yield from self._operations.send(
+                "GET", path_of(self._key), {"resolve": "newest"}, {"accept": ENVELOPE}, results=READ_STATUSES
+            )
+            for newest in response.json().get("siblings", []):
+                entry = replace(entry, siblings=(replace(entry.only, headers=newest.get("headers", {})),))
+        return entry
+
+    def _write(self, entry: Entry, value: Value) -> Steps[Written | None]:
+        """Returns `None` if the key has changed since `entry` was read, and there is time for another attempt."""
+        started = time.monotonic()
+        try:
+            return (yield from self._put(entry, value))
+        except errors.PreconditionFailed:
+            if time.monotonic() >= self._last_start:
+                raise
+        # The duration of the write grows with the number of racing calls.
+        self._backoff = min(2 * max(self._backoff, time.monotonic() - started), MAX_CONFLICT_BACKOFF_SECONDS)
+        return None
+
+    def _put(self, entry: Entry, value: Value) -> Steps[Written]:
+        if not entry:
+            return (yield from self._operations.put(Put(self._key, value, only_if=Condition.ABSENT)))
+        newest = entry.siblings[0]
+        if not isinstance(value, Sibling):
+            value = replace(newest, value=body_of(value))
+        elif value.modified is None and value.expires_at is None:
+            # The caller has created this sibling, and has not chosen an expiry.
+            value = replace(value, expires_at=newest.expires_at)
+        if value.expires_at == newest.expires_at and self._can_keep_expiry:
+            try:
+                return (yield from self._operations.put(Put(self._key, value, ttl="keep", only_if=entry)))
+            except errors.ParameterInvalid:
+                # Clusters before version 3 refuse `keep`. Any other invalid parameter fails again below.
+                self._can_keep_expiry = False
+        put = Put(self._key, value, ttl="none" if value.expires_at is None else None, only_if=entry)
+        return (yield from self._operations.put(put))
