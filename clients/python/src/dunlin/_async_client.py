@@ -85,9 +85,8 @@ class AsyncClient(Connection):
         headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
         value. These and "keep" need cluster version 3.
         """
-        return await self._run(
-            self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if, headers))
-        )
+        put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
+        return await self._run(Uploads(self._operations).put(put))
 
     async def post(
         self,

@@ -86,9 +86,8 @@ class Client(Connection):
         headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
         value. These and "keep" need cluster version 3.
         """
-        return self._run(
-            self._operations.put(Put(key, value, content_type, metadata, ttl, context, only_if, headers))
-        )
+        put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
+        return self._run(Uploads(self._operations).put(put))
 
     def post(
         self,

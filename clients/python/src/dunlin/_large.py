@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import json
 from collections.abc import Mapping
 from typing import Any, BinaryIO
@@ -24,6 +25,10 @@ from .values import Put, Seen, Upload, Written, check_type, key_text
 
 PART_BYTES = 8 << 20
 """The size of a part or a range. A failure repeats at most this much. 10,000 parts hold 78 GiB."""
+
+MAX_PUT_BYTES = 4 << 20
+"""A longer value is sent as an upload. A node that refuses such a body closes the connection, which can destroy its
+response, so the client would not know that it may send the value again."""
 
 PART_TIMEOUTS = 10
 """A request that transfers a part may take this many times the usual timeout."""
@@ -63,6 +68,13 @@ class Uploads:
     def abort(self, upload: Upload) -> Steps[None]:
         """Discards an upload, if it is still open."""
         yield from self._sending.send("DELETE", _path(upload), results=frozenset({204, 404}))
+
+    def put(self, put: Put) -> Steps[Written]:
+        """Writes a value of any size."""
+        body = body_of(put.value)
+        if len(body) <= MAX_PUT_BYTES or self._operations.active_transaction():
+            return (yield from self._operations.put(put))
+        return (yield from self.put_file(io.BytesIO(body), put))
 
     def put_file(self, file: BinaryIO, put: Put) -> Steps[Written]:
         """Writes the rest of `file`, with the key, attributes and conditions of `put`. A failure aborts the upload."""

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from . import errors
 from ._delivery import Steps
+from ._large import Uploads
 from ._operations import ENVELOPE, READ_STATUSES, Operations
 from ._process import RANDOM
 from ._translation import body_of, path_of
@@ -25,6 +26,7 @@ class Update:
     def __init__(self, operations: Operations, key: str | bytes) -> None:
         # A repeated write could succeed on both sides of a partition.
         self._operations = operations.with_options(repeat_writes=False)
+        self._uploads = Uploads(self._operations)
         self._key = key
         self._last_start = time.monotonic() + CONFLICT_RETRY_FACTOR * operations.options.retry_for
         self._backoff = 0.0
@@ -70,7 +72,7 @@ class Update:
 
     def _put(self, entry: Entry, value: Value) -> Steps[Written]:
         if not entry:
-            return (yield from self._operations.put(Put(self._key, value, only_if=Condition.ABSENT)))
+            return (yield from self._uploads.put(Put(self._key, value, only_if=Condition.ABSENT)))
         newest = entry.siblings[0]
         if not isinstance(value, Sibling):
             value = replace(newest, value=body_of(value))
@@ -79,9 +81,9 @@ class Update:
             value = replace(value, expires_at=newest.expires_at)
         if value.expires_at == newest.expires_at and self._can_keep_expiry:
             try:
-                return (yield from self._operations.put(Put(self._key, value, ttl="keep", only_if=entry)))
+                return (yield from self._uploads.put(Put(self._key, value, ttl="keep", only_if=entry)))
             except errors.ParameterInvalid:
                 # Clusters before version 3 refuse `keep`. Any other invalid parameter fails again below.
                 self._can_keep_expiry = False
         put = Put(self._key, value, ttl="none" if value.expires_at is None else None, only_if=entry)
-        return (yield from self._operations.put(put))
+        return (yield from self._uploads.put(put))
