@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from typing import Any
 
 import pytest
@@ -41,7 +43,7 @@ class Blocking:
                 return self._loop.run_until_complete(collect(result))
             return self._loop.run_until_complete(result)
 
-        return call
+        return self._client.cluster_id if name == "cluster_id" else call
 
 
 async def collect(items: Any) -> list[Any]:
@@ -49,14 +51,27 @@ async def collect(items: Any) -> list[Any]:
 
 
 @pytest.fixture(params=["sync", "async"])
-def db(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[Any]:
+def connect(request: pytest.FixtureRequest) -> Iterator[Callable[..., Any]]:
+    """Provides the constructor of the synchronous and the asyncio client in turn, and closes the clients."""
+    with closing(asyncio.new_event_loop()) as loop, ExitStack() as clients:
+
+        def create(*args: Any, **named: Any) -> Any:
+            if request.param == "sync":
+                return clients.enter_context(Client(*args, **named))
+            client = Blocking(loop, AsyncClient(*args, **named))
+            clients.callback(client.close)
+            return client
+
+        yield create
+
+
+@pytest.fixture
+def db(connect: Callable[..., Any], cluster: Cluster) -> Any:
     """Provides the synchronous and the asyncio client in turn."""
-    if request.param == "sync":
-        with Client(cluster.urls) as client:
-            yield client
-        return
-    loop = asyncio.new_event_loop()
-    blocking = Blocking(loop, AsyncClient(cluster.urls))
-    yield blocking
-    blocking.close()
-    loop.close()
+    return connect(cluster.urls)
+
+
+@pytest.fixture
+def key() -> str:
+    """A unique key."""
+    return f"test/{uuid.uuid4()}"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import io
 import re
-import uuid
 from collections.abc import Callable
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -19,12 +18,6 @@ import generate_sync
 from dunlin import AsyncClient, Client, Compare, Condition, Delete, DunlinError, Entry, Get, Put, Sibling, errors
 
 ROOT = Path(__file__).parents[3]
-
-
-@pytest.fixture
-def key() -> str:
-    """A unique key."""
-    return f"test/{uuid.uuid4()}"
 
 
 def write_siblings(db: Any, key: str, *values: str) -> Entry:

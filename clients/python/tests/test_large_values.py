@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from dev_cluster import Cluster
+from proxy import Call, Reply, proxy
 
 from dunlin import Client, Condition, Get, _large, errors
 
@@ -59,11 +60,27 @@ def test_upload_resumes_from_its_parts(db: Any, key: str) -> None:
 def test_download_never_mixes_versions(cluster: Cluster, key: str) -> None:
     with Client(cluster.urls) as db:
         db.put(key, VALUE)
+        head = db.head(key)
+        assert [*db.stream(key, start=len(VALUE) - 1, only_if=head)] == [VALUE[-1:]]
         ranges = iter(db.stream(key))
         next(ranges)
         db.put(key, VALUE[::-1])
         with pytest.raises(errors.PreconditionFailed):
             next(ranges)
+        with pytest.raises(errors.PreconditionFailed):
+            next(db.stream(key, start=5, only_if=head))
+
+
+def test_download_refuses_a_wrong_range(cluster: Cluster, key: str) -> None:
+    def first_bytes(call: Call) -> Reply:
+        if "range" in call.headers:
+            call.headers["range"] = "bytes=0-1"
+        return call.forward(cluster.urls[0])
+
+    with proxy(first_bytes) as front, Client(front.url) as db:
+        db.put(key, "abcd")
+        with pytest.raises(errors.DunlinError, match="requested range"):
+            db.get_file(key, io.BytesIO())
 
 
 def test_large_sibling_is_read_by_id_and_not_merged(db: Any, key: str) -> None:
@@ -74,3 +91,14 @@ def test_large_sibling_is_read_by_id_and_not_merged(db: Any, key: str) -> None:
     assert b"".join(db.stream(key, sibling=omitted.id)) == VALUE
     with pytest.raises(errors.ValueOmitted):
         db.resolve(key, lambda siblings: "merged")
+    with pytest.raises(errors.ValueOmitted):
+        db.update(key, lambda siblings: "merged")
+
+
+def test_large_put_of_a_strong_key_works_with_a_default_quorum(
+    db: Any, key: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_large, "MAX_PUT_BYTES", 1)
+    db.with_options(w="all").put("strong/" + key, "text")
+    value = db.get("strong/" + key).only
+    assert (value.text, value.content_type) == ("text", "text/plain; charset=utf-8")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import signal
 import time
 import uuid
@@ -14,8 +15,9 @@ from typing import Any
 import httpx
 import pytest
 from dev_cluster import Cluster, wait_until
+from proxy import Call, Reply, proxy
 
-from dunlin import AsyncClient, Client, Get, Increment, Options, Touch, errors
+from dunlin import AsyncClient, Client, Get, Increment, Options, Put, Touch, errors
 
 PATIENT = Options(timeout=30.0, retry_for=60.0)
 
@@ -217,3 +219,40 @@ def test_marker_stops_a_delayed_commit_and_confirms_one_without_a_response(
         exclusive = key if is_exclusive else None
         assert db.transact(lambda: db.increment(key), ttl=600, exclusive=exclusive, marker_prefix="strong/marks/") == 1
         assert (statuses, db.get(key).text) == ([404 if is_exclusive else 409, 200], "1")
+
+
+def test_commit_stays_unknown_if_its_repeat_is_not_found(cluster: Cluster, other: Client, key: str) -> None:
+    commits: list[Reply] = []
+
+    def forget_commit(call: Call) -> Reply:
+        reply = call.forward(cluster.urls[0])
+        if "/commit" not in call.path:
+            return reply
+        commits.append(reply)
+        if len(commits) == 2:
+            return Reply(404, {"dunlin-node": "node1"}, b'{"code": "transaction_not_found"}')
+        return Reply(502) if len(commits) == 1 else reply
+
+    with proxy(forget_commit) as front, Client(front.url, options=PATIENT) as db, pytest.raises(errors.OutcomeUnknown):
+        db.transact(lambda: db.increment(key))
+    assert other.get(key).text == "1"
+
+
+@pytest.mark.parametrize("default", [{"r": 2}, {"w": "all"}, {"sloppy": False}])
+def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, default: dict[str, Any]) -> None:
+    with Client(cluster.urls, options=Options(timeout=30.0, **default)) as db:
+        db.put(key, "0")
+        db.put_file(key, io.BytesIO(b"1"))
+        assert (db.get(key).text, db.head(key).size, [*db.stream(key)]) == ("1", 1, [b"1"])
+        assert [entry.text for entry in db.entries(key)] == ["1"]
+        assert [found.key for found in db.find("1", prefix=key)] == [key]
+        results: Any = db.batch([Put(key, "5"), Put("eventual/" + key, ""), Increment(key), Get(key)])
+        assert (results[2], results[3].text) == (6, "6")
+        assert results[1].acks >= (3 if "w" in default else 2)
+        with db.lock(key + "/lock", ttl=60), db.transaction(marker_prefix="strong/marks/"):
+            for _ in range(2):
+                db.update(key, lambda values: values[0].text + "0")
+        assert db.increment(key) == 601
+        db.delete(key)
+        assert db.txn(then=[Put(key, "")])
+        assert db.delete_prefix(key) == 1

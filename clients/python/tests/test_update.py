@@ -1,0 +1,94 @@
+"""Tests `update`, `resolve`, stored headers and repeated conditional writes."""
+
+from __future__ import annotations
+
+import gzip
+import io
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from dev_cluster import Cluster
+from proxy import Call, Reply, proxy
+
+from dunlin import Client, Compare, Condition, Get, Options, Put, Sibling, errors
+
+HEADERS = {"content-encoding": "gzip", "cache-control": "max-age=60"}
+
+
+def add_one(values: tuple[Sibling, ...]) -> str:
+    return str(1 + sum(int(value.text) for value in values))
+
+
+@pytest.mark.parametrize("prefix", ["", "strong/"])
+def test_racing_updates_all_count(cluster: Cluster, key: str, prefix: str) -> None:
+    with Client(cluster.urls, options=Options(timeout=30.0)) as db, ThreadPoolExecutor(8) as pool:
+        [*pool.map(lambda _: db.update(prefix + key, add_one), range(24))]
+        assert db.get(prefix + key).text == "24"
+
+
+def test_update_gives_up_if_the_key_keeps_changing(cluster: Cluster, key: str) -> None:
+    with Client(cluster.urls) as db, pytest.raises(errors.PreconditionFailed):
+        db.with_options(retry_for=0.01).update(key, lambda _: db.put(key, "other").key)
+
+
+@pytest.mark.parametrize(("prefix", "size"), [("", 1), ("strong/", 1), ("", (1 << 20) + 1)])
+def test_update_keeps_attributes(db: Any, key: str, prefix: str, size: int) -> None:
+    key = prefix + key
+    first = db.put_file(key, io.BytesIO(bytes(size)), content_type="a/b", metadata={"c": "d"}, headers=HEADERS, ttl=600)
+    db.update(key, lambda values: values[0].value + b"!")
+    head = db.head(key)
+    assert (head.size, head.content_type, head.metadata, head.headers) == (size + 1, "a/b", {"c": "d"}, HEADERS)
+    assert head.expires_at == first.expires_at
+
+
+def test_resolve_keeps_attributes_and_values_are_not_decoded(db: Any, key: str) -> None:
+    absent = db.get(key)
+    packed = gzip.compress(b"text")
+    db.put(key, "old", context=absent)
+    [newest] = db.batch([Put(key, "new", "a/b", {"c": "d"}, 600, absent, headers=HEADERS)])
+    for entry in (db.resolve(key, lambda _: packed), *db.batch([Get(key)]), *db.entries(key)):
+        value = entry.only
+        assert (value.value, value.content_type, value.metadata, value.headers) == (packed, "a/b", {"c": "d"}, HEADERS)
+        assert value.expires_at == newest.expires_at
+    assert [*db.stream(key)] == [packed]
+
+
+def test_update_uses_the_remaining_time_if_keep_is_refused(cluster: Cluster, key: str) -> None:
+    paths = []
+
+    def refuse_keep(call: Call) -> Reply:
+        call.path = call.path.replace("ttl=keep", "ttl=unknown")
+        paths.append(call.path)
+        reply = call.forward(cluster.urls[0])
+        reply.headers["cache-control"] = "no-store"
+        return reply
+
+    with proxy(refuse_keep) as front, Client(front.url) as db, Client(cluster.urls) as direct:
+        before: Any = db.put(key, "0", ttl=6000).expires_at
+        assert abs(db.update(key, add_one).expires_at - before) < timedelta(seconds=60)
+        assert direct.get(key).only.headers == {}
+        db.put(key, "0")
+        db.update(key, add_one)
+        assert "ttl=none" in paths[-1]
+
+
+def test_applied_write_without_a_response_has_an_unknown_outcome(connect: Any, cluster: Cluster, key: str) -> None:
+    applied = set()
+
+    def lose_first_response(call: Call) -> Reply:
+        reply = call.forward(cluster.urls[0])
+        if call.method == "GET" or call.body in applied:
+            return reply
+        applied.add(call.body)
+        return Reply(502)
+
+    with proxy(lose_first_response) as front:
+        db = connect(front.url, options=Options(repeat_writes=True))
+        with pytest.raises(errors.OutcomeUnknown):
+            db.update(key, add_one)
+        assert db.get(key).text == "1"
+        assert isinstance(db.batch([Put(key + "/new", "", only_if=Condition.ABSENT)])[0], errors.OutcomeUnknown)
+        with pytest.raises(errors.OutcomeUnknown):
+            db.txn([Compare("strong/" + key, exists=False)], [Put("strong/" + key, "")])
