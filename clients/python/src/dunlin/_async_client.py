@@ -287,8 +287,7 @@ class AsyncClient(Connection):
                 continue
             http = session.pool.take(watch.attempt.url)
             try:
-                async with session.requesting(is_limited=False):
-                    response = await http.send(self._request(watch.attempt), stream=True)
+                response = await session.send(http, self._request(watch.attempt))
                 if response.status_code != 200:
                     watch.ended(await self._receive(watch.attempt, response))
                     continue
@@ -498,7 +497,7 @@ class AsyncClient(Connection):
     async def _exchange(self, attempt: Attempt, session: AsyncSession) -> Outcome:
         http = session.pool.take(attempt.url)
         try:
-            outcome = await self._receive(attempt, await http.send(self._request(attempt), stream=True))
+            outcome = await self._receive(attempt, await session.send(http, self._request(attempt)))
         except httpx.TransportError as error:
             outcome = failure_of(error)
         except BaseException:

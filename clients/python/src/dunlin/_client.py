@@ -288,8 +288,7 @@ class Client(Connection):
                 continue
             http = session.pool.take(watch.attempt.url)
             try:
-                with session.requesting(is_limited=False):
-                    response = http.send(self._request(watch.attempt), stream=True)
+                response = session.send(http, self._request(watch.attempt))
                 if response.status_code != 200:
                     watch.ended(self._receive(watch.attempt, response))
                     continue
@@ -499,7 +498,7 @@ class Client(Connection):
     def _exchange(self, attempt: Attempt, session: Session) -> Outcome:
         http = session.pool.take(attempt.url)
         try:
-            outcome = self._receive(attempt, http.send(self._request(attempt), stream=True))
+            outcome = self._receive(attempt, session.send(http, self._request(attempt)))
         except httpx.TransportError as error:
             outcome = failure_of(error)
         except BaseException:

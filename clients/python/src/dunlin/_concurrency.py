@@ -10,10 +10,16 @@ import _thread
 import asyncio
 import queue
 import ssl
-import sys
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 from weakref import WeakValueDictionary
@@ -27,6 +33,9 @@ from ._transport import IDLE_SECONDS, Transport
 
 MAX_QUEUED_WAITERS = 16
 """How many waiters of one client join the queue of one lock. The others wait in the process, and send no requests."""
+
+CANCEL_SECONDS = 0.01
+"""The time after which the cancellation of a request is repeated."""
 
 H = TypeVar("H", httpx.Client, httpx.AsyncClient)
 
@@ -116,6 +125,10 @@ class Session:
     def requesting(self, *, is_limited: bool) -> AbstractContextManager[object]:
         """Encloses one request, and applies `max_connections` to it if `is_limited`."""
         return self._requests if is_limited and not is_main_thread() else nullcontext()
+
+    def send(self, http: httpx.Client, request: httpx.Request) -> httpx.Response:
+        """Sends a request, and returns the response before its body is read."""
+        return http.send(request, stream=True)
 
     def discard(self, http: httpx.Client) -> None:
         """Closes a connection."""
@@ -219,14 +232,19 @@ class AsyncSession:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    @asynccontextmanager
-    async def requesting(self, *, is_limited: bool) -> AsyncIterator[None]:
-        cancellations = _cancellations()
-        async with self._requests if is_limited else nullcontext():
-            yield
-        # httpx loses a cancellation that coincides with one of its own, as at the end of connecting.
-        if _cancellations() > cancellations:
-            raise asyncio.CancelledError
+    def requesting(self, *, is_limited: bool) -> AbstractAsyncContextManager[object]:
+        return self._requests if is_limited else nullcontext()
+
+    async def send(self, http: httpx.AsyncClient, request: httpx.Request) -> httpx.Response:
+        # httpx loses a cancellation that arrives at the end of connecting, so it must not run in the caller's task.
+        sending = asyncio.create_task(http.send(request, stream=True))
+        try:
+            return await asyncio.shield(sending)
+        except asyncio.CancelledError:
+            while sending.cancel():
+                await asyncio.wait([sending], timeout=CANCEL_SECONDS)
+            await asyncio.gather(sending, return_exceptions=True)
+            raise
 
     async def discard(self, http: httpx.AsyncClient) -> None:
         # A child would remove the socket from the selector that it shares with its parent.
@@ -289,10 +307,3 @@ class AsyncSessions:
         self._settings.is_closed = True
         if session := self._sessions.pop((current_process(), asyncio.get_running_loop()), None):
             await session.close()
-
-
-def _cancellations() -> int:
-    """Returns how often the current task has been cancelled. Python 3.10 does not count that."""
-    if sys.version_info >= (3, 11) and (task := asyncio.current_task()):
-        return task.cancelling()
-    return 0
