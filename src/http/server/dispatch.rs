@@ -49,6 +49,8 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     } else {
         Box::pin(dispatch_routed(api, state, peer, &head, body)).await
     };
+    audit(state, peer, &head, endpoint, &response);
+    watch::keep_reconnecting(&head, &mut response);
     response::set(&mut response, CLUSTER, state.cluster.as_str());
     response::set(&mut response, NODE, state.name.as_str());
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the
@@ -61,7 +63,6 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
         response::set(&mut response, WWW_AUTHENTICATE, "Bearer realm=\"dunlin\"");
     }
     cors::set_headers(&state.allowed_origins, &head, &mut response);
-    audit(state, peer, &head, endpoint, &response);
     let operation = endpoint.map_or("other", |endpoint| endpoint.operation);
     #[cfg(feature = "otlp")]
     traces::set_operation(operation);

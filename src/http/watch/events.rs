@@ -37,7 +37,8 @@ impl EventBody {
     /// Returns the chunks of the body, starting with `first`. Events are produced only when the connection can take
     /// them, so a client that stops reading holds one chunk.
     pub(super) fn into_chunks(mut self, first: Vec<Event>) -> impl Stream<Item = Result<Bytes, Infallible>> {
-        let first = self.encode(first);
+        // The first chunk always has an id, so that every reconnection resumes the watch.
+        let first = if first.is_empty() { self.heartbeat_with_id() } else { self.encode(first) };
         let rest = stream::unfold(Some(self), |body| async move {
             let mut body = body?;
             let state = Arc::clone(&body.state);
@@ -67,6 +68,10 @@ impl EventBody {
         }
     }
 
+    fn heartbeat_with_id(&self) -> Bytes {
+        format!(":\nid: {}\n\n", self.last_id).into()
+    }
+
     /// Encodes events, or a heartbeat if there are none. Only the last event gets the new cursor, because that covers
     /// all of them.
     fn encode(&mut self, events: Vec<Event>) -> Bytes {
@@ -74,7 +79,7 @@ impl EventBody {
         if events.is_empty() {
             // Writes to other keys advance the change logs too. An idle watcher needs a recent id to resume.
             let has_moved = previous != self.last_id && !previous.is_empty();
-            return if has_moved { format!(":\nid: {}\n\n", self.last_id).into() } else { HEARTBEAT.into() };
+            return if has_moved { self.heartbeat_with_id() } else { HEARTBEAT.into() };
         }
         let (status, last) = (self.state.service.core().status(), events.len() - 1);
         let mut chunk = Vec::<u8>::new();

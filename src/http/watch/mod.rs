@@ -3,4 +3,4 @@
 mod events;
 mod route;
 
-pub(super) use route::routes;
+pub(super) use route::{keep_reconnecting, routes};

@@ -15,7 +15,7 @@ use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_runtime::service::{ListDetail, ServiceError};
 use dunlin_runtime::watch::{EventStream, StreamRequest};
 use hyper::StatusCode;
-use hyper::header::{CACHE_CONTROL, HeaderName};
+use hyper::header::{ACCEPT, CACHE_CONTROL, HeaderName};
 use hyper::http::request::Parts;
 use utoipa_axum::routes;
 
@@ -46,6 +46,11 @@ const LAST_EVENT_ID: Parameter = Parameter {
 /// Turns off the response buffering of nginx, which would hold events back.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
+const EVENT_STREAM: &str = "text/event-stream";
+
+/// A stream without events, after which an `EventSource` reconnects in one second with the same `Last-Event-ID`.
+const RECONNECT: &str = ": closed: the node is not ready or is overloaded\nretry: 1000\n";
+
 const fn query(name: &'static str, kind: Kind, example: &'static str, description: &'static str) -> Parameter {
     Parameter { name, location: Location::Query, kind, example: Example::Value(example), description }
 }
@@ -70,12 +75,28 @@ async fn watch_keys(request: ApiRequest) -> Result<Response, Problem> {
     // A new watch is established before the response, so that it reports every later write. A resumed one responds at
     // once, because EventSource would give up after an error status.
     let first = if stream.cursor().is_none() { stream.next(&state.service).await? } else { Vec::new() };
-    let body = Body::from_stream(EventBody::new(state, stream).into_chunks(first));
-    let mut response = response::with_body(StatusCode::OK, "text/event-stream", body);
+    Ok(event_stream(Body::from_stream(EventBody::new(state, stream).into_chunks(first))))
+}
+
+/// Replaces a transient error by an empty stream if the request resumes an `EventSource`, which never reconnects after an
+/// error status (HTML Living Standard, section 9.2.3). A new watch keeps its error, because it would miss writes.
+pub(crate) fn keep_reconnecting(head: &Parts, response: &mut Response) {
+    let is_transient = response.status().is_server_error() || response.status() == StatusCode::TOO_MANY_REQUESTS;
+    if is_transient
+        && head.uri.path() == "/watch"
+        && head.headers.get(ACCEPT).is_some_and(|accept| accept == EVENT_STREAM)
+        && head.headers.get("last-event-id").is_some_and(|id| !id.is_empty())
+    {
+        *response = event_stream(RECONNECT.into());
+    }
+}
+
+fn event_stream(body: Body) -> Response {
+    let mut response = response::with_body(StatusCode::OK, EVENT_STREAM, body);
     response::set_untrusted(&mut response);
     response::set(&mut response, CACHE_CONTROL, "no-store, no-transform");
     response::set(&mut response, ACCEL_BUFFERING, "no");
-    Ok(response)
+    response
 }
 
 /// List changed keys

@@ -89,6 +89,23 @@ fn bearer(address: SocketAddr, token: &str) -> Client {
 }
 
 #[test]
+fn starting_node_tells_a_resumed_event_source_to_reconnect() {
+    let starting = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None).unsynchronized();
+    with_server(access_with(Arc::new(starting)), HttpLimits::default(), async |address| {
+        let client = Client::new([format!("http://{address}")]).unwrap();
+        let watch = |accept: &str, id: &str| {
+            let request = Request::raw(Method::GET, "/watch").header(hyper::header::ACCEPT, accept);
+            request.header(hyper::header::HeaderName::from_static("last-event-id"), id)
+        };
+        let resumed = client.send(watch("text/event-stream", "cursor")).await.unwrap();
+        assert_eq!((resumed.status.as_u16(), resumed.header("content-type")), (200, Some("text/event-stream")));
+        assert!(resumed.body.ends_with(b"\nretry: 1000\n"));
+        assert_eq!(client.send(watch("text/event-stream", "")).await.unwrap().status, 503);
+        assert_eq!(client.send(watch("*/*", "cursor")).await.unwrap().status, 503);
+    });
+}
+
+#[test]
 fn every_route_requires_its_role() {
     let routes = dunlin_server::api().permissions();
     assert!(routes.len() > 25 && routes.iter().any(|(_, _, role)| *role == Role::Admin));
