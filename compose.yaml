@@ -16,6 +16,7 @@ x-node: &node
   depends_on:
     init: {condition: service_completed_successfully}
   restart: unless-stopped
+  # Must exceed limits.drain_period plus twice limits.shutdown_timeout, with time left to close the log.
   stop_grace_period: 90s
 
 x-environment: &environment

@@ -90,7 +90,7 @@ spec:
       automountServiceAccountToken: false
       # The variables for a service named dunlin-* would look like settings.
       enableServiceLinks: false
-      # Allows time to finish requests in flight and close the log.
+      # Must exceed limits.drain_period plus twice limits.shutdown_timeout, with time left to close the log.
       terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true

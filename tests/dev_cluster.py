@@ -1,4 +1,4 @@
-"""Runs `dunlin dev` for the tests of the Python client and of the console."""
+"""Runs `dunlin dev` for the tests of the Python client, the console and the proxies."""
 
 from __future__ import annotations
 
@@ -30,10 +30,14 @@ class Cluster:
         os.kill(int((self._directory / node / "pid").read_text()), number)
 
     def stop(self, node: str) -> None:
+        """Like `drain`, but a second signal skips the drain period."""
+        self.kill(node, signal.SIGINT)
+        self.drain(node)
+
+    def drain(self, node: str) -> None:
         """Stops a node gracefully, and waits until it has removed its pid file."""
-        pid_file = self._directory / node / "pid"
-        os.kill(int(pid_file.read_text()), signal.SIGTERM)
-        wait_until(lambda: not pid_file.exists())
+        self.kill(node, signal.SIGTERM)
+        wait_until(lambda: not (self._directory / node / "pid").exists())
 
     def start(self, node: str) -> None:
         """Starts a node that was killed or stopped, and waits until it is ready."""

@@ -37,6 +37,10 @@ pub struct HttpLimits {
     pub body_timeout: Duration,
     /// A connection is closed if the client reads no part of a response for this long.
     pub write_timeout: Duration,
+    /// How long a stopping node keeps serving while it reports that it is not ready.
+    pub drain_period: Duration,
+    /// How long a stopping node waits for open transactions, and then again for requests in progress.
+    pub shutdown_timeout: Duration,
 }
 
 fn bytes(size: Size) -> usize {
@@ -62,6 +66,8 @@ impl From<&Limits> for HttpLimits {
             header_timeout: limits.header_timeout,
             body_timeout: limits.body_timeout,
             write_timeout: limits.write_timeout,
+            drain_period: limits.drain_period,
+            shutdown_timeout: limits.shutdown_timeout,
         }
     }
 }
@@ -78,6 +84,8 @@ impl Default for HttpLimits {
             header_timeout: Duration::from_secs(30),
             body_timeout: Duration::from_secs(30),
             write_timeout: Duration::from_secs(30),
+            drain_period: Duration::from_secs(5),
+            shutdown_timeout: Duration::from_secs(20),
         }
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct Peer {
     /// Set by the request that records the certificate, so that a connection makes only one attempt.
     pub(super) certificate_used: OnceLock<()>,
     pub(super) origin: Arc<LoginOrigin>,
-    pub(super) connected_while_draining: bool,
+    pub(super) connected_while_closing: bool,
 }
 
 impl fmt::Display for Peer {

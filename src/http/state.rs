@@ -51,7 +51,8 @@ pub struct HttpState {
     /// Connects watches to the core.
     pub(super) watches: NodeIo,
     draining: AtomicBool,
-    draining_started: Notify,
+    closing: AtomicBool,
+    closing_started: Notify,
 }
 
 impl HttpState {
@@ -73,7 +74,8 @@ impl HttpState {
             batch_values: FairSemaphore::new(limits.max_buffered_response_bytes),
             audit: AuditLog::default(),
             draining: AtomicBool::new(false),
-            draining_started: Notify::new(),
+            closing: AtomicBool::new(false),
+            closing_started: Notify::new(),
         }
     }
 
@@ -88,19 +90,25 @@ impl HttpState {
         self.audit = AuditLog::new(durability);
     }
 
-    /// Starts a graceful shutdown: `/readyz` fails, and every response closes its connection.
-    pub(super) fn start_draining(&self) {
+    /// Starts a graceful shutdown: `/readyz` fails, and every response closes its connection. All requests are still served.
+    pub fn start_draining(&self) {
         self.draining.store(true, Ordering::Relaxed);
-        self.draining_started.notify_waiters();
+    }
+
+    /// Like [`Self::start_draining`], but also ends watches and long polls, and refuses requests on new connections.
+    pub(super) fn start_closing(&self) {
+        self.start_draining();
+        self.closing.store(true, Ordering::Relaxed);
+        self.closing_started.notify_waiters();
     }
 
     /// Completes when a request that could wait indefinitely must end, because the node is shutting down or is shedding
     /// the current connection.
     pub(super) async fn interrupted(&self) {
-        let draining_started = self.draining_started.notified();
-        if !self.is_draining() {
+        let closing_started = self.closing_started.notified();
+        if !self.is_closing() {
             tokio::select! {
-                () = draining_started => {}
+                () = closing_started => {}
                 () = connections::current_is_shed() => {}
             }
         }
@@ -109,6 +117,10 @@ impl HttpState {
     /// Returns whether a graceful shutdown has started.
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Relaxed)
     }
 
     /// Reads a request body of at most `max_bytes`, within the node's body timeout and memory budget.

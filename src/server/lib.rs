@@ -5,6 +5,7 @@
 
 mod admission;
 mod control;
+mod drain;
 pub mod join;
 mod layouts;
 mod lifecycle;

@@ -5,6 +5,7 @@ use super::control::thread::{ControlThread, entropy};
 use super::join::JoinServer;
 use super::strong::StrongAdmin;
 use crate::admission::{AdmissionService, AdmissionTask, revocation};
+use crate::drain::drain_on_request;
 use crate::layouts::service::LayoutService;
 use crate::routes::api;
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
@@ -51,11 +52,13 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-/// Runs a node until `shutdown` completes or a fatal error occurs.
+/// Runs a node until it is asked to stop or a fatal error occurs.
+///
+/// The first message on `shutdown` starts the drain period. A second one, or closing the channel, skips that period.
 ///
 /// `clock` is the local wall clock, from which the cluster time derives. Certificates are always validated against the
 /// system time.
-pub async fn run(settings: Settings, clock: WallClock, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
+pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<()>) -> Result<(), ServeError> {
     let settings = fit_settings(settings);
     OpenFiles::raise().report(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
@@ -169,9 +172,10 @@ fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
     tracing::info!(%node, name = settings.node.name, %http, %console, "serving");
 }
 
-/// Like [`serve_until`], but also shuts down if this node is revoked or `cluster.consistency` cannot take effect.
+/// Like [`serve_until`], but drains the node first. Shuts down without draining if this node is revoked or
+/// `cluster.consistency` cannot take effect.
 async fn serve_unless_refused(
-    shutdown: impl Future<Output = ()>,
+    shutdown: mpsc::Receiver<()>,
     revoked: impl Future<Output = ServeError>,
     drivers: Drivers,
     http: TcpListener,
@@ -182,7 +186,7 @@ async fn serve_unless_refused(
     let mut refusal = None;
     let stop = async {
         tokio::select! {
-            () = shutdown => {}
+            () = drain_on_request(shutdown, &state) => {}
             error = revoked => refusal = Some(error),
             Some(error) = async { Some(state.admin_service::<StrongAdmin>().ok()?.apply_setting(&state.service).await) } => refusal = Some(error),
         }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 const SHARDS_VARIABLE: &str = "DUNLIN_NODE_SHARDS";
 
 /// Time allowed for a graceful shutdown, including the final fsync, before a node is killed.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Number of log lines shown for a node that fails to start.
 const LOG_TAIL_LINES: usize = 10;
@@ -92,9 +92,12 @@ async fn monitor(node: DevNode, mut child: Child, mut stopped: watch::Receiver<b
             // The receiver may be gone during shutdown.
             let _ = report.send(exited).await;
         }
-        () = stop_requested(&mut stopped) => terminate(&node, &mut child).await,
+        () = stop_requested(&mut stopped) => {
+            // Unlike a signal, this skips the drain period, which is useless when all nodes stop.
+            drop(input);
+            wait_or_kill(&node, &mut child).await;
+        }
     }
-    drop(input);
 }
 
 /// Waits until a stop is requested or the sender is dropped.
@@ -103,12 +106,7 @@ async fn stop_requested(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stop| *stop).await;
 }
 
-async fn terminate(node: &DevNode, child: &mut Child) {
-    let pid = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
-    if let Some(pid) = pid {
-        // This fails if the process has just exited, which `wait` then reports.
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-    }
+async fn wait_or_kill(node: &DevNode, child: &mut Child) {
     if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
         eprintln!("dunlin dev: {} did not exit within {STOP_TIMEOUT:?}; killing it", node.name);
         if let Err(error) = child.kill().await {

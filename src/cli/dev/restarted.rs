@@ -17,8 +17,11 @@ pub(super) async fn stop(nodes: &[DevNode]) {
     let found: Vec<_> = nodes.iter().filter_map(|node| Some((node, running_pid(node)?))).collect();
     for (node, pid) in &found {
         eprintln!("dunlin dev: stopping {}, which was started manually", node.name);
-        // This fails if the process has just exited, which the loop below detects.
-        let _ = kill_process(*pid, Signal::TERM);
+        // The second signal skips the drain period. The kernel could merge two equal signals.
+        for signal in [Signal::TERM, Signal::INT] {
+            // This fails if the process has just exited, which the loop below detects.
+            let _ = kill_process(*pid, signal);
+        }
     }
     for (node, pid) in &found {
         let ended = async {

@@ -2,9 +2,9 @@
 
 use std::io::{self, Read};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
-/// Exit status after a second signal. Shells use 130 for "interrupted".
+/// Exit status after a signal has cut a shutdown short. Shells use 130 for "interrupted".
 const INTERRUPTED: i32 = 130;
 
 /// Whether the process exits together with its parent.
@@ -37,16 +37,26 @@ impl Signals {
     }
 }
 
-/// Waits for a shutdown request. After it returns, a further signal terminates the process immediately.
-pub(crate) async fn requested(mut signals: Signals, parent: Parent) {
-    tokio::select! {
-        () = signals.next() => {}
-        () = end_of_input(parent) => {}
-    }
+/// Returns the shutdown requests for [`dunlin_server::run`]. The first signal sends a message. The second one, or the exit
+/// of the parent, closes the channel. A further signal terminates the process immediately.
+pub(crate) fn requests(mut signals: Signals, parent: Parent) -> mpsc::Receiver<()> {
+    let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
+        let two_signals = async {
+            signals.next().await;
+            // This fails if the node is already stopping.
+            let _ = sender.send(()).await;
+            signals.next().await;
+        };
+        tokio::select! {
+            () = two_signals => {}
+            () = end_of_input(parent) => {}
+        }
+        drop(sender);
         signals.next().await;
         std::process::exit(INTERRUPTED);
     });
+    receiver
 }
 
 async fn end_of_input(parent: Parent) {

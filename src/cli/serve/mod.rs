@@ -8,7 +8,7 @@ mod setup;
 
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
-use crate::process::shutdown::{Parent, Signals, requested};
+use crate::process::shutdown::{Parent, Signals, requests};
 use anyhow::{Result, anyhow};
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_host::settings::{Settings, Sources};
@@ -29,6 +29,9 @@ use std::path::PathBuf;
 /// Every setting in the configuration file is also available as a flag (--section-key) and as an environment variable
 /// (DUNLIN_SECTION_KEY). Flags override variables, and variables override the file. A node that created or joined
 /// its cluster needs no file, because its name and addresses are saved in its data directory.
+///
+/// After SIGTERM or Ctrl-C, the node reports that it is not ready and serves for --limits-drain-period before it stops.
+/// A second signal skips that period.
 ///
 /// Exit status: 0 clean shutdown, 2 invalid arguments or settings, 10 the store could not make a write durable, 11
 /// another process has this node's identity, 1 any other failure.
@@ -87,11 +90,10 @@ fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Paren
     })?;
     block_on(async {
         let signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
-        let shutdown = requested(signals, parent);
-        tokio::pin!(shutdown);
+        let mut shutdown = requests(signals, parent);
         let settings = tokio::select! {
             settings = setup.finish() => settings?,
-            () = &mut shutdown => return Ok(()),
+            _ = shutdown.recv() => return Ok(()),
         };
         Ok(dunlin_server::run(settings, clock, shutdown).await?)
     })

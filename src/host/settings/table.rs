@@ -221,6 +221,14 @@ settings! {
         /// The time limit for a client to read a response.
         write_timeout: Duration = "30s", Bounds::between(10, 3_600_000);
         "Raise it for large values on slow networks."
+        /// How long a node keeps serving after SIGTERM or SIGINT while /readyz returns 503. A second signal skips the
+        /// period, and 0 disables it.
+        drain_period: Duration = "5s", Bounds::between(0, 3_600_000);
+        "Raise it if a load balancer needs longer to notice that a node is not ready."
+        /// How long a stopping node waits for its open transactions after the drain period, and then again for the
+        /// requests in flight.
+        shutdown_timeout: Duration = "20s", Bounds::between(10, 3_600_000);
+        "Raise it for long transactions or transfers, together with the stop timeout of the service manager."
     }
 
     /// TLS between nodes and for clients.

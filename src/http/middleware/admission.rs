@@ -39,7 +39,7 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
     if allowed.is_err() || endpoint.role == Role::Public {
         return (Caller::Unauthenticated, allowed);
     }
-    if peer.connected_while_draining {
+    if peer.connected_while_closing {
         let detail = "the node is shutting down and did not process the request; retry on another node";
         return (Caller::Unauthenticated, Err(Problem::transient(Code::NotReady, detail)));
     }

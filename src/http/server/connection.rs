@@ -58,7 +58,7 @@ pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, api: &Ap
     let Some(connection) = ConnectionTable::new(1, state.limits.max_buffered_response_bytes).admit(None).await else {
         return;
     };
-    let peer = Peer { connected_while_draining: state.is_draining(), ..Peer::default() };
+    let peer = Peer { connected_while_closing: state.is_closing(), ..Peer::default() };
     // The sender must stay alive, because dropping it signals shutdown.
     let (_running, stopped) = watch::channel(false);
     serve_requests(with_write_timeout(stream, state.limits.write_timeout), &peer, &connection, api, state, stopped)
@@ -84,7 +84,7 @@ pub(super) async fn serve_socket(
         certificate: None,
         certificate_used: OnceLock::new(),
         origin,
-        connected_while_draining: state.is_draining(),
+        connected_while_closing: state.is_closing(),
     };
     let stream = with_write_timeout(&mut socket, state.limits.write_timeout);
     let ending = match &state.tls {

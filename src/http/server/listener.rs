@@ -1,6 +1,6 @@
 //! The accept loop, the connection limit and graceful shutdown.
 //!
-//! Shutdown proceeds in this order, so that no accepted request fails:
+//! After the drain period, shutdown proceeds in this order, so that no accepted request fails:
 //!
 //! 1. `/readyz` returns 503. Each existing connection gets one more response, with `Connection: close`. Requests on new
 //!    connections get a 503.
@@ -32,15 +32,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How long a draining server waits for existing connections to close. An active client sends another request within this
+/// How long a stopping server waits for existing connections to close. An active client sends another request within this
 /// time, and the response closes its connection. Connections that stay idle are closed afterward.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A draining server closes its socket once no new connection has arrived for this long.
+/// A stopping server closes its socket once no new connection has arrived for this long.
 const QUIET_PERIOD: Duration = Duration::from_millis(100);
-
-/// How long requests in progress may continue after the socket has closed. Longer than the default request timeout.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Delay after a failed `accept`, which usually means that the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -78,8 +75,8 @@ pub fn serve(
                 }
             }
         }
-        state.start_draining();
-        acceptor.drain(listener, &mut connections).await;
+        state.start_closing();
+        acceptor.close(listener, &mut connections).await;
         drop(acceptor);
         connections.finish().await;
         maintenance.abort();
@@ -137,12 +134,12 @@ impl Acceptor {
     }
 
     /// Keeps accepting until the existing connections have closed and no new one has arrived for [`QUIET_PERIOD`], but
-    /// for at most [`DRAIN_TIMEOUT`]. Then closes the listener.
-    async fn drain(&mut self, listener: TcpListener, connections: &mut Connections) {
+    /// for at most [`CLOSE_TIMEOUT`]. Then closes the listener.
+    async fn close(&mut self, listener: TcpListener, connections: &mut Connections) {
         let existing = std::mem::replace(&mut self.table, new_table(&connections.state));
-        let end = Instant::now() + DRAIN_TIMEOUT;
+        let end = Instant::now() + CLOSE_TIMEOUT;
         let mut quiet_at = end;
-        let existing_closed = existing.wait_until_empty(DRAIN_TIMEOUT);
+        let existing_closed = existing.wait_until_empty(CLOSE_TIMEOUT);
         tokio::pin!(existing_closed);
         let mut is_idle = false;
         loop {
@@ -204,8 +201,8 @@ async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
     tokio::join!(reload_certificates, sweep_tokens, end_requests, abort_revoked_transactions(service));
 }
 
-/// Serves the connections that [`serve`] assigns to this thread. When the channel closes, waits up to five
-/// seconds for requests in progress.
+/// Serves the connections that [`serve`] assigns to this thread. When the channel closes, waits up to the
+/// shutdown timeout for requests in progress.
 pub fn serve_assigned(
     mut assigned: mpsc::Receiver<AssignedConnection>,
     api: &'static Api,
@@ -294,10 +291,10 @@ impl Connections {
         }
     }
 
-    /// Asks all connections to close, and aborts those that are still open after [`SHUTDOWN_GRACE`].
+    /// Asks all connections to close, and aborts those that are still open after the shutdown timeout.
     async fn finish(mut self) {
         self.stop.send_replace(true);
         let finished = async { while self.open.join_next().await.is_some() {} };
-        let _ = tokio::time::timeout(SHUTDOWN_GRACE, finished).await;
+        let _ = tokio::time::timeout(self.state.limits.shutdown_timeout, finished).await;
     }
 }

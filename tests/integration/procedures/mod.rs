@@ -3,6 +3,7 @@
 mod access;
 mod backup;
 mod commands;
+mod drain;
 mod everyday;
 mod failover;
 mod golden;

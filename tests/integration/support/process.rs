@@ -24,6 +24,7 @@ pub(crate) fn dunlin() -> Command {
     command.env_remove("DUNLIN_JOIN").env_remove("DUNLIN_URL").env_remove("DUNLIN_CLUSTER_ID").stdin(Stdio::null());
     // The default depends on the machine.
     command.env("DUNLIN_NODE_SHARDS", "1");
+    command.env("DUNLIN_LIMITS_DRAIN_PERIOD", "0").env("DUNLIN_LIMITS_SHUTDOWN_TIMEOUT", "5s");
     command
 }
 

@@ -130,6 +130,8 @@ impl NodeProcess {
             .args(self.join_arguments())
             // The default assumes that a node has the machine to itself.
             .env("DUNLIN_NODE_SHARDS", std::env::var_os("DUNLIN_NODE_SHARDS").unwrap_or_else(|| "1".into()))
+            // No load balancer is in front of the nodes. An older binary would refuse a flag, but ignores a variable.
+            .env("DUNLIN_LIMITS_DRAIN_PERIOD", "0")
             .envs(self.environment.iter().map(|(variable, value)| (variable, value)))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
