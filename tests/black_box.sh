@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [typescript] [recipes] [walkthrough]     (default: all)
+# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [proxies] [typescript] [recipes] [walkthrough]     (default: all)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
-# The console and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
+# The console, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
+# The proxies suite also needs nginx and HAProxy, and installs them in the same way.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
@@ -32,13 +33,18 @@ start_cluster() {
     token=$("$DUNLIN_BINARY" token create --role admin --url "$url")
 }
 
+# Installs Debian packages if that is possible.
+install_packages() {
+    if [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; then
+        apt-get update -qq >&2
+        DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "$@" > /dev/null
+    fi
+}
+
 # Prints the path of Chromium or Chrome, after installing it if that is possible.
 find_chromium() {
     command -v chromium || command -v chromium-browser || command -v google-chrome && return
-    if [ "$(id -u)" = 0 ] && command -v apt-get > /dev/null; then
-        apt-get update -qq >&2
-        DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends chromium > /dev/null
-    fi
+    install_packages chromium
     command -v chromium || { echo "install Chromium, or set CHROMIUM to its path" >&2; return 1; }
 }
 
@@ -72,6 +78,16 @@ run() (
         "$tools/ruff" check --quiet tests/console
         "$tools/python" -m pytest --quiet tests/console
         ;;
+    proxies)
+        install 'playwright>=1.48,<2'
+        CHROMIUM=${CHROMIUM:-$(find_chromium)}
+        export CHROMIUM
+        PATH=$PATH:/usr/sbin
+        hash nginx haproxy 2> /dev/null || install_packages nginx haproxy
+        hash nginx haproxy || { echo "install nginx and HAProxy" >&2; exit 1; }
+        "$tools/ruff" check --quiet tests/proxies
+        "$tools/python" -m pytest --quiet tests/proxies
+        ;;
     recipes)
         PATH=$(dirname "$DUNLIN_BINARY"):$PATH:$PWD/target/recipes/bin
         if ! hash ccache tofu 2> /dev/null; then
@@ -102,7 +118,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi python-client console typescript recipes walkthrough
+[ $# -gt 0 ] || set -- conformance openapi python-client console proxies typescript recipes walkthrough
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"
