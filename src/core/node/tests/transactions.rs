@@ -5,9 +5,9 @@ use super::scene::{CommandExt, Packet, Scene, get, put, values};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::replication::{
-    CallKind, CallResult, Command, Condition, Explain, Explanation, InteractiveOperation, InteractiveRequest,
+    CallKind, CallResult, Command, Condition, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest,
     KeyOperation, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep, Step, StrongCommand,
-    StrongOperation, StrongOutcome, Transaction, TransactionError,
+    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange};
@@ -137,6 +137,22 @@ fn contended_transactions_share_their_rounds_and_reads_need_none() {
     assert!(after - before < 150, "{} rounds", after - before);
     assert_eq!(count(run(&mut scene, nodes[1], on_four_keys(&KeyOperation::Get))), 150);
     assert_eq!(rounds(&mut scene), after);
+}
+
+#[test]
+fn repeated_commit_is_in_doubt_if_its_outcome_is_unavailable() {
+    let (mut scene, [a, b, _]) = strong_scene(1);
+    let commit = begin(&mut scene, a, OtherWriters::Fail)(InteractiveOperation::Commit { writable: Vec::new() });
+    assert_eq!(run(&mut scene, b, commit.clone()), Outcome::Strong(StrongOutcome::Depth(0)));
+    let StrongOperation::Continue(commit) = commit else { unreachable!() };
+    let of_unknown_node = InteractiveRequest { id: TransactionId { node: NodeId(99), ..commit.id }, ..commit.clone() };
+    let with_other_credential = InteractiveRequest { user: Some("other".into()), ..commit };
+    for request in [of_unknown_node, with_other_credential] {
+        let outcome = run(&mut scene, b, StrongOperation::Continue(request.clone()));
+        assert!(matches!(outcome, Outcome::Failed(Failure::OutcomeUnknown { .. })), "{outcome:?}");
+        let abort = StrongOperation::Continue(InteractiveRequest { operation: InteractiveOperation::Abort, ..request });
+        assert_eq!(run(&mut scene, b, abort), Outcome::Failed(TransactionError::NotFound.into()));
+    }
 }
 
 #[test]

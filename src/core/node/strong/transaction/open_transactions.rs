@@ -68,7 +68,7 @@ pub(crate) async fn forward(request: &Request, interactive: InteractiveRequest) 
     let (io, node) = (request.io(), interactive.id.node);
     let view = io.view();
     if node != view.me && !view.peers.contains_key(&node) && !view.layouts.members().contains(&node) {
-        return Err(TransactionError::NotFound.into());
+        return Err(unavailable(&interactive, TransactionError::NotFound));
     }
     if !view.is_up(node) {
         return Err(unavailable(&interactive, TransactionError::Unreachable));
@@ -200,7 +200,8 @@ impl OpenTransactions {
                 }
             }
             (None, Some((user, outcome))) if is_commit && is_allowed(user) => outcome.clone(),
-            (None, None) if (1..=table.last.number).contains(&id.number) => {
+            // The outcome is forgotten, or the client has changed its credential.
+            (None, _) if (1..=table.last.number).contains(&id.number) => {
                 Outcome::Failed(unavailable(&interactive, TransactionError::NotFound))
             }
             _ => not_found(),
