@@ -119,7 +119,20 @@ impl<S: ObjectStore> Upload<S> {
     pub async fn consecutive_parts(&self) -> Result<Vec<Part>, UploadError> {
         let parts = self.parts().await?;
         let last = parts.keys().next_back().copied().unwrap_or(1);
-        (1..=last).map(|number| parts.get(&number).copied().ok_or(UploadError::PartMissing(number))).collect()
+        let part = |number| parts.get(&number).copied().ok_or(UploadError::PartMissing(number));
+        self.unless_completed((1..=last).map(part).collect()).await
+    }
+
+    /// Replaces an error by [`UploadError::InDoubt`] if another request may have written the value. The collector may
+    /// have deleted parts and chunks since, and the client must not conclude that nothing was written.
+    async fn unless_completed<T>(&self, result: Result<T, UploadError>) -> Result<T, UploadError> {
+        if result.is_err() {
+            let completions = Completions::read(&self.store, Attempts::Few, self.id, Quorum::Majority).await?;
+            if completions.key().is_some() {
+                return Err(UploadError::InDoubt);
+            }
+        }
+        result
     }
 
     /// Returns `attributes` with the value that `parts` form. A value that fits into one chunk is read and put inline.
@@ -135,7 +148,8 @@ impl<S: ObjectStore> Upload<S> {
             if reads.is_empty() {
                 return Ok(NewContent { value: value.into(), ..attributes });
             }
-            try_join_all(reads).await?.iter().for_each(|piece| value.extend_from_slice(piece));
+            let pieces = self.unless_completed(try_join_all(reads).await).await?;
+            pieces.iter().for_each(|piece| value.extend_from_slice(piece));
         }
     }
 

@@ -1,10 +1,13 @@
 //! The replica's part in large values.
 
-use crate::large::Entry;
+use crate::large::{CollectionDuty, Entry, ObjectStore, Upload, UploadError, UploadSettings};
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, written};
-use crate::replication::{Command, Message, Operation, Options, Outcome, Quorum, Sloppiness};
-use dunlin_model::base::{Key, NodeId};
+use crate::replication::{Command, ListCommand, Message, Operation, Options, Outcome, Quorum, Sloppiness};
+use dunlin_model::base::{Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{ChunkList, DotSet, UploadId};
+use futures_util::FutureExt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 fn upload() -> UploadId {
     UploadId::new(&Key::new("k").unwrap(), [1, 2])
@@ -76,4 +79,67 @@ fn chunk_read_is_hedged_only_without_progress() {
     assert_eq!(scene.recipients(to), [from]);
     scene.wait(1_500);
     assert_eq!(scene.recipients(to).len(), 2);
+}
+
+/// The first primary of a scene. Its futures are always ready.
+#[derive(Clone)]
+struct SceneStore(Arc<Mutex<Scene>>);
+
+impl ObjectStore for SceneStore {
+    async fn execute(&self, command: Command) -> Outcome {
+        let mut scene = self.0.lock().unwrap();
+        let [node, ..] = scene.primaries();
+        scene.run(node, command)
+    }
+
+    async fn list(&self, command: ListCommand) -> Outcome {
+        let mut scene = self.0.lock().unwrap();
+        let nodes = scene.primaries();
+        let request = scene.list_command(nodes[0], command);
+        scene.settle();
+        nodes.into_iter().for_each(|node| scene.list(node));
+        scene.settle();
+        scene.outcome(request).unwrap()
+    }
+
+    async fn sleep(&self, _: Duration) {}
+
+    fn now(&self) -> Now {
+        Now { time: Time(0), wall: WallTime(0) }
+    }
+
+    fn random(&self) -> u64 {
+        1
+    }
+
+    fn replicas(&self) -> usize {
+        3
+    }
+
+    fn is_strong(&self, _: &Key) -> bool {
+        false
+    }
+
+    fn collection_duty(&self, _: &Key) -> Option<CollectionDuty> {
+        None
+    }
+}
+
+#[test]
+fn missing_part_is_in_doubt_once_another_request_has_completed_the_upload() {
+    let settings = UploadSettings {
+        key: Key::new("k").unwrap(),
+        attributes: Default::default(),
+        chunk_bytes: 1.try_into().unwrap(),
+        idle_ms: 1_000,
+        retention_ms: 1_000,
+        owner: Default::default(),
+    };
+    let requests = async {
+        let upload = Upload::begin(SceneStore(Arc::new(Mutex::new(Scene::of(3)))), settings).await.unwrap();
+        assert_eq!(upload.consecutive_parts().await, Err(UploadError::PartMissing(1)));
+        written(upload.complete(put("k", "value")).await.unwrap());
+        assert_eq!(upload.consecutive_parts().await, Err(UploadError::InDoubt));
+    };
+    requests.now_or_never().unwrap();
 }
