@@ -245,7 +245,8 @@ impl Step {
         )
     }
 
-    /// Returns the number of bytes that the step adds to the register, or `None` if it stores no value.
+    /// Returns the number of bytes that the step adds to the register besides touched values, or `None` if it stores no
+    /// value.
     pub fn new_bytes(&self) -> Option<usize> {
         match self {
             Step::Write { key, content, .. } => Some(key.as_bytes().len() + content.as_ref()?.bytes()),

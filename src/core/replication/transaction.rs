@@ -282,7 +282,25 @@ impl Transaction {
         self.operations().filter(|(_, operation)| *operation != KeyOperation::Get).map(|(key, _)| key).collect()
     }
 
+    /// Returns the keys that either branch may touch. A touch stores the key's value again.
+    pub(crate) fn touched_keys(&self) -> BTreeSet<&Key> {
+        self.operations()
+            .filter(|(_, operation)| matches!(operation, KeyOperation::Touch(_)))
+            .map(|(key, _)| key)
+            .collect()
+    }
+
+    /// Like [`Self::new_bytes`], but assumes that touched values have the maximum size. A round stores each key once, so
+    /// this omits the keys in `counted`. Also returns the keys that later transactions of the round can omit.
+    pub(crate) fn max_stored_bytes(&self, counted: &BTreeSet<Key>) -> (Option<usize>, Vec<Key>) {
+        let Some(new_bytes) = self.new_bytes() else { return (None, Vec::new()) };
+        let keys: Vec<Key> = self.touched_keys().into_iter().filter(|key| !counted.contains(*key)).cloned().collect();
+        let bytes = new_bytes + keys.len() * (MAX_TRANSACTION_VALUE_BYTES + MAX_ATTRIBUTE_BYTES);
+        if bytes > MAX_STORED_BYTES { (Some(MAX_STORED_BYTES), Vec::new()) } else { (Some(bytes), keys) }
+    }
+
     /// Returns an upper bound in bytes on the keys and values that the transaction stores, or `None` if it stores none.
+    /// The values of touched keys are unknown, and not included.
     pub fn new_bytes(&self) -> Option<usize> {
         let sizes =
             self.operations().filter_map(|(key, operation)| Some(key.as_bytes().len() + operation.new_bytes()?));
@@ -298,13 +316,13 @@ impl StrongOutcome {
 }
 
 impl KeyOperation {
-    /// Returns an upper bound in bytes on the value that the operation stores, or `None` if it stores none.
+    /// Returns an upper bound in bytes on the new value that the operation stores, or `None` if it stores none.
     pub fn new_bytes(&self) -> Option<usize> {
         match self {
             KeyOperation::Get | KeyOperation::Delete => None,
             KeyOperation::Put(content) => Some(content.bytes()),
             KeyOperation::Increment { .. } => Some(MAX_ATTRIBUTE_BYTES),
-            KeyOperation::Touch(_) => Some(MAX_TRANSACTION_VALUE_BYTES + MAX_ATTRIBUTE_BYTES),
+            KeyOperation::Touch(_) => Some(0),
         }
     }
 }

@@ -155,6 +155,51 @@ fn repeated_commit_is_in_doubt_if_its_outcome_is_unavailable() {
     }
 }
 
+fn put_of(bytes: usize) -> KeyOperation {
+    KeyOperation::Put(NewContent { value: vec![0; bytes].into(), ..NewContent::default() })
+}
+
+/// Returns the rounds that 32 clients need for ten transactions each on four shared keys.
+fn contended_rounds(partitions: u32, operation: &KeyOperation) -> usize {
+    let (mut scene, nodes) = strong_scene(partitions);
+    run(&mut scene, nodes[0], on_four_keys(&put_of(10)));
+    let before = rounds(&mut scene);
+    for _ in 0..10 {
+        let requests: Vec<_> =
+            (0..32).map(|client| scene.strong_command(nodes[client % 3], on_four_keys(operation))).collect();
+        run_for(&mut scene, 100, &[]);
+        assert!(requests.into_iter().all(|request| matches!(scene.outcome(request), Some(Outcome::Strong(_)))));
+    }
+    rounds(&mut scene) - before
+}
+
+#[test]
+fn touches_share_their_rounds_like_puts() {
+    // The queue batches transactions that span partitions, and the proposer batches the others.
+    let touches = [4, 1].map(|partitions| contended_rounds(partitions, &KeyOperation::Touch(Some(60_000))));
+    let puts = [4, 1].map(|partitions| contended_rounds(partitions, &put_of(10)));
+    assert_eq!(touches, puts);
+}
+
+#[test]
+fn touches_that_exceed_a_batch_commit_in_later_ones() {
+    let (mut scene, [a, ..]) = strong_scene(4);
+    let execute = |then| StrongOperation::Execute(Transaction { then, ..Transaction::default() });
+    // Together, these values exceed a register.
+    let keys: Vec<Key> = (0..12).map(|number| Key::new(format!("s/{number}")).unwrap()).collect();
+    for key in &keys {
+        run(&mut scene, a, execute(vec![(key.clone(), put_of(1 << 20))]));
+    }
+    let mut requests = Vec::new();
+    for key in keys {
+        let StrongOperation::Execute(Transaction { mut then, .. }) = on_four_keys(&put_of(1)) else { unreachable!() };
+        then.push((key, KeyOperation::Touch(None)));
+        requests.push(scene.strong_command(a, execute(then)));
+    }
+    run_for(&mut scene, 500, &[]);
+    assert!(requests.into_iter().all(|request| matches!(scene.outcome(request), Some(Outcome::Strong(_)))));
+}
+
 #[test]
 fn delayed_lock_does_not_apply_a_change_again() {
     let (mut scene, [a, ..]) = strong_scene(1);

@@ -467,12 +467,17 @@ impl Proposer {
     /// Takes the steps for the next round. Those that do not fit into the register stay in the queue.
     fn take_batch(&mut self, mut bytes: usize) -> Vec<Proposal> {
         let mut batch = Vec::new();
+        let mut touched = BTreeSet::new();
         for proposal in std::mem::take(&mut self.queue) {
-            let added = proposal.step.new_bytes();
+            let (added, newly_touched) = match &proposal.step {
+                Step::Execute(transaction) => transaction.max_stored_bytes(&touched),
+                step => (step.new_bytes(), Vec::new()),
+            };
             let is_release = matches!(proposal.step, Step::Release(..));
             let max_bytes = MAX_REGISTER_BYTES - if is_release { 0 } else { RELEASE_BYTES };
             if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= max_bytes) {
                 bytes += added.unwrap_or_default();
+                touched.extend(newly_touched);
                 batch.push(proposal);
             } else {
                 self.queue.push_back(proposal);

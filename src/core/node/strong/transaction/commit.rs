@@ -7,7 +7,7 @@
 //!
 //! The coordinator has no durable state. If it stops, other requests and the sweep finish its work from the record.
 
-use super::queue::{Executed, Member};
+use super::queue::{Executed, MAX_BATCH_BYTES, Member};
 use crate::node::context::NodeEvent;
 use crate::node::strong::consensus::evaluate::{Values, evaluate};
 use crate::node::strong::consensus::executor::Io;
@@ -16,7 +16,7 @@ use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, Transac
 use dunlin_model::base::Key;
 use dunlin_model::register::{Attempt, Decision, TransactionRecord};
 use futures_util::future::{Either, join_all};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Time limit for releasing the locks of an attempt. The sweep handles any that remain.
@@ -60,8 +60,8 @@ pub(super) async fn open(
     }
 }
 
-/// Opens an attempt, and runs it.
-pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_conflict: OnConflict) {
+/// Opens an attempt, and runs it with [`run_attempt`].
+pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_conflict: OnConflict) -> Vec<Member> {
     // A queued batch is worth the round that keeps its outcome known if the proposer fails.
     let opening = if on_conflict == OnConflict::Fail { Opening::Speculative } else { Opening::Chosen };
     while let Some(first) = members.first().map(Member::transaction) {
@@ -79,24 +79,29 @@ pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_con
             Err(failure) => members.remove(0).respond(Err(failure)),
         }
     }
+    Vec::new()
 }
 
 /// Executes `members` in order, responds to them, and releases their keys. They fail as
-/// [`TransactionError::Contended`] if the attempt was aborted.
+/// [`TransactionError::Contended`] if the attempt was aborted. Returns the members that exceed the size of a batch,
+/// which never include the first.
 pub(super) async fn run_attempt(
     request: Request,
     attempt: Attempt,
     mut locked: Locked,
-    members: Vec<Member>,
+    mut members: Vec<Member>,
     on_conflict: OnConflict,
-) {
+) -> Vec<Member> {
     locked.lock_rest(&request.before_last_step(), attempt, &members, on_conflict).await;
+    let excess = members.split_off(locked.count_fitting(&members));
     let mut ready = Vec::new();
     for member in members {
         let failure = member.transaction().keys().into_iter().find_map(|key| locked.revisions.get(key)?.clone().err());
         match failure {
             Some(failure) => member.respond(Err(failure)),
-            None => ready.extend(member.claim().then_some(member)),
+            None if member.claim() => ready.push(member),
+            // The caller has given up.
+            None => {}
         }
     }
     match commit(&request, attempt, &locked, ready).await {
@@ -113,6 +118,7 @@ pub(super) async fn run_attempt(
         // The record decides. Other requests and the sweep release the locks accordingly.
         Err(_) => {}
     }
+    excess
 }
 
 /// Returns all keys of `members`, each with the number of members that may write it.
@@ -185,6 +191,24 @@ impl Locked {
             Err(failure) => Err(as_unwritten(failure)),
         };
         self.revisions.insert(key.clone(), revision);
+    }
+
+    /// Returns how many of `members` fit into one batch, now that the sizes of the touched values are known.
+    fn count_fitting(&self, members: &[Member]) -> usize {
+        let mut bytes = 0;
+        let mut touched = BTreeSet::new();
+        for (index, transaction) in members.iter().map(Member::transaction).enumerate() {
+            bytes += transaction.new_bytes().unwrap_or_default();
+            for key in transaction.touched_keys() {
+                if touched.insert(key) {
+                    bytes += self.values.get(key).map_or(0, |version| version.content.bytes());
+                }
+            }
+            if index > 0 && bytes > MAX_BATCH_BYTES {
+                return index;
+            }
+        }
+        members.len()
     }
 
     fn unchanged(&self) -> Decision {

@@ -43,7 +43,9 @@ pub(crate) struct Coordinator {
 impl Coordinator {
     pub(crate) fn new() -> Self {
         Self {
-            snapshots: Queue::new(|request, members| snapshot::run_batch(request, members).boxed()),
+            snapshots: Queue::new(|request, members| {
+                snapshot::run_batch(request, members).map(|()| Vec::new()).boxed()
+            }),
             commits: Queue::new(|request, members| {
                 commit::run_batch(request, members, OnConflict::WoundOrWait).boxed()
             }),
@@ -132,7 +134,8 @@ impl Coordinator {
         let run = |member| {
             commit::run_attempt(request.clone(), attempt, Default::default(), vec![member], OnConflict::WoundOrWait)
         };
-        let result = Member::run(request, &Arc::new(transaction), |member| request.io().spawn(run(member))).await;
+        let result =
+            Member::run(request, &Arc::new(transaction), |member| request.io().spawn(run(member).map(drop))).await;
         result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted))
     }
 
@@ -161,7 +164,7 @@ impl Coordinator {
         if keys.iter().filter_map(|key| renew(key)).count() > 0 {
             return CONTENDED;
         }
-        let run = |member| io.spawn(commit::run_batch(request.clone(), vec![member], OnConflict::Fail));
+        let run = |member| io.spawn(commit::run_batch(request.clone(), vec![member], OnConflict::Fail).map(drop));
         let result = Member::run(request, transaction, run).await;
         if result == CONTENDED {
             let mut contended = lock(&self.contended);

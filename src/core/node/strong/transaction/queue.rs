@@ -17,9 +17,12 @@ const MAX_WAITING: usize = 4096;
 /// The limits of a batch. A single transaction may store more bytes.
 const MAX_BATCH_MEMBERS: usize = 256;
 const MAX_BATCH_KEYS: usize = 256;
-const MAX_BATCH_BYTES: usize = 2 << 20;
+pub(super) const MAX_BATCH_BYTES: usize = 2 << 20;
 
 pub(super) type Executed = Result<StrongOutcome, Failure>;
+
+/// Executes a batch. Returns the members that did not fit, which go back to the front of the queue.
+type RunBatch = fn(Request, Vec<Member>) -> BoxFuture<'static, Vec<Member>>;
 
 /// A transaction whose caller waits for a batch to execute it.
 #[derive(Debug)]
@@ -35,7 +38,7 @@ pub(super) struct Member {
 #[derive(Debug, Clone)]
 pub(super) struct Queue {
     state: Arc<Mutex<State>>,
-    run: fn(Request, Vec<Member>) -> BoxFuture<'static, ()>,
+    run: RunBatch,
 }
 
 #[derive(Debug, Default)]
@@ -92,7 +95,7 @@ impl Member {
 
 impl Queue {
     /// Creates a queue whose batches `run` executes. Their keys are busy until it returns.
-    pub(super) fn new(run: fn(Request, Vec<Member>) -> BoxFuture<'static, ()>) -> Queue {
+    pub(super) fn new(run: RunBatch) -> Queue {
         Queue { state: Arc::default(), run }
     }
 
@@ -135,8 +138,8 @@ impl Queue {
         state.busy.extend(keys.iter().cloned());
         let queue = self.clone();
         request.io().clone().spawn(async move {
-            (queue.run)(request, members).await;
-            let waiting = lock(&queue.state).release(&keys);
+            let mut waiting = (queue.run)(request, members).await;
+            waiting.extend(lock(&queue.state).release(&keys));
             queue.dispatch(waiting);
         });
     }
