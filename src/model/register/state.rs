@@ -102,6 +102,12 @@ impl PendingWrite {
         Filled { versions: self.change.iter().filter_map(KeyChange::version).collect(), context }
     }
 
+    /// Returns whether a result of [`Self::state`] supersedes all earlier revisions without a value. Unused revisions
+    /// have no value either, but supersede nothing.
+    pub fn is_delete(state: &Filled) -> bool {
+        state.versions.is_empty() && state.context.contains(revision_dot(1))
+    }
+
     fn bytes(&self) -> usize {
         self.change.as_ref().map_or(0, KeyChange::bytes)
     }

@@ -20,10 +20,11 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// Returns the key whose live versions the record has changed.
+    /// Returns the key whose live versions the record has changed, or whose strong delete it stores.
     pub(crate) fn changed_key(&self) -> Option<&Key> {
+        let is_change = self.changes_data || self.completion.is_strong_delete();
         match &self.change {
-            Change::Stored { key, .. } | Change::Deleted { key } if self.changes_data => Some(key),
+            Change::Stored { key, .. } | Change::Deleted { key } if is_change => Some(key),
             _ => None,
         }
     }
@@ -71,6 +72,12 @@ pub(crate) enum Completion {
     Vote(StrongCaller, VotePhase),
 }
 
+impl Completion {
+    pub(super) fn is_strong_delete(self) -> bool {
+        matches!(self, Completion::Acknowledge(ack) if ack.is_strong_delete)
+    }
+}
+
 /// The node that waits for the response to a request about strong keys, and its id for the request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StrongCaller {
@@ -94,4 +101,7 @@ pub(crate) struct PendingAck {
     /// The actor at the time of the request. A rotation may reset the clock, so acknowledging under the new actor would
     /// overstate what this node has (acknowledgement-counting rule).
     pub(crate) actor: Actor,
+    /// Whether a proposer is storing a delete. It enters the change log even if this replica never had the value
+    /// (barrier rule).
+    pub(crate) is_strong_delete: bool,
 }

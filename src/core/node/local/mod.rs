@@ -332,7 +332,8 @@ impl LocalStore {
         new_dots.insert_each(superseded.iter().map(|version| version.dot));
         let new_dots = new_dots.difference(replica.pending_clock());
         let merged = before.clone().merge(&state);
-        if superseded.is_none() && merged == before && new_dots.is_empty() && replica.is_settled() {
+        let is_unchanged = superseded.is_none() && merged == before && new_dots.is_empty();
+        if is_unchanged && replica.is_settled() && !origin.completion().is_strong_delete() {
             return Ok(Merged::AlreadyDurable);
         }
         if self.space == DiskSpace::ReserveOnly && merged.versions.iter().any(|version| !before.has(version.dot)) {
@@ -445,9 +446,6 @@ impl LocalStore {
         let data_hash = replica.table().hash;
         replica.commit(cx, &record, location);
         let changes_data = replica.table().hash != data_hash;
-        // A strong value is readable before it is stored, so watches need its delete even if both arrive as one record.
-        let skips_value = matches!(&record.body, Body::Object { key, object, dots, .. }
-            if object.versions.is_empty() && cx.is_strong(key) && dots.dots().nth(1).is_some());
         let change = match record.body {
             Body::Object { key, object, .. } if object.versions.is_empty() && changes_data => Change::Deleted { key },
             Body::Object { key, object, .. } => Change::Stored { key, object },
@@ -476,7 +474,7 @@ impl LocalStore {
             }
             Body::Join { .. } | Body::Abort { .. } | Body::Vote(_) => Change::Metadata,
         };
-        Some(Commit { partition, change, completion, changes_data: changes_data || skips_value })
+        Some(Commit { partition, change, completion, changes_data })
     }
 
     /// Fails an append and all later ones, and rolls the pending state back to the durable state (failed-append rule).

@@ -2,7 +2,7 @@
 
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{Completion, LocalStore, Merge, MergeOrigin, Merged, PendingAck, UpdateError};
-use crate::replication::{Message, Refusal, ReplicateRequest, StoreReply};
+use crate::replication::{Message, Refusal, ReplicateRequest, RequestId, StoreReply};
 use crate::store::{Body, HintBody};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{NodeId, Time};
@@ -40,9 +40,7 @@ impl ReplicaService {
         let chosen = accepted.filter(|register| register.head.stamp == stamp);
         match chosen.and_then(|register| register.pending.get(&request.key)).map(PendingWrite::state) {
             Some(state) => self.serve_replicate(cx, store, from, ReplicateRequest { state, ..request }),
-            None => {
-                refuse(cx, PendingAck { to: from, request: request.request, actor: cx.me.actor }, Refusal::Unreadable)
-            }
+            None => refuse(cx, pending_ack(cx, from, &request), Refusal::Unreadable),
         }
     }
 
@@ -55,7 +53,7 @@ impl ReplicaService {
         request: ReplicateRequest,
     ) {
         let partition = cx.partition_of(&request.key);
-        let ack = PendingAck { to: from, request: request.request, actor: cx.me.actor };
+        let ack = pending_ack(cx, from, &request);
         if let Err(refusal) = admit(cx, store, partition, from, &request) {
             return refuse(cx, ack, refusal);
         }
@@ -157,4 +155,10 @@ fn admit(
 /// intersect the current ones (complete-replica rule).
 pub(super) fn is_obsolete(cx: &Context, peer: NodeId, layout: u64) -> bool {
     layout < cx.view.layouts.oldest().version || cx.view.layouts.declared_dead(peer)
+}
+
+fn pending_ack(cx: &Context, to: NodeId, request: &ReplicateRequest) -> PendingAck {
+    let is_strong_delete =
+        matches!(request.request, Some(RequestId::Strong(_))) && PendingWrite::is_delete(&request.state);
+    PendingAck { to, request: request.request, actor: cx.me.actor, is_strong_delete }
 }

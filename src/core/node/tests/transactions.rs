@@ -1,13 +1,13 @@
 //! Contended, abandoned and exclusive transactions.
 
 use super::forced_recovery::{finish_generation, propose, start_generation};
-use super::scene::{CommandExt, Packet, Scene, get, put, values};
+use super::scene::{CommandExt, Packet, Scene, delete, get, put, values};
 use crate::control::LiveLayouts;
-use crate::node::NodeEvent;
+use crate::node::{Input, NodeEvent};
 use crate::replication::{
     CallKind, CallResult, Command, Condition, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest,
-    KeyOperation, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep, Step, StrongCommand,
-    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
+    KeyOperation, LogPosition, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep, Step, StrongCommand,
+    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId, Wait, WatchMessage,
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange};
@@ -198,6 +198,45 @@ fn touches_that_exceed_a_batch_commit_in_later_ones() {
     }
     run_for(&mut scene, 500, &[]);
     assert!(requests.into_iter().all(|request| matches!(scene.outcome(request), Some(Outcome::Strong(_)))));
+}
+
+/// Returns the keys in the change log of `at`. The first call starts the log.
+fn logged_keys(scene: &mut Scene, from: NodeId, at: NodeId) -> Vec<Key> {
+    let message = Message::Watch(WatchMessage::Poll { next: LogPosition { log: 0, offset: 0 }, wait: Wait::No });
+    scene.feed(at, Input::Message { from, message });
+    let response = scene.lose(at, from).pop().unwrap().message;
+    let Message::Watch(WatchMessage::Entries { keys, .. }) = response else { panic!("{response:?}") };
+    keys
+}
+
+#[test]
+fn replica_logs_every_strong_delete_that_it_acknowledges() {
+    let (mut scene, [a, b, c]) = strong_scene(1);
+    let key = Key::new("s/a").unwrap();
+    logged_keys(&mut scene, a, c);
+    // `c` never has the value.
+    scene.command(a, put("s/a", "1"));
+    scene.settle_without(&[c]);
+    scene.command(a, delete("s/a"));
+    let is_store = |packet: &Packet| matches!(packet.message, Message::Replicate(_));
+    let store = [(a, b), (b, a)].repeat(10).into_iter().find_map(|(from, to)| {
+        scene.flush(from);
+        scene.deliver(from, to);
+        scene.lose(a, c).into_iter().find(is_store)
+    });
+    // The second time, the clock already covers the delete, as it can after anti-entropy.
+    for count in [1, 2] {
+        scene.deliver_packet(store.clone().unwrap());
+        scene.flush(c);
+        assert_eq!(logged_keys(&mut scene, a, c), vec![key.clone(); count]);
+    }
+    // A lock that is released without a change is no delete.
+    let attempt = Attempt { started: 1, id: 1 };
+    scene.settle();
+    propose(&mut scene, a, Step::Lock { key: key.clone(), attempt, writes: 2, opens_record: None });
+    propose(&mut scene, a, Step::Release(key, attempt, None));
+    run_for(&mut scene, 100, &[]);
+    assert_eq!(logged_keys(&mut scene, a, c).len(), 2);
 }
 
 #[test]
