@@ -98,6 +98,9 @@ pub(crate) enum LayoutServiceError {
      layout on another node"
     )]
     Stalled,
+    /// The node began to shut down while the request was in progress.
+    #[error("this node is shutting down, and the request may still take effect; check the layout on another node")]
+    Interrupted,
     /// The node is shutting down.
     #[error("this node is shutting down; try another node")]
     ShuttingDown,
@@ -372,7 +375,7 @@ pub(crate) async fn unless_disk_full(
     }
     tokio::select! {
         biased;
-        response = pending => Ok(response.ok_or(LayoutServiceError::ShuttingDown)??),
+        response = pending => Ok(response.ok_or(LayoutServiceError::Interrupted)??),
         Ok(_) = members.wait_for(|members| members.persist_stall.is_some()) => Err(LayoutServiceError::Stalled),
     }
 }
@@ -536,6 +539,7 @@ mod tests {
             watch::channel(Arc::new(ClusterSnapshot::initial(Arc::new(View::initial(NodeId(1), &replicator)))));
         let done = || async { Some(Ok(())) };
         assert!(unless_disk_full(members.clone(), done()).await.is_ok());
+        assert_eq!(unless_disk_full(members.clone(), async { None }).await, Err(LayoutServiceError::Interrupted));
         let fills_the_disk = async {
             sender.send_modify(|members| Arc::make_mut(members).persist_stall = Some("full".into()));
             std::future::pending().await

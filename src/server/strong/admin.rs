@@ -171,6 +171,8 @@ impl StrongAdmin {
 /// Returns whether a concurrent layout change or a short outage can explain the error.
 fn is_transient(error: &StrongAdminError) -> bool {
     match error {
+        // A retry could fail with an error that says that nothing has changed.
+        StrongAdminError::Layout(LayoutServiceError::Apply(ApplyError::OutcomeUnknown { .. })) => false,
         StrongAdminError::Layout(LayoutServiceError::Apply(error)) => !matches!(error, ApplyError::Invalid(_)),
         StrongAdminError::ChangeInProgress | StrongAdminError::Listing(_) => true,
         _ => false,

@@ -77,7 +77,9 @@ impl Proposer {
             cx.state_mut().mark_fresh();
         }
         let version = layout.version;
-        self.proposal = Some(Proposal::new(cx, version, Some(ApplyRequest { request, layout, accept_sent: false })));
+        // The request may repeat one whose outcome is unknown.
+        let accept_sent = cx.state().acceptor.accepted().is_some_and(|(_, accepted)| *accepted == layout);
+        self.proposal = Some(Proposal::new(cx, version, Some(ApplyRequest { request, layout, accept_sent })));
     }
 
     fn check_apply(&self, cx: &Context<'_>, expected: u64, layout: &Layout) -> Result<(), ApplyError> {

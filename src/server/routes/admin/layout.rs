@@ -221,7 +221,7 @@ impl From<LayoutServiceError> for Problem {
             | Error::Obstacle(Obstacle::NoMajority { .. }) => Code::PreconditionFailed,
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
             Error::DiskFull(_) | Error::Obstacle(Obstacle::NoSpace(_)) => Code::DiskFull,
-            Error::Stalled | Error::UpgradeUnconfirmed => Code::OutcomeUnknown,
+            Error::Stalled | Error::Interrupted | Error::UpgradeUnconfirmed => Code::OutcomeUnknown,
             Error::ShuttingDown | Error::Staging(_) => Code::NotReady,
             Error::Apply(error) => match error {
                 ApplyError::Stale { .. } | ApplyError::Lost { .. } | ApplyError::Unrelated { .. } => {

@@ -173,6 +173,9 @@ fn timeout_error_depends_on_whether_phase_two_started() {
     fixture.settle(apply(&two));
     fixture.receive(2, promise(ballot(1, 1), None));
     assert!(matches!(until_response(&mut fixture), Err(ApplyError::OutcomeUnknown { nodes: 3, .. })));
+    // The first request can still take effect.
+    fixture.settle(apply(&two));
+    assert!(matches!(until_response(&mut fixture), Err(ApplyError::OutcomeUnknown { nodes: 3, .. })));
 }
 
 #[test]
