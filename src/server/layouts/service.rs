@@ -299,7 +299,9 @@ impl LayoutService {
             Force::No => check_majority(&view, &next, &*self.reports.collect().await)?,
             Force::Yes => next = next.forced(),
         }
-        unless_disk_full(self.members.clone(), self.control.apply(version - 1, next)).await.map(|()| version)
+        unless_disk_full(self.members.clone(), self.control.apply(version - 1, next)).await?;
+        // A forced change takes the following version if it has to finish an earlier proposal.
+        Ok(if force == Force::Yes { self.members().view.layouts.newest().version } else { version })
     }
 
     /// Returns whether a round of actor GC caused `error`, after giving that round time to advance.

@@ -81,6 +81,10 @@ impl Gossip {
         }
     }
 
+    pub(super) fn peers(&self) -> &BTreeSet<NodeId> {
+        &self.peers
+    }
+
     pub(super) fn confirmation(&self) -> Confirmation {
         self.confirmation
     }

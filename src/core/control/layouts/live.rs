@@ -191,6 +191,22 @@ impl LiveLayouts {
         if next.dead.is_empty() && next.has_same_nodes(newest) { Err(ChangeError::NothingToRevert) } else { Ok(next) }
     }
 
+    /// Plans the next version with the nodes of `target`, a forced layout that was planned before the newest one. Like
+    /// [`Self::reverted`], it declares the new nodes of the newest layout dead if they are down. Returns `None` if a node
+    /// of `target` has been declared dead.
+    pub(super) fn forced_to(&self, target: &Layout, is_down: impl Fn(NodeId) -> bool) -> Option<Layout> {
+        if target.nodes.iter().any(|node| self.declared_dead(node.id)) {
+            return None;
+        }
+        let mut dead: BTreeSet<NodeId> = target.dead.iter().copied().collect();
+        for node in &self.newest().nodes {
+            if target.node(node.id).is_none() && is_down(node.id) {
+                dead.insert(node.id);
+            }
+        }
+        self.newest().returning_to(target).and_then(|next| next.declaring_dead(dead)).ok().map(Layout::forced)
+    }
+
     /// Adds a forced recovery to `next` if its dead nodes may include half of the voters of a register. The change could
     /// never hand over their votes. New revisions then start above `base_revision`.
     pub fn with_needed_recovery(&self, mut next: Layout, base_revision: u64) -> Layout {

@@ -12,15 +12,18 @@
 //!
 //! # Forced changes
 //!
-//! An operator's layout that fences voters needs no majority. All remaining voters and the proposer suffice.
+//! An operator's layout that fences voters needs no majority. All remaining voters and the proposer suffice. If one
+//! of them has accepted another layout, the lost majority may have chosen it. The proposer then finishes that layout, and
+//! proposes the operator's again as its successor.
 
 use super::context::Context;
 use super::durable::Deferred;
 use super::effect::{ApplyError, LayoutEffect};
-use super::live::MAX_LIVE_LAYOUTS;
+use super::live::{LiveLayouts, MAX_LIVE_LAYOUTS};
 use crate::control::paxos::Vote;
 use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use dunlin_model::base::{NodeId, Time};
+use dunlin_model::register::revision_at;
 use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -232,7 +235,8 @@ impl Proposer {
         proposal.responders.insert(from);
         if is_quorum(cx, proposal.request.as_ref(), read_versions) {
             let read_version = read_versions.values().copied().max().unwrap_or(0);
-            proposal.phase = Phase::Chosen { layout: Arc::clone(layout), read_version };
+            let has_majority = is_quorum(cx, None, read_versions);
+            proposal.phase = Phase::Chosen { layout: Arc::clone(layout), read_version, has_majority };
         }
     }
 
@@ -260,7 +264,7 @@ impl Proposer {
     /// A node can finish a proposal that declares the node itself dead. It does not adopt that layout, and keeps
     /// running because the other voters may still need its vote.
     pub(super) fn adopt_chosen(&mut self, cx: &mut Context<'_>) {
-        let Some(Proposal { phase: Phase::Chosen { layout, read_version }, .. }) = &self.proposal else { return };
+        let Some(Proposal { phase: Phase::Chosen { layout, read_version, .. }, .. }) = &self.proposal else { return };
         let me = cx.me;
         if layout.dead.contains(&me) {
             self.give_up(cx);
@@ -270,8 +274,9 @@ impl Proposer {
         }
     }
 
-    /// Responds to the operator once the version has been decided, by any proposer.
-    pub(super) fn respond_if_decided(&mut self, cx: &mut Context<'_>) {
+    /// Responds to the operator once the version has been decided, by any proposer. `up` are the reachable peers.
+    pub(super) fn respond_if_decided(&mut self, cx: &mut Context<'_>, live: &LiveLayouts, up: &BTreeSet<NodeId>) {
+        self.continue_forced(cx, live, up);
         let newest = cx.state().newest();
         let Some(proposal) = self.proposal.take_if(|p| p.version <= newest.version) else { return };
         let Some(apply) = proposal.request else { return };
@@ -282,6 +287,22 @@ impl Proposer {
             None => Err(ApplyError::OutcomeUnknown { reachable: proposal.responders.len(), nodes: newest.nodes.len() }),
         };
         cx.durable.defer(Deferred::Effect(LayoutEffect::Applied { request: apply.request, result }));
+    }
+
+    /// Proposes a forced layout again if its quorum had to choose an earlier layout, which may fence no node.
+    fn continue_forced(&mut self, cx: &mut Context<'_>, live: &LiveLayouts, up: &BTreeSet<NodeId>) {
+        let Some(Proposal { phase, request: Some(apply), .. }) = &self.proposal else { return };
+        let Phase::Chosen { layout: chosen, has_majority: false, .. } = phase else { return };
+        if *chosen == apply.layout || chosen.version != cx.state().newest().version {
+            return;
+        }
+        // The chosen layout is not durable yet.
+        let live = LiveLayouts { versions: cx.state().versions.clone(), ..live.clone() };
+        let Some(next) = live.forced_to(&apply.layout, |node| node != cx.me && !up.contains(&node)) else { return };
+        let next = Arc::new(live.with_needed_recovery(next, revision_at(cx.wall)));
+        let request = apply.request;
+        self.proposal = None;
+        self.apply(cx, request, live.newest().version, next);
     }
 
     /// Schedules a proposal if this node has accepted an undecided layout or has lost its votes.
@@ -367,8 +388,8 @@ enum Phase {
     Accepting { ballot: Ballot, layout: Arc<Layout>, read_versions: BTreeMap<NodeId, u64> },
     /// Waiting for the next attempt.
     Backoff,
-    /// A majority has accepted the layout, but this node has not adopted it yet.
-    Chosen { layout: Arc<Layout>, read_version: u64 },
+    /// A quorum has accepted the layout, but this node has not adopted it yet.
+    Chosen { layout: Arc<Layout>, read_version: u64, has_majority: bool },
 }
 
 impl ApplyRequest {

@@ -177,7 +177,7 @@ impl Components {
         let state = cx.durable.current_mut();
         state.advance();
         state.prune_trackers(cx.me);
-        self.proposer.respond_if_decided(cx);
+        self.proposer.respond_if_decided(cx, self.transition.live(), self.gossip.peers());
         self.proposer.schedule_resolution(cx);
         cx.effects.extend(cx.durable.start_save().map(LayoutEffect::Persist));
     }

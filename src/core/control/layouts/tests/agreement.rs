@@ -264,3 +264,27 @@ fn full_disk_drops_deferred_votes_but_not_operator_responses() {
     assert!(effects.contains(&LayoutEffect::TransfersSet { request: 9 }));
     assert!(effects.contains(&send(&[1], promise(ballot(1_000, 1), None))));
 }
+
+#[test]
+fn forced_change_continues_after_finishing_an_accepted_layout() {
+    let one = first(&[1, 2, 3]);
+    let without_lost = Layout::clone(&next(&one, &[1])).declaring_dead([NodeId(2), NodeId(3)]).unwrap();
+    let forced = Arc::new(without_lost.forced());
+    let strong = Arc::new(one.with_strong_prefix(Default::default()).unwrap());
+    // The new node 4 is down, and the last layout removes the survivor.
+    let cases: [(_, &[u64]); 3] =
+        [(strong, &[2, 3]), (next(&one, &[1, 2, 3, 4]), &[2, 3, 4]), (next(&one, &[2, 3]), &[2, 3])];
+    for (earlier, fenced) in cases {
+        let mut fixture = Fixture::of(1, &one);
+        fixture.receive(2, accept(ballot(1, 2), &earlier));
+        let result =
+            response(&fixture.settle(apply(&forced))).or_else(|| (0..40).find_map(|_| response(&fixture.wait())));
+        assert_eq!(result, Some(Ok(())));
+        let live = fixture.live();
+        assert_eq!(live.versions[1], earlier, "the lost majority may have chosen it");
+        assert!(live.newest().has_same_nodes(&forced));
+        assert_eq!(live.newest().fenced, fenced.iter().copied().map(NodeId).collect::<Vec<_>>());
+        let recovers = live.newest().strong.base_revision > earlier.strong.base_revision;
+        assert_eq!(recovers, earlier.strong_generation().is_some());
+    }
+}
