@@ -10,7 +10,7 @@ use crate::layouts::service::LayoutService;
 use crate::routes::api;
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
 use dunlin_api::{Grant, Role, TokenRequest};
-use dunlin_core::control::{LayoutReplicator, LayoutTimings, View};
+use dunlin_core::control::{LayoutReplicator, LayoutTimings, StoreCheck, View};
 use dunlin_core::membership::Identity;
 use dunlin_core::node::Sharding;
 use dunlin_host::data_dir::identity::NodeIdentity;
@@ -75,7 +75,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let me = own_identity(&settings, &identity, store.recovered.actor, http_address)?;
     let (layouts, runs) = start_run(&settings, &identity, &store, boot_id)?;
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
-    let view = Arc::new(View::initial(identity.node, &layouts).with_namespaces(&identity.policies));
+    let view = initial_view(&identity, &layouts);
     let (snapshots, cluster) = watch::channel(initial_snapshot(&view, &identity));
     let (transport, metrics, (control, inbox)) = (Arc::new(transport), Arc::new(Metrics::new()), control_channel());
     write_admin_token(&settings, &admin)?;
@@ -84,6 +84,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let context = ControlContext {
         clock: clock.clone(),
         links: transport.connected(),
+        refused_by: tls.admission().refused_by.subscribe(),
         snapshots,
         lifecycle: lifecycle.subscribe(),
         inbox,
@@ -129,6 +130,14 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     issuer.map(|issuer| services.insert(issuer));
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, revoked, drivers, http, Arc::new(state), lifecycle, thread).await
+}
+
+fn initial_view(identity: &NodeIdentity, layouts: &LayoutReplicator) -> Arc<View> {
+    let mut view = View::initial(identity.node, layouts).with_namespaces(&identity.policies);
+    if identity.removal.is_some() {
+        view.store_check = StoreCheck::Removed;
+    }
+    Arc::new(view)
 }
 
 fn initial_snapshot(view: &Arc<View>, identity: &NodeIdentity) -> Arc<ClusterSnapshot> {

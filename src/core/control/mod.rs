@@ -37,6 +37,6 @@ pub use layouts::{
 };
 pub use plane::{Control, ControlEffect, ControlInput};
 pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
-pub use runs::{ModeConflict, RunHistory, RunInput, StoreCheck};
+pub use runs::{ModeConflict, Removal, RunHistory, RunInput, StoreCheck};
 pub use upgrade::{UpgradeError, upgrade_target};
 pub use view::{PeerState, View};

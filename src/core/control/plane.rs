@@ -3,7 +3,7 @@
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::cluster_time::MAX_SKEW_MS;
 use super::round_trips::RoundTrips;
-use super::runs::{ModeConflict, RunEffect, RunTracker};
+use super::runs::{ModeConflict, Removal, RunEffect, RunTracker};
 use super::time_sync::{TimeSync, round_trip};
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
@@ -99,6 +99,8 @@ pub enum ControlInput {
     Policies(PolicyInput),
     /// An input for the rollback check.
     Runs(RunInput),
+    /// A peer has reported that this node was removed, now or before the last restart.
+    Removed(Removal),
     /// A shard has finished all requests from older revisions and dropped the partitions that it no longer owns.
     Drained {
         /// The reporting shard.
@@ -290,6 +292,7 @@ impl Control {
                 (to_layouts, to_runs) = (LayoutInput::Fenced(from), input);
             }
             ControlInput::Runs(input) => to_runs = input,
+            ControlInput::Removed(removal) => self.runs.on_removal(removal, self.policies.policies()),
             // A node that may have been rolled back must not vote, or confirm the layouts of another node.
             ControlInput::Layout { from, .. } if !self.view.admits(from) => {}
             ControlInput::Layout { from, message } => to_layouts = LayoutInput::Message { from, message },
@@ -319,7 +322,12 @@ impl Control {
         self.run_layouts(now, to_layouts, effects);
         self.run_policies(now, to_policies, effects);
         self.run_tracker(now, to_runs, effects);
+        self.runs.check_readmission(self.policies.policies());
         self.publish_peers(now, effects);
+        if self.removal().is_some() {
+            // No peer is up, but the policies of a connected one may readmit this node.
+            self.run_policies(now, PolicyInput::Peers(self.runs.connected()), effects);
+        }
         if let Some((to, message)) = self.time_sync.start_round(now.time, &self.view) {
             effects.extend((!to.is_empty()).then_some(ControlEffect::SendTime { to, message }));
             self.update_time(uncorrected, effects);
@@ -513,6 +521,11 @@ impl Control {
     /// Returns whether the initial policy sync has completed.
     pub fn policies_synced(&self) -> bool {
         self.policies.is_synced()
+    }
+
+    /// Returns the removal that is in effect. The driver must save it, and pass it as the first input after a restart.
+    pub fn removal(&self) -> Option<Removal> {
+        self.runs.removal()
     }
 
     /// Returns the current view.

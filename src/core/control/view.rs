@@ -107,6 +107,11 @@ impl View {
         node == self.me || (self.layouts.freshness == LayoutFreshness::Current && is_up())
     }
 
+    /// Returns whether this node knows that it was removed from the cluster (removal rule).
+    pub fn is_removed(&self) -> bool {
+        self.store_check == StoreCheck::Removed
+    }
+
     /// Returns this node's zone.
     pub fn zone(&self) -> &str {
         let me = self.layout().node(self.me).or_else(|| self.layouts.newest().node(self.me));
@@ -158,7 +163,7 @@ impl View {
         match self.store_check {
             StoreCheck::Confirmed => self.confirmation == Confirmation::Confirmed || required > 1 || may_be_stale,
             StoreCheck::Unconfirmed => may_be_stale,
-            StoreCheck::Pending | StoreCheck::RolledBack(_) => false,
+            StoreCheck::Pending | StoreCheck::RolledBack(_) | StoreCheck::Removed => false,
         }
     }
 

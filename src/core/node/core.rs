@@ -176,7 +176,19 @@ impl Node {
 
     /// Handles one input and pushes the resulting effects onto `effects`. Never blocks or fails.
     pub fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+        if let Some(request) = client_request(&input)
+            && self.view.is_removed()
+        {
+            return effects.push(Effect::Respond { request, outcome: Outcome::Failed(Failure::NotReady) });
+        }
         self.activity.record(now.time, &input);
+        self.dispatch(now, input, effects);
+        self.rotate_actor_if_outdated(effects);
+        self.with_listings(now, effects, Listings::fire_timers);
+        self.with_follower(now, effects, Follower::fire_timers);
+    }
+
+    fn dispatch(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         let sharding = self.sharding;
         match input {
             Input::Message { from, message }
@@ -242,9 +254,6 @@ impl Node {
                 }
             }
         }
-        self.rotate_actor_if_outdated(effects);
-        self.with_listings(now, effects, Listings::fire_timers);
-        self.with_follower(now, effects, Follower::fire_timers);
     }
 
     fn on_view(&mut self, now: Now, effects: &mut Vec<Effect>, view: &Arc<View>) {
@@ -413,4 +422,14 @@ fn refusal(from: NodeId, message: &Message) -> Option<Effect> {
         _ => return None,
     };
     Some(Effect::Send { to: Nodes::from_slice(&[from]), message })
+}
+
+fn client_request(input: &Input) -> Option<u64> {
+    match input {
+        Input::Command { request, .. }
+        | Input::List { request, .. }
+        | Input::Strong { request, .. }
+        | Input::Changes { request, .. } => Some(*request),
+        _ => None,
+    }
 }

@@ -3,11 +3,12 @@
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
+use super::removal::{REMOVED_FILE, load_removal};
 use super::runs::RUNS_FILE;
 use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, IN_MEMORY_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
 use crate::process::error::ServeError;
 use crate::settings::Settings;
-use dunlin_core::control::LayoutState;
+use dunlin_core::control::{LayoutState, Removal};
 use dunlin_core::store::{FileName, is_store_file};
 use dunlin_model::base::{ClusterId, NodeId, VersionRange, WallTime};
 use dunlin_model::policy::Policies;
@@ -33,10 +34,10 @@ const NODE_FILE: &str = "node";
 const ENDPOINT_SECRET_FILE: &str = "endpoint-secret";
 
 /// The SWIM incarnation number of the last start.
-const INCARNATION_FILE: &str = "incarnation";
+pub(super) const INCARNATION_FILE: &str = "incarnation";
 
 /// The files that a backup includes. The endpoint secret, incarnation and addresses are regenerated after a restore.
-pub const BACKED_UP_FILES: [&str; 4] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE];
+pub const BACKED_UP_FILES: [&str; 5] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE, REMOVED_FILE];
 
 /// Size of the endpoint secret: 64 bytes for the reset key and 8 for connection ids.
 const ENDPOINT_SECRET_BYTES: usize = 72;
@@ -55,6 +56,7 @@ pub fn is_own_file(name: &FileName) -> bool {
         ADMIN_TOKEN_FILE,
         INCARNATION_FILE,
         RUNS_FILE,
+        REMOVED_FILE,
         ADDRESSES_FILE,
         IN_MEMORY_FILE,
         SCRUB_POSITION_FILE,
@@ -81,6 +83,8 @@ pub struct NodeIdentity {
     pub connection_key: u64,
     /// Higher than at any previous start.
     pub incarnation: u64,
+    /// The removal of this node that an earlier process has learned of.
+    pub removal: Option<Removal>,
 }
 
 /// Whether a node with an empty data directory may have been a member of its cluster before.
@@ -124,6 +128,7 @@ impl NodeIdentity {
             reset_key,
             connection_key,
             incarnation,
+            removal: load_removal(directory)?,
         })
     }
 }

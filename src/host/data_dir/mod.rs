@@ -8,6 +8,7 @@ pub mod identity;
 pub mod join_files;
 pub mod layouts;
 pub mod policies;
+pub mod removal;
 pub mod runs;
 pub mod storage_mode;
 

@@ -1,6 +1,7 @@
 //! Applies the cluster's [`PeerRules`] to peer certificates.
 
 use super::inspect::{identity_of, is_signed_by, key_hash};
+use dunlin_model::base::NodeId;
 use dunlin_model::policy::PeerRules;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
@@ -17,8 +18,8 @@ use tokio::sync::watch;
 pub struct PeerAdmission {
     /// The rules in effect. Open connections are checked again when they change.
     pub rules: watch::Sender<Arc<PeerRules>>,
-    /// Whether an admitted peer has reported that this node is revoked.
-    pub is_revoked: watch::Sender<bool>,
+    /// The admitted peer that has last reported that this node is revoked.
+    pub refused_by: watch::Sender<Option<NodeId>>,
 }
 
 /// The reason that a peer with a valid certificate is refused.

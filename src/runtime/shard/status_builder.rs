@@ -11,6 +11,7 @@ use dunlin_api::{
 use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
 use dunlin_core::membership::Member;
 use dunlin_core::node::{PartitionReport, Transfer};
+use dunlin_host::data_dir::removal::REMOVAL_ADVICE;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::{LayoutNode, PartitionId};
@@ -146,6 +147,7 @@ impl StatusBuilder {
         }
         match view.store_check {
             StoreCheck::Confirmed => {}
+            StoreCheck::Removed => return vec![REMOVAL_ADVICE.into()],
             StoreCheck::Pending | StoreCheck::Unconfirmed => {
                 reasons.push("peers have not confirmed yet that the data directory is up to date".into());
             }

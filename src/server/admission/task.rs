@@ -4,6 +4,7 @@ use super::service::{AdmissionService, REMOVAL_GRACE};
 use dunlin_core::control::{LayoutFreshness, PeerState, View};
 use dunlin_host::data_dir::identity::write_durably;
 use dunlin_host::data_dir::join_files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE};
+use dunlin_host::data_dir::removal::REMOVAL_ADVICE;
 use dunlin_host::process::aligned_timer::next_tick;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::Settings;
@@ -29,6 +30,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// How long a revoked node keeps running, so that `cluster apply --wait` can read the result from it.
 const EXIT_DELAY: Duration = Duration::from_secs(2);
+
+/// How long a removed node waits for its peers to show that it was readmitted.
+const READMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The handles that the task needs.
 pub(crate) struct AdmissionTask {
@@ -65,6 +69,7 @@ impl AdmissionTask {
             }
             changes.extend(self.ended_tickets(&rules, snapshot.view.me));
             if Instant::now() >= retry_at
+                && !snapshot.view.is_removed()
                 && let Err(error) = self.save(&rules, snapshot.view.me, changes).await
             {
                 tracing::warn!(%error, "cannot save the keys or revocations of nodes; retrying");
@@ -186,28 +191,25 @@ fn failed(error: impl std::fmt::Display) -> ServeError {
     ServeError::Failed(error.to_string())
 }
 
-/// Waits until a peer reports that this node is revoked, and returns the error to exit with.
+/// Waits until this node knows that it was removed and has not been readmitted in time. Returns the error to exit with.
 pub(crate) async fn revocation(
     admission: PeerAdmission,
     service: Arc<AdmissionService>,
-    links: watch::Receiver<BTreeMap<NodeId, u64>>,
+    mut links: watch::Receiver<BTreeMap<NodeId, u64>>,
 ) -> ServeError {
-    loop {
-        // Cannot fail, because `admission` has the sender.
-        let _ = admission.is_revoked.subscribe().wait_for(|is_revoked| *is_revoked).await;
-        tokio::time::sleep(EXIT_DELAY).await;
-        // After a readmission, the report may come from a peer that has missed it.
-        let snapshot = service.snapshot();
-        let name = PeerRules::revocation_name(snapshot.view.me);
-        if links.borrow().is_empty() || snapshot.policies.removed_at(&name).is_none() {
-            break;
+    let mut cluster = service.cluster.clone();
+    while cluster.wait_for(|cluster| cluster.view.is_removed()).await.is_ok() {
+        // The waits fail only if the node is stopping anyway.
+        let refused_by_all = async {
+            let _ = admission.refused_by.subscribe().wait_for(Option::is_some).await;
+            tokio::time::sleep(EXIT_DELAY).await;
+            let _ = links.wait_for(BTreeMap::is_empty).await;
+        };
+        tokio::select! {
+            Ok(_) = cluster.wait_for(|cluster| !cluster.view.is_removed()) => {}
+            _ = tokio::time::timeout(READMISSION_TIMEOUT, refused_by_all) => return ServeError::Refused(REMOVAL_ADVICE.into()),
         }
-        admission.is_revoked.send_replace(false);
     }
-    ServeError::Refused(
-        "this node was removed from the cluster or declared dead, so its peers refuse it. To rejoin, move the data \
-         directory aside and join as a new node, with a ticket from `dunlin cluster invite`. An admin can also undo a \
-         removal with `dunlin cluster readmit`"
-            .into(),
-    )
+    // The drivers report that the control thread has exited.
+    std::future::pending().await
 }

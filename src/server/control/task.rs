@@ -4,13 +4,14 @@ use super::gossip_gate::GossipGate;
 use super::member_log::{MemberLog, name_of};
 use super::skew_log::SkewLog;
 use dunlin_core::control::{
-    ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, ModeConflict, PolicyInput, RunInput,
-    StoreCheck, View,
+    ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, ModeConflict, PolicyInput, Removal,
+    RunInput, StoreCheck, View,
 };
 use dunlin_core::membership::{DetectorInput, MemberEvent, MemberTable};
 use dunlin_core::replication::Message;
 use dunlin_host::data_dir::layouts::{PersistStall, save_layouts_with_retry};
 use dunlin_host::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
+use dunlin_host::data_dir::removal::{REMOVAL_ADVICE, save_removal};
 use dunlin_host::data_dir::runs::save_runs_with_retry;
 use dunlin_host::data_dir::storage_mode::release_from_memory;
 use dunlin_host::process::error::ServeError;
@@ -54,6 +55,8 @@ pub(crate) struct ControlContext {
     pub(crate) clock: ClusterClock,
     /// The connected peers and their boot ids.
     pub(crate) links: watch::Receiver<BTreeMap<NodeId, u64>>,
+    /// The peer that has last refused this node as revoked.
+    pub(crate) refused_by: watch::Receiver<Option<NodeId>>,
     pub(crate) snapshots: watch::Sender<Arc<ClusterSnapshot>>,
     pub(crate) lifecycle: watch::Receiver<Lifecycle>,
     pub(crate) inbox: ControlInbox,
@@ -77,6 +80,8 @@ pub(super) struct ControlTask {
     may_use_saved_policies: bool,
     /// Whether a peer has shown that this process started from an outdated directory.
     was_rolled_back: bool,
+    saved_removal: Option<Removal>,
+    removal_log: LogThrottle,
     saving_layouts: Saving,
     saving_policies: Saving<PolicyInput>,
     saving_runs: Saving,
@@ -98,6 +103,7 @@ impl ControlTask {
         endpoint: DetectorEndpoint,
         settings: &Settings,
         saved: SavedPolicies,
+        saved_removal: Option<Removal>,
         context: ControlContext,
     ) -> Self {
         let directory = settings.node.data_dir.clone();
@@ -110,6 +116,8 @@ impl ControlTask {
             policy_writer: PolicyWriter::new(directory.clone(), saved),
             directory,
             was_rolled_back: false,
+            saved_removal,
+            removal_log: LogThrottle::default(),
             saving_layouts: None,
             saving_policies: None,
             saving_runs: None,
@@ -147,6 +155,9 @@ impl ControlTask {
                     // The transport has closed, so the node is stopping.
                     Err(_) => break,
                 },
+                Ok(()) = self.context.refused_by.changed() => {
+                    Next::Input(ControlInput::Removed(Removal { reporter: *self.context.refused_by.borrow_and_update() }))
+                }
                 request = self.context.inbox.next() => match request {
                     Some(request) => Next::Request(request),
                     None => break,
@@ -168,10 +179,7 @@ impl ControlTask {
             match next {
                 Next::UseSavedPolicies => self.use_saved_policies(),
                 Next::Input(input) => self.handle(input, &mut effects),
-                Next::Request(request) => {
-                    let input = self.take(request);
-                    self.handle(input, &mut effects);
-                }
+                Next::Request(request) => self.on_request(request, &mut effects),
                 Next::Publish => self.publish(),
                 Next::WrongBinary(error) => error.into_iter().for_each(|error| self.on_wrong_binary(error)),
                 Next::Duplicate(evidence) => self.on_duplicate(evidence),
@@ -245,6 +253,15 @@ impl ControlTask {
     }
 
     fn begin(&mut self, effects: &mut Vec<ControlEffect>) {
+        if let Some(removal) = self.saved_removal {
+            tracing::warn!(
+                "this node was removed from the cluster or declared dead; checking whether it was readmitted"
+            );
+            self.handle(ControlInput::Removed(removal), effects);
+        }
+        if self.context.refused_by.borrow().is_some() {
+            self.context.refused_by.mark_changed();
+        }
         // The only node of a layout has no peers to synchronize with.
         if self.control.policies_synced() {
             self.on_policies_synced();
@@ -281,6 +298,14 @@ impl ControlTask {
         };
         // Peers that miss the announcement will detect the departure by probing.
         let _ = tokio::time::timeout(LEAVE_GRACE, gossip).await;
+    }
+
+    fn on_request(&mut self, request: ControlRequest, effects: &mut Vec<ControlEffect>) {
+        // The changes of a removed node would be lost. Dropping the request tells the client that the node is stopping.
+        if self.control.removal().is_none() || matches!(request, ControlRequest::Input(_)) {
+            let input = self.take(request);
+            self.handle(input, effects);
+        }
     }
 
     fn take(&mut self, request: ControlRequest) -> ControlInput {
@@ -328,13 +353,42 @@ impl ControlTask {
         self.saving_policies = Some(tokio::spawn(self.policy_writer.clone().save_with_retry(policies)));
     }
 
+    /// Saves the start or the end of a removal. It blocks this thread, so that the process cannot exit first. After a
+    /// failure, the next input repeats it.
+    fn persist_removal(&mut self) {
+        let removal = self.control.removal();
+        if removal == self.saved_removal {
+            return;
+        }
+        if let Err(error) = save_removal(&self.directory, removal) {
+            if self.removal_log.allows(Instant::now()) {
+                tracing::error!(%error, "cannot save whether this node was removed; restart it only while the cluster is running");
+            }
+            return;
+        }
+        self.saved_removal = removal;
+        match removal {
+            Some(_) => tracing::error!("{REMOVAL_ADVICE}"),
+            None => tracing::info!("the cluster admits this node again"),
+        }
+    }
+
     fn handle(&mut self, input: ControlInput, effects: &mut Vec<ControlEffect>) {
         let now = self.context.clock.uncorrected();
+        let reporter = if let ControlInput::Layout { from, .. } = input { Some(from) } else { None };
         self.control.handle(now, input, effects);
+        if effects.iter().any(|effect| matches!(effect, ControlEffect::LayoutEvent(LayoutEvent::Removed { .. }))) {
+            self.control.handle(now, ControlInput::Removed(Removal { reporter }), effects);
+        }
         self.log.end_period(now.time);
         if self.endpoint.is_closed() && self.may_gossip() {
             self.endpoint.open();
         }
+        self.execute(now.time, effects);
+        self.persist_removal();
+    }
+
+    fn execute(&mut self, now: Time, effects: &mut Vec<ControlEffect>) {
         let mut needs_publish = false;
         for effect in effects.drain(..) {
             match effect {
@@ -344,7 +398,7 @@ impl ControlTask {
                     tracing::error!(%error, "cannot gossip this node's identity")
                 }
                 ControlEffect::View(view) => {
-                    self.on_view(now.time, &view);
+                    self.on_view(now, &view);
                     needs_publish = true;
                 }
                 ControlEffect::SendTime { to, message } => self.context.transport.send(&to, &Message::Time(message)),

@@ -46,7 +46,7 @@ impl ControlThread {
             .with_actor_gc(ActorGcMode::Automatic)
             .with_durability(settings.storage.durability);
         let saved = SavedPolicies { policies: identity.policies.clone(), history: identity.policy_history };
-        let task = ControlTask::new(control, endpoint, settings, saved, context);
+        let task = ControlTask::new(control, endpoint, settings, saved, identity.removal, context);
         let thread = std::thread::Builder::new()
             .name("membership".into())
             .spawn(move || {

@@ -372,6 +372,9 @@ pub(crate) async fn unless_disk_full(
     mut members: watch::Receiver<Arc<ClusterSnapshot>>,
     pending: impl Future<Output = Option<Result<(), ApplyError>>>,
 ) -> Result<(), LayoutServiceError> {
+    if members.borrow().view.is_removed() {
+        return Err(LayoutServiceError::ShuttingDown);
+    }
     if let Some(why) = members.borrow().persist_stall.clone() {
         return Err(LayoutServiceError::DiskFull(why));
     }

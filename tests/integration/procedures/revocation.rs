@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
-use dunlin_client::Request;
+use dunlin_client::{Method, Request};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -70,6 +70,32 @@ fn removed_node_is_refused_until_it_is_readmitted() {
     let c = cluster.serve("c", &[]);
     run(&a, "cluster apply --wait --add c");
     assert_eq!(run(c.wait_ready(), "get k"), "secret");
+    assert!(!cluster.home().join("c/data/removed").exists());
+}
+
+#[test]
+fn lost_node_remembers_a_takeover_while_the_survivor_is_down() {
+    let (cluster, [a, b, c]) = three_nodes();
+    drop((b, c));
+    for line in ["leave b --dead", "leave c --dead", "apply --force --yes --wait"] {
+        run(&a, &format!("cluster {line}"));
+    }
+    cluster.serve("b", &[]).wait_for_log("so it serves no requests");
+    drop(a);
+
+    // `c` has not learned of the takeover, and accepts `b`.
+    let [c, mut b] = ["c", "b"].map(|name| cluster.serve(name, &[]));
+    let readiness = b.send(Request::raw(Method::GET, "/readyz"));
+    assert_eq!(readiness.status, 503);
+    for request in [Request::put(b"k", "lost").query("w", "1"), Request::get(b"k").query("r", "1")] {
+        assert_eq!(b.send(request).status, 503);
+    }
+    wait_for("the removed node to exit", || {
+        assert_eq!(c.send(Request::raw(Method::GET, "/readyz")).status, 503);
+        assert_eq!(c.send(Request::put(b"k", "lost")).status, 503);
+        b.exit_status()
+    });
+    assert_exits(b);
 }
 
 #[test]

@@ -2,10 +2,11 @@
 
 use super::history::MAX_ENDED_RUNS;
 use super::tracker::REPORT_TIMEOUT;
-use super::{RunEffect, RunHistory, RunInput, RunTracker, StoreCheck};
+use super::{Removal, RunEffect, RunHistory, RunInput, RunTracker, StoreCheck};
 use crate::control::{LayoutFreshness, LiveLayouts};
 use crate::replication::{Run, RunReport};
-use dunlin_model::base::{ClusterId, NodeId, Time};
+use dunlin_model::base::{ClusterId, NodeId, Time, WallTime};
+use dunlin_model::policy::{PeerRules, Policies};
 use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -260,4 +261,52 @@ fn suspect_disk_resynchronizes_once_it_reaches_a_peer() {
     assert_eq!(cluster.detected, []);
     cluster.start(B);
     assert_eq!(cluster.detected, [A]);
+}
+
+fn tracker_of(cluster: &mut Cluster, node: NodeId) -> &mut RunTracker {
+    &mut cluster.running.get_mut(&node).unwrap().1
+}
+
+#[test]
+fn removed_node_admits_no_peer_until_the_reporter_accepts_it_again() {
+    let mut cluster = Cluster::new();
+    tracker_of(&mut cluster, C).on_removal(Removal { reporter: Some(A) }, &Policies::default());
+    // These reports arrive on the connection from before the removal.
+    cluster.append(A);
+    assert_eq!(cluster.check(C), StoreCheck::Removed);
+    assert_eq!(tracker_of(&mut cluster, B).admitted_boot_id(C), None);
+    cluster.kill(B);
+    cluster.roll_back(A, Disk::default());
+    cluster.pass(3 * REPORT_TIMEOUT);
+    assert_eq!([A, C].map(|node| cluster.check(node)), [StoreCheck::Unconfirmed, StoreCheck::Removed]);
+    cluster.disks.insert(B, Disk::default());
+    cluster.start(B);
+    cluster.pass(2 * REPORT_TIMEOUT);
+    assert_eq!(cluster.check(C), StoreCheck::Confirmed);
+}
+
+#[test]
+fn removal_ends_with_a_new_readmission_or_the_revocation_of_the_reporter() {
+    let with = |policies: &Policies, time, node, value: Option<&str>| {
+        let mut policies = policies.clone();
+        policies.write(WallTime(time), B, &PeerRules::revocation_name(node), value.map(Into::into)).unwrap();
+        policies
+    };
+    let revoke = |policies: &Policies, time, node| with(policies, time, node, Some(r#""removed""#));
+    let readmitted_earlier = with(&revoke(&Policies::default(), 1, C), 2, C, None);
+    let revoked = revoke(&readmitted_earlier, 3, C);
+    for (policies, serves) in [
+        (readmitted_earlier.clone(), false),
+        (revoke(&revoked, 4, A), false),
+        (with(&revoked, 4, C, None), true),
+        (revoke(&readmitted_earlier, 3, A), true),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.kill(A);
+        tracker_of(&mut cluster, C).on_removal(Removal { reporter: Some(A) }, &readmitted_earlier);
+        cluster.append(B);
+        tracker_of(&mut cluster, C).check_readmission(&policies);
+        cluster.pass(Duration::from_secs(1));
+        assert_eq!(cluster.exchange_data(B, C), serves, "{policies:?}");
+    }
 }

@@ -1,10 +1,12 @@
 //! Exchanges runs with the peers, and decides whether this node's disk may be trusted.
 
 use super::history::RunHistory;
+use super::removal::{ReadmissionCheck, Removal};
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
 use crate::store::{DiskSpace, Durability};
 use dunlin_model::base::{NodeId, Time};
+use dunlin_model::policy::Policies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -42,6 +44,8 @@ pub enum StoreCheck {
     RolledBack(u32),
     /// No reachable member has recorded more than the disk has, or the replicas have started to bootstrap.
     Confirmed,
+    /// A peer has reported that this node was removed. The node serves no data requests (removal rule).
+    Removed,
 }
 
 impl StoreCheck {
@@ -115,6 +119,8 @@ pub(crate) struct RunTracker {
     startup: Startup,
     rollback: Option<Rollback>,
     rollbacks: u32,
+    /// Set while this node counts as removed.
+    readmission: Option<ReadmissionCheck>,
     /// The position that peers may record. It is durable, so a restart finds at least this position.
     durable: DiskPosition,
     is_full: bool,
@@ -219,6 +225,7 @@ impl RunTracker {
             startup: Startup { check, checked_by, unreachable, started_at: None, first_report_at: None },
             rollback: None,
             rollbacks: 0,
+            readmission: None,
             durable: history.current().position,
             is_full: false,
             announced: (history.current().position, false),
@@ -234,7 +241,35 @@ impl RunTracker {
         self.durability = durability;
     }
 
+    /// Stops admitting peers. Has no effect if the reporter of an earlier removal is known.
+    pub(crate) fn on_removal(&mut self, removal: Removal, policies: &Policies) {
+        if self.removal().is_some_and(|earlier| earlier.reporter.is_some()) {
+            return;
+        }
+        self.readmission.insert(ReadmissionCheck::new(self.me, removal, policies)).on_links(&self.links);
+        // This makes the retry timer tell the peers.
+        self.links.values_mut().for_each(|link| link.admits = false);
+    }
+
+    /// Ends a removal that `policies` have undone. Without a peer, this node cannot tell whether they are current.
+    pub(crate) fn check_readmission(&mut self, policies: &Policies) {
+        if !self.links.is_empty() {
+            self.readmission.take_if(|check| check.is_passed_by_policies(policies));
+        }
+    }
+
+    pub(crate) fn removal(&self) -> Option<Removal> {
+        self.readmission.as_ref().map(ReadmissionCheck::removal)
+    }
+
+    pub(crate) fn connected(&self) -> BTreeSet<NodeId> {
+        self.links.keys().copied().collect()
+    }
+
     pub(crate) fn check(&self) -> StoreCheck {
+        if self.readmission.is_some() {
+            return StoreCheck::Removed;
+        }
         match &self.rollback {
             Some(Rollback { shards: Some(_), .. }) => StoreCheck::RolledBack(self.rollbacks),
             Some(Rollback { shards: None, .. }) => StoreCheck::Pending,
@@ -353,6 +388,9 @@ impl RunTracker {
         for (peer, boot_id) in links {
             self.links.entry(peer).or_insert(Link { boot_id, serial: 0, admits: false, full_until: Time(0) });
         }
+        if let Some(check) = &mut self.readmission {
+            check.on_links(&self.links);
+        }
         self.next_retry = now;
         // The last position of a peer that has stopped is the one that its next run is checked against.
         self.saves.due = self.saves.due.map(|_| now);
@@ -371,6 +409,10 @@ impl RunTracker {
         let is_current = report.receiver == self.history.current().boot_id;
         let link = self.links.get_mut(&from).filter(|link| is_current && link.boot_id == report.sender.boot_id)?;
         if report.serial <= link.serial {
+            return None;
+        }
+        self.readmission.take_if(|check| check.is_passed_by_report(from, report));
+        if self.readmission.is_some() {
             return None;
         }
         if !self.durability.is_compatible_with(report.durability) {
@@ -434,6 +476,10 @@ impl RunTracker {
 
     fn report_for(&mut self, peer: NodeId, layouts: &LiveLayouts) -> Option<RunReport> {
         let link = *self.links.get(&peer)?;
+        // A removed node must not confirm the disk of a peer that is starting.
+        if self.readmission.is_some() && link.serial == 0 {
+            return None;
+        }
         let mut unreachable = Vec::new();
         if !link.admits && self.check() == StoreCheck::Confirmed {
             let others = layouts.active_members().into_iter().filter(|member| *member != self.me);

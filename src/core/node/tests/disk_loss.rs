@@ -93,3 +93,13 @@ fn wipe_with_layout(scene: &mut Scene, node: NodeId, known: &Arc<Layout>) {
     );
     scene.wipe(node);
 }
+
+#[test]
+fn removed_node_serves_no_request() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    scene.set_store_check(a, StoreCheck::Removed);
+    for command in [put("k", "1").with(|own| own.w = Quorum::Count(1)), get("k").with(|own| own.r = Quorum::Count(1))] {
+        assert_eq!(failure(Some(scene.run(a, command))), Failure::NotReady);
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::close::Close;
 use dunlin_host::tls::admission::{PeerAdmission, Rejection};
+use dunlin_host::tls::inspect::identity_of;
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
 use std::future::Future;
@@ -38,8 +39,10 @@ pub(crate) async fn while_admitted<T>(
         () = refused => return None,
         result = work => result,
     };
-    if connection.close_reason().is_some_and(|reason| Close::Revoked.is_cause_of(&reason)) {
-        admission.is_revoked.send_replace(true);
+    if connection.close_reason().is_some_and(|reason| Close::Revoked.is_cause_of(&reason))
+        && let Some((peer, _)) = certificate_of(connection).as_ref().and_then(identity_of)
+    {
+        admission.refused_by.send_replace(Some(peer));
     }
     Some(result)
 }
