@@ -122,6 +122,14 @@ groups:
           summary: "the clock of {{ $labels.member }} differs from the cluster time by {{ $value | humanizeDuration }}"
           description: "The node uses the median of all clocks instead, which is right only while most clocks are. Check NTP on that node."
 
+      - alert: DunlinSettingsDiffer
+        expr: max(dunlin_setting_differences) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: settings that should be equal differ between nodes
+          description: "dunlin cluster status shows the settings and the nodes. Correct the settings and restart those nodes."
+
       - alert: DunlinChangeWaits
         expr: max(dunlin_live_layouts) > 1 and on() count(up{job="dunlin"} == 0) > 0
         for: 15m

@@ -4,6 +4,7 @@ use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::Actor;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -58,6 +59,9 @@ pub struct ClusterStatus {
     /// The keys that this node knows to be unavailable.
     #[serde(default)]
     pub unavailable: Vec<Unavailable>,
+    /// The settings that should be equal on all nodes, but are not.
+    #[serde(default)]
+    pub setting_differences: Vec<SettingDifference>,
     /// Whether the node is ready to serve clients.
     pub ready: bool,
     /// The reasons why the node is not ready.
@@ -71,6 +75,32 @@ pub struct ClusterStatus {
     /// The name of the node that owns each actor, as far as known from gossip.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,
+}
+
+/// A setting that differs between nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SettingDifference {
+    /// The setting's name, such as `limits.max_value_bytes`.
+    pub setting: String,
+    /// Two or more values.
+    pub values: Vec<SettingValue>,
+}
+
+/// One value of a setting that differs between nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SettingValue {
+    /// A description of the value. Keys and certificates are `set` or `not set`, and secrets are numbered.
+    pub value: String,
+    /// The names of the nodes that have this value.
+    pub nodes: Vec<String>,
+}
+
+impl fmt::Display for SettingDifference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let describe = |SettingValue { value, nodes }: &SettingValue| format!("{value} on {}", nodes.join(", "));
+        let values: Vec<String> = self.values.iter().map(describe).collect();
+        write!(f, "{} differs between nodes: {}", self.setting, values.join("; "))
+    }
 }
 
 /// Partitions whose keys are unavailable for one reason.

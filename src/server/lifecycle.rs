@@ -1,5 +1,6 @@
 //! Starts all components of a node, runs them, and shuts them down in order.
 
+use super::control::settings_check::secret_conflict;
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use super::join::JoinServer;
@@ -20,6 +21,7 @@ use dunlin_host::process::error::ServeError;
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_host::settings::Settings;
+use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{Authority, TlsFiles};
 use dunlin_host::tls::inspect::key_hash;
 use dunlin_host::tls::watcher::CertificateWatcher;
@@ -33,6 +35,8 @@ use dunlin_runtime::auth::{
 };
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlHandle, control_channel};
+use dunlin_runtime::cluster::node_settings::{NodeSettings, read_secret};
+use dunlin_runtime::cluster::settings::ClusterSettings;
 use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use dunlin_runtime::executor::polled_when_woken;
 use dunlin_runtime::history::ClusterHistory;
@@ -46,6 +50,7 @@ use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorCertificates;
 use dunlin_runtime::transport::limits::max_frame_bytes;
 use dunlin_runtime::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -76,7 +81,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let (layouts, runs) = start_run(&settings, &identity, &store, boot_id)?;
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
     let view = initial_view(&identity, &layouts);
-    let (snapshots, cluster) = watch::channel(initial_snapshot(&view, &identity));
+    let (snapshots, cluster) = watch::channel(initial_snapshot(&view, &identity, NodeSettings::load(&settings)?));
     let (transport, metrics, (control, inbox)) = (Arc::new(transport), Arc::new(Metrics::new()), control_channel());
     write_admin_token(&settings, &admin)?;
     let http_tls = HttpTls::from_settings(&settings.tls)?;
@@ -96,7 +101,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let issuer = start_issuer(&settings, &identity, &admission, &transport)?;
     let (thread, detector) =
         ControlThread::start(&settings, &identity, me, &tls, (layouts, runs), sharding.shards(), context)?;
-    let revoked = revocation(tls.admission().clone(), Arc::clone(&admission), transport.connected());
+    let refused = refusal(tls.admission().clone(), Arc::clone(&admission), transport.connected());
     let endpoints = (Arc::clone(&transport), detector, Arc::clone(&admission));
     tokio::spawn(renew_certificates(certificates, settings.clone(), tls, endpoints, Arc::clone(&metrics)));
 
@@ -129,7 +134,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     services.insert(history);
     issuer.map(|issuer| services.insert(issuer));
     log_serving(&settings, identity.node, http_address);
-    serve_unless_refused(shutdown, revoked, drivers, http, Arc::new(state), lifecycle, thread).await
+    serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
 }
 
 fn initial_view(identity: &NodeIdentity, layouts: &LayoutReplicator) -> Arc<View> {
@@ -140,9 +145,11 @@ fn initial_view(identity: &NodeIdentity, layouts: &LayoutReplicator) -> Arc<View
     Arc::new(view)
 }
 
-fn initial_snapshot(view: &Arc<View>, identity: &NodeIdentity) -> Arc<ClusterSnapshot> {
+fn initial_snapshot(view: &Arc<View>, identity: &NodeIdentity, own: NodeSettings) -> Arc<ClusterSnapshot> {
     Arc::new(ClusterSnapshot {
         policies: Arc::new(identity.policies.clone()),
+        settings: Arc::new(ClusterSettings::of(&identity.policies)),
+        own_settings: Arc::new(own),
         ..ClusterSnapshot::initial(Arc::clone(view))
     })
 }
@@ -154,7 +161,7 @@ fn start_admission(
     control: &ControlHandle,
     context: &ControlContext,
 ) -> Result<(Arc<AdmissionService>, TokenSecrets), ServeError> {
-    let mut files = settings.cluster.secret_file.iter().map(|path| token_secret(path));
+    let mut files = settings.cluster.secret_file.iter().map(|path| read_secret(path).map(TokenSecret::new));
     let current = files.next().ok_or_else(|| ServeError::Refused("cluster.secret_file is empty".into()))??;
     let secrets = TokenSecrets::new(current, files.next().transpose()?);
     let service = Arc::new(AdmissionService {
@@ -181,11 +188,23 @@ fn log_serving(settings: &Settings, node: NodeId, http: SocketAddr) {
     tracing::info!(%node, name = settings.node.name, %http, %console, "serving");
 }
 
-/// Like [`serve_until`], but drains the node first. Shuts down without draining if this node is revoked or
+/// Completes if this node is revoked, or has started with another secret than its peers.
+async fn refusal(
+    admission: PeerAdmission,
+    service: Arc<AdmissionService>,
+    links: watch::Receiver<BTreeMap<NodeId, u64>>,
+) -> ServeError {
+    tokio::select! {
+        error = secret_conflict(service.cluster.clone(), Arc::clone(&service.authenticator)) => error,
+        error = revocation(admission, service, links) => error,
+    }
+}
+
+/// Like [`serve_until`], but drains the node first. Shuts down without draining if `refused` completes or
 /// `cluster.consistency` cannot take effect.
 async fn serve_unless_refused(
     shutdown: mpsc::Receiver<()>,
-    revoked: impl Future<Output = ServeError>,
+    refused: impl Future<Output = ServeError>,
     drivers: Drivers,
     http: TcpListener,
     state: Arc<HttpState>,
@@ -196,7 +215,7 @@ async fn serve_unless_refused(
     let stop = async {
         tokio::select! {
             () = drain_on_request(shutdown, &state) => {}
-            error = revoked => refusal = Some(error),
+            error = refused => refusal = Some(error),
             Some(error) = async { Some(state.admin_service::<StrongAdmin>().ok()?.apply_setting(&state.service).await) } => refusal = Some(error),
         }
     };
@@ -487,15 +506,6 @@ fn http_state(
     state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
     state.allowed_origins.clone_from(&settings.node.allowed_origins);
     state
-}
-
-fn token_secret(path: &std::path::Path) -> Result<TokenSecret, ServeError> {
-    let bytes = std::fs::read(path).map_err(|error| ServeError::from_io(path, &error))?;
-    let secret = <[u8; 32]>::try_from(bytes.as_slice()).map_err(|_| {
-        let (path, found) = (path.display(), bytes.len());
-        ServeError::Refused(format!("{path}: the secret must be exactly 32 bytes, but the file has {found}"))
-    })?;
-    Ok(TokenSecret::new(secret))
 }
 
 /// Binds the HTTP listener and returns it with its actual address.

@@ -88,6 +88,9 @@ fn status_table(status: &ClusterStatus) -> String {
         let _ = writeln!(out, "cluster id: {}", status.cluster_id);
     }
     out.push_str(&versions(status));
+    for difference in &status.setting_differences {
+        let _ = writeln!(out, "WARNING: {difference}");
+    }
     for reason in &status.reasons {
         let _ = writeln!(out, "not ready: {reason}");
     }

@@ -136,6 +136,9 @@ settings! {
         encryption_key_file: Vec<PathBuf> = "", Bounds::between(0, 2);
         "Set it to encrypt data; existing records are converted as they are compacted. See \
          docs/guide/security.md for key rotation. Losing the key loses the data."
+        /// Lets a node without an encryption key receive the data of a cluster that uses encryption at rest.
+        allow_unencrypted: bool = "false", Bounds::NONE;
+        "Enable it only to turn encryption off, or if this node's disk is encrypted by other means."
         /// The maximum compaction rate in bytes per second. While clients are active, compaction runs only as fast as
         /// necessary. The limit does not apply when space is low. 0 disables compaction, so space is never reclaimed.
         compaction: Size = "32MiB", Bounds::between(0, 1 << 40);

@@ -1,6 +1,7 @@
 //! Quorum sizes for reads and writes.
 
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// The number of replicas that a request waits for, out of N.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +46,17 @@ impl Quorum {
     }
 }
 
+impl fmt::Display for Quorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Quorum::Majority => f.write_str("quorum"),
+            Quorum::LocalMajority => f.write_str("local_quorum"),
+            Quorum::All => f.write_str("all"),
+            Quorum::Count(count) => count.fmt(f),
+        }
+    }
+}
+
 /// Serializes an optional quorum in the syntax of the HTTP API. See [`Quorum::parse`].
 pub(super) mod as_text {
     use super::Quorum;
@@ -53,10 +65,7 @@ pub(super) mod as_text {
     pub(crate) fn serialize<S: Serializer>(quorum: &Option<Quorum>, serializer: S) -> Result<S::Ok, S::Error> {
         match quorum {
             None => serializer.serialize_none(),
-            Some(Quorum::Majority) => serializer.serialize_str("quorum"),
-            Some(Quorum::LocalMajority) => serializer.serialize_str("local_quorum"),
-            Some(Quorum::All) => serializer.serialize_str("all"),
-            Some(Quorum::Count(count)) => serializer.serialize_str(&count.to_string()),
+            Some(quorum) => serializer.collect_str(quorum),
         }
     }
 

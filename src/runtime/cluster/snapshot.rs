@@ -1,10 +1,13 @@
 //! The cluster state that the control thread publishes to the rest of the node.
 
+use super::node_settings::NodeSettings;
+use super::settings::{ClusterSettings, ComparedNode, SettingConflict, check_secret, differences};
+use dunlin_api::SettingDifference;
 use dunlin_core::control::View;
 use dunlin_core::membership::MemberTable;
 use dunlin_core::replication::LayoutTracker;
 use dunlin_host::process::error::ServeError;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{ClusterVersion, NodeId};
 use dunlin_model::policy::Policies;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +38,10 @@ pub struct ClusterSnapshot {
     pub persist_stall: Option<String>,
     /// This node's copy of the policies.
     pub policies: Arc<Policies>,
+    /// The settings that the nodes have published in `policies`.
+    pub settings: Arc<ClusterSettings>,
+    /// The settings of this process, which it may not have published yet.
+    pub own_settings: Arc<NodeSettings>,
     /// Whether the node can authenticate clients: it has users or tokens, or may assume that none exist.
     pub credentials_synced: bool,
 }
@@ -48,6 +55,63 @@ impl ClusterSnapshot {
             || layouts.versions.iter().chain(&layouts.ending).any(|layout| layout.node(node).is_some())
     }
 
+    /// Returns whether `node` is known to run release 0.1.0, which publishes no settings.
+    pub fn has_old_binary(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(|member| member.identity.cluster_versions.newest < ClusterVersion::V3)
+    }
+
+    /// Returns the settings of a node, if they are known. The entry of a downgraded node may be outdated.
+    pub fn settings_of(&self, node: NodeId) -> Option<&NodeSettings> {
+        if node == self.view.me {
+            Some(&self.own_settings)
+        } else if self.has_old_binary(node) {
+            None
+        } else {
+            self.settings.get(node)
+        }
+    }
+
+    /// Returns the names of the nodes of the newest layout, and of the other members that are up.
+    pub fn current_nodes(&self) -> BTreeMap<NodeId, &str> {
+        let up = self.members.iter().filter(|(id, _)| self.view.is_up(**id));
+        let placed = self.view.layouts.newest().nodes.iter().map(|node| (node.id, node.name.as_str()));
+        up.map(|(id, member)| (*id, member.identity.name.as_str())).chain(placed).collect()
+    }
+
+    /// Returns the settings that differ between the current nodes.
+    pub(crate) fn setting_differences(&self) -> Vec<SettingDifference> {
+        differences(&self.compared_nodes())
+    }
+
+    /// Fails if this node has another secret than most running nodes.
+    pub fn check_secret(&self) -> Result<(), SettingConflict> {
+        check_secret(&self.own_settings, &self.compared_nodes())
+    }
+
+    /// Returns the position in `cluster.secret_file` of the first secret that all current nodes accept, or else 0.
+    pub fn common_secret(&self) -> usize {
+        let nodes = self.compared_nodes();
+        let is_common = |secret| nodes.iter().all(|node| node.settings.secrets().contains(secret));
+        self.own_settings.secrets().iter().position(is_common).unwrap_or(0)
+    }
+
+    fn compared_nodes(&self) -> Vec<ComparedNode<'_>> {
+        let mut nodes = Vec::new();
+        for (id, name) in self.current_nodes() {
+            let Some(settings) = self.settings_of(id) else { continue };
+            let capacity = self.view.layouts.newest().node(id).map_or(0, |node| node.capacity);
+            let running = self.members.get(&id).filter(|_| self.view.is_up(id));
+            nodes.push(ComparedNode {
+                name,
+                capacity,
+                running_since: running.map(|member| member.incarnation),
+                settings,
+            });
+        }
+        nodes.sort_by_key(|node| node.name);
+        nodes
+    }
+
     /// Returns the snapshot used at startup, before any member is known.
     pub fn initial(view: Arc<View>) -> Self {
         let knows_clients = view.layout().nodes.iter().all(|node| node.id == view.me);
@@ -58,6 +122,8 @@ impl ClusterSnapshot {
             halted: None,
             persist_stall: None,
             policies: Arc::default(),
+            settings: Arc::default(),
+            own_settings: Arc::default(),
             credentials_synced: knows_clients,
         }
     }

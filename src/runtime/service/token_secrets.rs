@@ -18,19 +18,24 @@ impl TokenSecrets {
         let configured = (signing.clone(), previous);
         let secrets =
             TokenSecrets { configured, signing: Arc::new(ArcSwap::from_pointee(signing)), accepted: Arc::default() };
-        secrets.set_salts(None, &[None]);
+        secrets.set_salts(0, None, &[None]);
         secrets
     }
 
     /// Switches to the secrets that derive from the configured ones and these salts. `None` leaves a secret unchanged.
-    pub fn set_salts(&self, signing: Option<&str>, accepted: &[Option<&str>]) {
+    /// `position` selects the configured secret that signs: 0 for the current one, and 1 for the previous one.
+    pub fn set_salts(&self, position: usize, signing: Option<&str>, accepted: &[Option<&str>]) {
         let derive = |secret: &TokenSecret, salt: Option<&str>| salt.map_or(secret.clone(), |salt| secret.salted(salt));
         let (current, previous) = &self.configured;
         let all = std::iter::once(current)
             .chain(previous)
             .flat_map(|secret| accepted.iter().map(move |salt| derive(secret, *salt)));
         self.accepted.store(Arc::new(all.collect()));
-        self.signing.store(Arc::new(derive(current, signing)));
+        let signer = match previous {
+            Some(previous) if position == 1 => previous,
+            _ => current,
+        };
+        self.signing.store(Arc::new(derive(signer, signing)));
     }
 
     /// Returns the secret that signs new tokens.

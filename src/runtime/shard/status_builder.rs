@@ -6,7 +6,7 @@ use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
 use dunlin_api::{
     BootstrapStatus, ClusterStatus, ClusterVersions, Consistency, MemberAddresses, MemberState, MemberStatus,
-    NodeStatus, PartitionRow, PartitionStatus, TransferStatus,
+    NodeStatus, PartitionRow, PartitionStatus, SettingDifference, TransferStatus,
 };
 use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
 use dunlin_core::membership::Member;
@@ -33,6 +33,7 @@ pub(super) struct StatusBuilder {
     /// The setting `cluster.consistency`.
     consistency: Consistency,
     votes: VoteReadiness,
+    setting_differences: Vec<SettingDifference>,
 }
 
 impl StatusBuilder {
@@ -50,6 +51,7 @@ impl StatusBuilder {
             progress: ProgressTracker::default(),
             consistency,
             votes,
+            setting_differences: Vec::new(),
         }
     }
 
@@ -58,8 +60,16 @@ impl StatusBuilder {
         Self { consistency, ..self }
     }
 
-    /// Sets the cluster snapshot to report, and returns the previous one.
+    /// Sets the cluster snapshot to report, and returns the previous one. Logs changes of the settings that differ.
     pub(super) fn replace_snapshot(&mut self, snapshot: Arc<ClusterSnapshot>) -> Arc<ClusterSnapshot> {
+        let differences = snapshot.setting_differences();
+        for difference in differences.iter().filter(|difference| !self.setting_differences.contains(difference)) {
+            tracing::warn!("{difference}; give all nodes the same value");
+        }
+        if differences.is_empty() && !self.setting_differences.is_empty() {
+            tracing::info!("the settings of all nodes agree again");
+        }
+        self.setting_differences = differences;
         std::mem::replace(&mut self.members, snapshot)
     }
 
@@ -102,6 +112,7 @@ impl StatusBuilder {
             full_nodes: view.full.iter().map(|node| name_of(&self.members, *node)).collect(),
             disk_stalled: node.is_disk_stalled,
             local_quorum_default: false,
+            setting_differences: self.setting_differences.clone(),
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),
@@ -164,6 +175,9 @@ impl StatusBuilder {
         }
         if !self.members.credentials_synced {
             reasons.push("users and tokens are not synchronized yet".into());
+        }
+        if let Err(conflict) = self.members.check_secret() {
+            reasons.push(conflict.to_string());
         }
         if self.consistency == Consistency::Strong && !view.layouts.oldest().is_strong(b"") {
             reasons.push("the keys are not strong yet; that requires all nodes of the new cluster to be up".into());

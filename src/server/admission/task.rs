@@ -13,6 +13,7 @@ use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::NodeId;
 use dunlin_model::policy::{NodeKeys, PeerRules, PolicyChange, Revocation, StoredTicket};
 use dunlin_runtime::cluster::clock::ClusterClock;
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use dunlin_runtime::service::TokenSecrets;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,11 +69,12 @@ impl AdmissionTask {
                 self.admission.rules.send_replace(Arc::new(effective));
             }
             changes.extend(self.ended_tickets(&rules, snapshot.view.me));
+            changes.extend(self.settings_changes(&snapshot));
             if Instant::now() >= retry_at
                 && !snapshot.view.is_removed()
                 && let Err(error) = self.save(&rules, snapshot.view.me, changes).await
             {
-                tracing::warn!(%error, "cannot save the keys or revocations of nodes; retrying");
+                tracing::warn!(%error, "cannot save the keys, settings or revocations of nodes; retrying");
                 retry_at = Instant::now() + RETRY_DELAY;
             }
             tokio::select! {
@@ -84,7 +86,16 @@ impl AdmissionTask {
 
     fn apply_salts(&self, rules: &PeerRules) {
         let (signing, accepted) = rules.salts(self.clock.now());
-        self.secrets.set_salts(signing, &accepted);
+        self.secrets.set_salts(self.service.snapshot().common_secret(), signing, &accepted);
+    }
+
+    /// A node without a key publishes its settings only after the check against the synchronized policies, because its
+    /// entry would replace the evidence that it had a key.
+    fn settings_changes(&self, snapshot: &ClusterSnapshot) -> Vec<PolicyChange> {
+        let me = snapshot.view.me;
+        let is_checked = !snapshot.own_settings.lacks_key() || self.service.authenticator.is_synchronized();
+        let is_member = snapshot.halted.is_none() && snapshot.policies.get(&PeerRules::revocation_name(me)).is_none();
+        if is_checked && is_member { snapshot.settings.changes(me, &snapshot.own_settings) } else { Vec::new() }
     }
 
     fn membership_changes(

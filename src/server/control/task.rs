@@ -2,6 +2,7 @@
 
 use super::gossip_gate::GossipGate;
 use super::member_log::{MemberLog, name_of};
+use super::settings_check::EncryptionGate;
 use super::skew_log::SkewLog;
 use dunlin_core::control::{
     ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, ModeConflict, PolicyInput, Removal,
@@ -22,6 +23,8 @@ use dunlin_model::policy::{Policies, PolicyError};
 use dunlin_runtime::auth::Authenticator;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlInbox, ControlRequest};
+use dunlin_runtime::cluster::node_settings::NodeSettings;
+use dunlin_runtime::cluster::settings::{ClusterSettings, SettingConflict};
 use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorEndpoint;
@@ -95,6 +98,10 @@ pub(super) struct ControlTask {
     skew_log: SkewLog,
     durability: Durability,
     mode_log: LogThrottle,
+    encryption_gate: EncryptionGate,
+    own_settings: Arc<NodeSettings>,
+    /// The settings in the current policies.
+    settings: Arc<ClusterSettings>,
 }
 
 impl ControlTask {
@@ -107,7 +114,11 @@ impl ControlTask {
         context: ControlContext,
     ) -> Self {
         let directory = settings.node.data_dir.clone();
+        let own_settings = Arc::clone(&context.snapshots.borrow().own_settings);
         Self {
+            encryption_gate: EncryptionGate::new(control.view(), Arc::clone(&own_settings), saved.history),
+            own_settings,
+            settings: Arc::default(),
             endpoint: GossipGate::new(endpoint),
             control,
             context,
@@ -214,6 +225,32 @@ impl ControlTask {
         self.publish();
     }
 
+    fn on_request(&mut self, request: ControlRequest, effects: &mut Vec<ControlEffect>) {
+        // The changes of a removed node would be lost. Dropping the request tells the client that the node is stopping.
+        if self.control.removal().is_some() && !matches!(request, ControlRequest::Input(_)) {
+            return;
+        }
+        let input = self.take(request);
+        match self.encryption_gate.screen(input, self.control.policies(), &self.context.transport) {
+            Ok(Some(input)) => self.handle(input, effects),
+            Ok(None) => {}
+            Err(conflict) => self.on_setting_conflict(&conflict),
+        }
+    }
+
+    /// Parses the settings in the current policies, and checks this node against them.
+    fn update_settings(&mut self) {
+        self.settings = Arc::new(ClusterSettings::of(self.control.policies()));
+        if let Err(conflict) = self.encryption_gate.check(&self.settings) {
+            self.on_setting_conflict(&conflict);
+        }
+    }
+
+    fn on_setting_conflict(&mut self, conflict: &SettingConflict) {
+        self.halted = Some(ServeError::Refused(conflict.to_string()));
+        self.publish();
+    }
+
     fn on_wrong_binary(&mut self, error: VersionError) {
         self.halted = Some(ServeError::Refused(error.to_string()));
         self.publish();
@@ -253,6 +290,7 @@ impl ControlTask {
     }
 
     fn begin(&mut self, effects: &mut Vec<ControlEffect>) {
+        self.update_settings();
         if let Some(removal) = self.saved_removal {
             tracing::warn!(
                 "this node was removed from the cluster or declared dead; checking whether it was readmitted"
@@ -280,6 +318,11 @@ impl ControlTask {
     }
 
     fn on_policies_synced(&mut self) {
+        // A refused node must be checked as a new node again at its next start.
+        if self.halted.is_some() {
+            return;
+        }
+        self.encryption_gate.open();
         self.may_use_saved_policies = false;
         self.context.authenticator.mark_synchronized();
         let writer = self.policy_writer.clone();
@@ -298,14 +341,6 @@ impl ControlTask {
         };
         // Peers that miss the announcement will detect the departure by probing.
         let _ = tokio::time::timeout(LEAVE_GRACE, gossip).await;
-    }
-
-    fn on_request(&mut self, request: ControlRequest, effects: &mut Vec<ControlEffect>) {
-        // The changes of a removed node would be lost. Dropping the request tells the client that the node is stopping.
-        if self.control.removal().is_none() || matches!(request, ControlRequest::Input(_)) {
-            let input = self.take(request);
-            self.handle(input, effects);
-        }
     }
 
     fn take(&mut self, request: ControlRequest) -> ControlInput {
@@ -423,6 +458,7 @@ impl ControlTask {
                     tracing::info!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);
                     self.policy_writer.on_published(policies);
+                    self.update_settings();
                     // Publish now, so that a writer sees its change once it has the response.
                     self.publish();
                 }
@@ -471,6 +507,8 @@ impl ControlTask {
             halted: self.halted.clone(),
             persist_stall: self.persist_stall.borrow().clone(),
             policies: Arc::clone(self.control.policies()),
+            settings: Arc::clone(&self.settings),
+            own_settings: Arc::clone(&self.own_settings),
             credentials_synced: self.context.authenticator.can_authenticate(),
         }));
     }

@@ -15,6 +15,8 @@ use dunlin_host::settings::{HostPort, Settings, file_with};
 use dunlin_host::tls::certificates::TlsFiles;
 use dunlin_model::base::{NodeId, VersionRange};
 use dunlin_model::ring::Layout;
+use dunlin_runtime::cluster::node_settings::NodeSettings;
+use dunlin_runtime::cluster::settings::{ClusterSettings, DirectoryUse};
 use rcgen::{CertificateParams, KeyPair};
 use serde_bytes::ByteBuf;
 use std::fs;
@@ -185,6 +187,9 @@ impl Candidate {
             back_off = (back_off * 2).min(MAX_BACKOFF);
         };
         client.close().await;
+        ClusterSettings::of(&admission.policies)
+            .check_key(self.node, &NodeSettings::without_secrets(settings), DirectoryUse::New)
+            .map_err(|conflict| ServeError::Refused(conflict.to_string()))?;
         let layout = self.persist(&admission)?;
         let used = layout.nodes.iter().map(|node| &node.address).chain(&admission.seeds).cloned().collect();
         Ok((self.unsaved_settings(&admission, &layout), used))

@@ -432,6 +432,7 @@ impl Metrics {
 
     fn observe(&self, status: &ClusterStatus) {
         self.process.observe();
+        self.peers.observe_status(status);
         self.hints.clear();
         self.hint_bytes.clear();
         for hint in &status.hints {

@@ -1,10 +1,12 @@
-//! Metrics for messages and connections between nodes.
+//! Metrics for messages, connections and differing settings between nodes.
 
-use super::total;
+use super::{gauge, total};
 use crate::transport::TransportCounters;
+use dunlin_api::ClusterStatus;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -12,11 +14,12 @@ struct OutcomeLabel {
     outcome: &'static str,
 }
 
-/// Copies of the transport's counters.
+/// Copies of the transport's counters, and the number of settings that differ.
 #[derive(Debug, Default)]
 pub(super) struct PeerMetrics {
     messages: Family<OutcomeLabel, Counter>,
     connections: Family<OutcomeLabel, Counter>,
+    setting_differences: Gauge,
 }
 
 impl PeerMetrics {
@@ -24,6 +27,12 @@ impl PeerMetrics {
         registry.register("peer_messages", "Messages between nodes, by outcome", self.messages.clone());
         let connections = "Connections between nodes, by outcome";
         registry.register("peer_connections", connections, self.connections.clone());
+        let differences = "Settings that should be equal on all nodes, but are not";
+        registry.register("setting_differences", differences, self.setting_differences.clone());
+    }
+
+    pub(super) fn observe_status(&self, status: &ClusterStatus) {
+        self.setting_differences.set(gauge(status.setting_differences.len() as u64));
     }
 
     pub(super) fn observe(&self, counters: &TransportCounters) {

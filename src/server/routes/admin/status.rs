@@ -52,7 +52,7 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
 /// Get this node's view of the cluster
 ///
 /// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap` and `memory` are empty, because they
-/// depend on the data of other users.
+/// depend on the data of other users. So is `setting_differences`.
 #[utoipa::path(get, path = "/cluster", tag = "status", responses(
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
 ))]
@@ -62,6 +62,7 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     status.local_quorum_default = service.has_local_quorum_default();
     if request.caller.authorize(Role::Metrics, b"").is_err() {
         status = ClusterStatus { hints: Vec::new(), transfers: Vec::new(), bootstrap: None, memory: None, ..status };
+        status.setting_differences.clear();
     }
     response::json(StatusCode::OK, &status)
 }

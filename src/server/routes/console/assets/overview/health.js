@@ -15,12 +15,13 @@ const named = (nodes) =>
 const are = (nodes) => `${named(nodes)} ${nodes.length === 1 ? 'is' : 'are'}`;
 
 /** Returns `{tone, sentence, notes}`. The notes describe problems of single nodes. */
-export function assess({ nodes, ring, hasReports }) {
+export function assess({ cluster, nodes, ring, hasReports }) {
   const owners = nodes.filter((node) => node.partitions > 0);
   const down = owners.filter((node) => !isUp(node));
   const { spare, consequence } = tolerance(owners, ring);
   const unavailable = unavailableKeys(nodes);
-  const notes = [...unavailable, ...(hasReports ? nodes.filter(isUp).flatMap(notesOn) : [])];
+  const differences = (cluster?.setting_differences ?? []).map(noteOnSetting);
+  const notes = [...unavailable, ...differences, ...(hasReports ? nodes.filter(isUp).flatMap(notesOn) : [])];
   if (spare < 0)
     notes.unshift('Strong and strict requests for these keys fail. Sloppy requests use fallbacks, if there are any.');
   const ending = unavailable.length && spare >= 0 ? ', but some keys are unavailable' : consequence;
@@ -30,6 +31,11 @@ export function assess({ nodes, ring, hasReports }) {
     sentence: `${down.length ? `${are(down)} down` : allUp}${ending}.`,
     notes,
   };
+}
+
+function noteOnSetting({ setting, values }) {
+  const parts = values.map(({ value, nodes }) => `${value} on ${listed(nodes)}`);
+  return `${setting} differs between nodes: ${parts.join('; ')}.`;
 }
 
 /** Returns one note for each problem that any node reports. */
