@@ -1,9 +1,10 @@
-//! Checks that a layout change can finish. An operator can override them with `force`.
+//! Checks that a layout change can finish, and that the settings of the nodes and namespaces allow it.
 
 use bytesize::ByteSize;
 use dunlin_api::NodeReports;
 use dunlin_core::control::View;
 use dunlin_model::ring::{ChangePlan, Layout, NodePlan};
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 
 /// Whether an operator accepts the risks of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +27,21 @@ pub(crate) enum Obstacle {
          good, repeat the command with --force, which can lose acknowledged writes"
     )]
     NoMajority { dead: usize, nodes: usize },
+    #[error(
+        "the cluster uses encryption at rest, but {0} has no key or has not reported one; run it with the current \
+         release, and with storage.encryption_key_file or storage.allow_unencrypted = true"
+    )]
+    NoKey(String),
+    #[error(
+        "the cluster has strong keys, on which {0} cannot vote because its storage.durability is os; restart it with \
+         storage.durability = fsync"
+    )]
+    NotDurable(String),
+    #[error(
+        "this change leaves {replicas} replicas of each key, so requests would fail because {quorums}; first lower \
+         these quorums, or set them to quorum or all"
+    )]
+    QuorumTooLarge { replicas: usize, quorums: String },
 }
 
 /// Checks that each node has space for the data that it receives. It drops other data only after the change.
@@ -48,4 +64,48 @@ pub(super) fn check_majority(view: &View, next: &Layout, reports: &NodeReports) 
     let voters = &view.layouts.newest().nodes;
     let dead = voters.iter().filter(|node| next.dead.contains(&node.id) && reports.of(node.id).is_none()).count();
     if 2 * dead < voters.len() { Ok(()) } else { Err(Obstacle::NoMajority { dead, nodes: voters.len() }) }
+}
+
+/// Checks that the nodes that `next` adds may store the cluster's data. An operator cannot force this check.
+pub(super) fn check_new_nodes(cluster: &ClusterSnapshot, next: &Layout) -> Result<(), Obstacle> {
+    let members = cluster.view.layouts.members();
+    for node in next.nodes.iter().filter(|node| !members.contains(&node.id)) {
+        let settings = cluster.settings_of(node.id);
+        if cluster.settings.is_encrypted() && settings.is_none_or(|settings| settings.lacks_key()) {
+            return Err(Obstacle::NoKey(node.name.clone()));
+        }
+        if !next.strong.prefixes.is_empty() && settings.is_some_and(|settings| !settings.can_vote()) {
+            return Err(Obstacle::NotDurable(node.name.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a change to fewer replicas leaves enough for the default quorums of all namespaces and remaining nodes.
+pub(super) fn check_quorums(cluster: &ClusterSnapshot, next: &Layout) -> Result<(), Obstacle> {
+    let current = cluster.view.layouts.newest();
+    let replicas = next.copies();
+    if replicas >= current.copies() {
+        return Ok(());
+    }
+    let mut quorums = Vec::new();
+    for (prefix, namespace) in cluster.view.namespaces.iter() {
+        for (name, quorum) in [("r", namespace.r), ("w", namespace.w)] {
+            if let Some(quorum) = quorum
+                && quorum.of(replicas).is_none()
+            {
+                quorums.push(format!("namespace {prefix:?} has {name} = {quorum}"));
+            }
+        }
+    }
+    for (id, node) in cluster.current_nodes() {
+        let is_leaving = current.node(id).is_some() && next.node(id).is_none();
+        let Some(settings) = cluster.settings_of(id) else { continue };
+        for (name, quorum) in settings.quorums() {
+            if !is_leaving && quorum.of(replicas).is_none() {
+                quorums.push(format!("node {node} has {name} = {quorum}"));
+            }
+        }
+    }
+    if quorums.is_empty() { Ok(()) } else { Err(Obstacle::QuorumTooLarge { replicas, quorums: quorums.join(", ") }) }
 }

@@ -1,6 +1,6 @@
 //! The admin service for layout changes: staging, planning and applying them.
 
-use super::checks::{Force, Obstacle, check_majority, check_space};
+use super::checks::{Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_space};
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
 use dunlin_api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest, Upgraded};
@@ -31,6 +31,8 @@ const ACTOR_GC_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_ACTOR_GC_RETRIES: u32 = 20;
 /// How long an upgrade waits for all nodes to save the new cluster version.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a plan waits for the settings of a node that has just started.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Handles layout changes requested at this node.
 ///
@@ -179,10 +181,25 @@ impl LayoutService {
     pub(crate) async fn plan(&self, force: Force) -> Result<ChangePlan, LayoutServiceError> {
         let (layout, next) = self.planned()?;
         let plan = self.preview(&layout, &next);
+        self.check_new_nodes(&next).await?;
         if force == Force::No {
+            check_quorums(&self.members(), &next)?;
             check_space(&plan, &*self.reports.collect().await)?;
         }
         Ok(plan)
+    }
+
+    async fn check_new_nodes(&self, next: &Layout) -> Result<(), Obstacle> {
+        let is_awaited = |cluster: &ClusterSnapshot, id| {
+            cluster.view.layouts.newest().node(id).is_none()
+                && cluster.settings_of(id).is_none()
+                && !cluster.has_old_binary(id)
+        };
+        let mut cluster = self.members.clone();
+        let published = cluster.wait_for(|cluster| !next.nodes.iter().any(|node| is_awaited(cluster, node.id)));
+        // The check decides about a node whose settings are still unknown.
+        let _ = tokio::time::timeout(SETTINGS_TIMEOUT, published).await;
+        check_new_nodes(&self.members(), next)
     }
 
     fn preview(&self, layout: &Layout, next: &Layout) -> ChangePlan {
@@ -223,6 +240,8 @@ impl LayoutService {
         let mut retries = 0;
         loop {
             let (current, next) = self.planned()?;
+            // Further nodes may have appeared since the plan.
+            self.check_new_nodes(&next).await?;
             self.prepare_removals(&current, &next, after).await?;
             match self.propose(next, force).await {
                 Ok(version) => {

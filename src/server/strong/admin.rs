@@ -124,7 +124,7 @@ impl StrongAdmin {
                     return ServeError::Refused(format!("cluster.consistency = strong: {error}"));
                 }
                 // The readiness check reports this.
-                Err(StrongAdminError::NodesDown(_)) => {}
+                Err(StrongAdminError::NodesDown(_) | StrongAdminError::PeerNotDurable(_)) => {}
                 Err(error) => tracing::warn!(%error, "failed to make all keys strong"),
             }
             pause().await;
@@ -151,6 +151,12 @@ impl StrongAdmin {
     fn check_nodes(&self, view: &View) -> Result<(), StrongAdminError> {
         if self.durability == Durability::Os {
             return Err(StrongAdminError::NotDurable);
+        }
+        let cluster = Arc::clone(&self.cluster.borrow());
+        for node in &view.layouts.newest().nodes {
+            if cluster.settings_of(node.id).is_some_and(|settings| !settings.can_vote()) {
+                return Err(StrongAdminError::PeerNotDurable(node.name.clone()));
+            }
         }
         let name = |id| view.layouts.versions.iter().find_map(|layout| layout.node(id)).map(|node| node.name.clone());
         let down: Vec<String> =

@@ -20,6 +20,11 @@ pub(crate) enum StrongAdminError {
     /// A vote that a power failure can undo would break linearizability.
     #[error("strong keys require storage.durability = fsync or memory on all nodes")]
     NotDurable,
+    /// Like `NotDurable`, for this peer. Nothing was changed.
+    #[error(
+        "strong keys require storage.durability = fsync or memory on all nodes, but {0} uses os; restart it with fsync"
+    )]
+    PeerNotDurable(String),
     /// These nodes, separated by commas, are unreachable. Nothing was changed.
     #[error(
         "all nodes must be up, but this node cannot reach {0}; start or rebuild them, or remove them with `dunlin cluster leave NODE --dead`"

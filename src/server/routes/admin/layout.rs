@@ -218,7 +218,12 @@ impl From<LayoutServiceError> for Problem {
             Error::Revoked(_)
             | Error::Upgrade(_)
             | Error::Change(ChangeError::Outdated { .. } | ChangeError::NothingToRevert)
-            | Error::Obstacle(Obstacle::NoMajority { .. }) => Code::PreconditionFailed,
+            | Error::Obstacle(
+                Obstacle::NoMajority { .. }
+                | Obstacle::NoKey(_)
+                | Obstacle::NotDurable(_)
+                | Obstacle::QuorumTooLarge { .. },
+            ) => Code::PreconditionFailed,
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
             Error::DiskFull(_) | Error::Obstacle(Obstacle::NoSpace(_)) => Code::DiskFull,
             Error::Stalled | Error::Interrupted | Error::UpgradeUnconfirmed => Code::OutcomeUnknown,

@@ -131,7 +131,9 @@ impl From<StrongAdminError> for Problem {
         let detail = error.to_string();
         match error {
             Error::NotEmpty(_) | Error::WrittenDuringSwitch(_) => Problem::new(Code::NamespaceNotEmpty, detail),
-            Error::NotDurable | Error::NothingToRecover => Problem::new(Code::ParameterInvalid, detail),
+            Error::NotDurable | Error::PeerNotDurable(_) | Error::NothingToRecover => {
+                Problem::new(Code::ParameterInvalid, detail)
+            }
             Error::NodesDown(_) => Problem::transient(Code::TooFewReplicas, detail),
             Error::ChangeInProgress => Problem::transient(Code::NotReady, detail),
             Error::Incomplete => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),
