@@ -312,6 +312,17 @@ pub struct RevokedNode {
     pub authority_rotated: Option<bool>,
 }
 
+/// The certificate authorities (CAs) whose new peer certificates the cluster accepts.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Authorities {
+    /// Whether the cluster has replaced its first CA.
+    pub rotated: bool,
+    /// The certificates of the CAs (PEM).
+    pub certificates: String,
+    /// The names of the nodes that have a CA key and create tickets.
+    pub issuers: Vec<String>,
+}
+
 /// The result of a rotation.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Rotated {

@@ -132,7 +132,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     services.insert(Arc::clone(&drivers.reports));
     services.insert(admission);
     services.insert(history);
-    issuer.map(|issuer| services.insert(issuer));
+    services.insert(issuer);
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
 }
@@ -223,17 +223,15 @@ async fn serve_unless_refused(
     refusal.map_or(Ok(()), Err)
 }
 
-/// Starts accepting join requests if this node has the CA key.
+/// Handles the join requests that the transport accepts. See [`for_data`].
 fn start_issuer(
     settings: &Settings,
     identity: &NodeIdentity,
     admission: &Arc<AdmissionService>,
     transport: &Transport,
-) -> Result<Option<Arc<JoinServer>>, ServeError> {
+) -> Result<Arc<JoinServer>, ServeError> {
     let issuer = JoinServer::open(settings, (identity.node, identity.layout.cluster), Arc::clone(admission))?;
-    if let Some(issuer) = &issuer {
-        transport.set_join_handler(Arc::clone(issuer).handler());
-    }
+    transport.set_join_handler(Arc::clone(&issuer).handler());
     Ok(issuer)
 }
 
@@ -386,12 +384,10 @@ fn load_tls(settings: &Settings, node: NodeId, expected: ClusterId) -> Result<Tl
     Ok(files)
 }
 
-/// Returns the data endpoint's TLS configuration, which accepts join requests if this node has the CA key.
+/// Returns the data endpoint's TLS configuration, which accepts join requests if this node is an issuer.
 fn for_data(settings: &Settings, tls: TlsFiles) -> TlsFiles {
-    match settings.tls.authority_key {
-        Some(_) => tls.allowing_anonymous(JOIN_PROTOCOL),
-        None => tls,
-    }
+    let is_appointed = tls.node().is_ok_and(|node| tls.admission().rules.borrow().is_appointed(node));
+    if settings.tls.authority_key.is_some() || is_appointed { tls.allowing_anonymous(JOIN_PROTOCOL) } else { tls }
 }
 
 /// Gives both endpoints new certificates whenever the files change. `tls` holds the certificates loaded at startup.
@@ -408,16 +404,33 @@ async fn renew_certificates(
     };
     observe(tls.expiries());
     let (Ok(node), Ok(cluster)) = (tls.node(), tls.cluster()) else { return };
+    let current = watch::Sender::new(tls.clone());
     let renew = || {
         let tls = load_tls(&settings, node, cluster)?.with_admission(tls.admission().clone());
         let (expiries, key) = (tls.expiries(), tls.certificate().and_then(key_hash));
-        let replaced = detector.replace(&tls).and_then(|()| transport.replace_tls(&for_data(&settings, tls)));
+        let is_refused = tls.certificate().is_some_and(|certificate| tls.admission().check(certificate).is_err());
+        if is_refused && key != *admission.own_key.borrow() {
+            return Err(ServeError::Refused(
+                "tls.certificate: the cluster has replaced its CA, so peers would refuse it; before this node restarts, \
+                 restore the previous files or run `dunlin certs issue --url`".into()));
+        }
+        let replaced = detector.replace(&tls).and_then(|()| transport.replace_tls(&for_data(&settings, tls.clone())));
         replaced.map_err(|error| ServeError::Refused(error.to_string()))?;
+        current.send_replace(tls);
         observe(expiries);
         admission.own_key.send_replace(key);
         Ok(())
     };
-    watch.run(renew).await;
+    let accept_joins = async {
+        let is_appointed = tls.admission().rules.subscribe().wait_for(|rules| rules.is_appointed(node)).await.is_ok();
+        if is_appointed {
+            match transport.replace_tls(&for_data(&settings, current.borrow().clone())) {
+                Ok(()) => tracing::info!("this node admits new nodes in place of an issuer that was removed"),
+                Err(error) => tracing::error!(%error, "cannot accept join requests; restart this node"),
+            }
+        }
+    };
+    tokio::join!(watch.run(renew), accept_joins);
 }
 
 fn bind_transport(

@@ -41,6 +41,8 @@ pub struct PeerRules {
     pub tickets: BTreeMap<String, StoredTicket>,
     /// For each node that has served reads, a layout version in which it did.
     owners: BTreeMap<NodeId, u64>,
+    /// The nodes that are issuers without `tls.authority_key`.
+    appointed: BTreeSet<NodeId>,
     /// The ids of all CA rotations.
     rotations: BTreeSet<String>,
     /// The time and salt of each rotation of the context token secret.
@@ -105,6 +107,7 @@ impl PeerRules {
                 Some(("revoked", id)) => self.revoked.extend(parse::<NodeId, Revocation>(id, value)),
                 Some(("ticket", id)) => self.tickets.extend(parse(id, value)),
                 Some(("owner", id)) => self.owners.extend(parse::<NodeId, u64>(id, value)),
+                Some(("issuer", id)) => self.appointed.extend(id.parse::<NodeId>().ok()),
                 Some(("rotation", id)) => self.rotations.extend([id.to_owned()]),
                 Some(("salt", _)) => self.salts.extend(serde_json::from_str::<(WallTime, String)>(value).ok()),
                 _ => {}
@@ -128,6 +131,16 @@ impl PeerRules {
             .filter(|(_, (generation, _))| Some(generation) == current.as_ref())
             .map(|(id, (_, pem))| (id, pem.as_str()))
             .collect()
+    }
+
+    /// Returns whether `node` has become an issuer because the cluster had lost its configured issuers.
+    pub fn is_appointed(&self, node: NodeId) -> bool {
+        self.appointed.contains(&node) && !self.revoked.contains_key(&node)
+    }
+
+    /// Returns the change that makes `node` an issuer.
+    pub fn appoint(node: NodeId) -> PolicyChange {
+        change("issuer", node, Some(()))
     }
 
     /// Returns whether the cluster can rotate its CA. Nodes with shared files need the CA in those files at every start.

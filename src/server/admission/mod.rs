@@ -1,5 +1,6 @@
 //! Maintains the replicated rules for peers: records keys, revokes removed nodes, ends tickets and rotates the CA.
 
+mod issuers;
 mod service;
 mod task;
 

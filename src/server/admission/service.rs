@@ -1,5 +1,6 @@
 //! The operations on tickets, revoked nodes and rotations.
 
+use super::issuers::{issuers, may_appoint};
 use dunlin_api::{RevokedNode, Role, Rotated, TicketInfo, Timestamp};
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::{PeerRules, PolicyChange, Revocation, StoredTicket};
@@ -13,6 +14,9 @@ use tokio::sync::watch;
 
 /// How long a connected node stays admitted after its removal, so that it sees the layout change finish too.
 pub(super) const REMOVAL_GRACE: Duration = Duration::from_secs(1);
+
+/// How long a request for a ticket waits for a new issuer to generate its CA.
+const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads and changes the cluster's [`PeerRules`].
 pub(crate) struct AdmissionService {
@@ -36,6 +40,11 @@ pub(crate) enum AdmissionError {
     Dead(String),
     #[error("{0:?} has never connected, so a rotation would lock it out; start it or remove it first")]
     UnknownKey(String),
+    #[error(
+        "no node has the CA key, so no node could generate the next CA; first copy ca-key.pem to a node, set its \
+         tls.authority_key and restart it"
+    )]
+    NoIssuer,
     #[error(transparent)]
     Access(#[from] AccessError),
 }
@@ -52,6 +61,30 @@ impl AdmissionService {
     /// Makes all changes durable on this node, or none.
     pub(crate) async fn write(&self, changes: Vec<PolicyChange>) -> Result<(), AccessError> {
         Ok(self.control.set_policies(changes).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
+    /// Returns the sorted names of the issuers.
+    pub(crate) fn issuers(&self) -> Vec<String> {
+        issuers(&self.rules(), &self.snapshot())
+    }
+
+    /// Makes this node an issuer if the cluster has lost its configured issuers. Returns whether it is an appointed issuer.
+    pub(crate) async fn appoint(&self) -> Result<bool, AccessError> {
+        let rules = self.settled_rules().await;
+        let snapshot = self.snapshot();
+        let me = snapshot.view.me;
+        if !rules.is_appointed(me) {
+            if !may_appoint(&rules, &snapshot) {
+                return Ok(false);
+            }
+            self.write(vec![PeerRules::appoint(me)]).await?;
+        }
+        let mut cluster = self.cluster.clone();
+        let generated = cluster
+            .wait_for(|cluster| PeerRules::default().with(cluster.policies.iter()).authorities().contains_key(&me));
+        // After a timeout, the caller reports that the CA cannot be loaded.
+        let _ = tokio::time::timeout(AUTHORITY_TIMEOUT, generated).await;
+        Ok(true)
     }
 
     /// Returns the creator of a ticket, or `None` if the ticket has ended.
@@ -125,6 +158,9 @@ impl AdmissionService {
         if let Some(node) = snapshot.view.layouts.newest().nodes.iter().find(|node| !rules.nodes.contains_key(&node.id))
         {
             return Err(AdmissionError::UnknownKey(node.name.clone()));
+        }
+        if issuers(&rules, &snapshot).is_empty() && !may_appoint(&rules, &snapshot) {
+            return Err(AdmissionError::NoIssuer);
         }
         self.write(rules.rotate(now(), rand::random())).await?;
         Ok(Rotated { authority: rules.can_rotate_authority() })

@@ -1,5 +1,6 @@
 //! The background task that applies the rules for peers and keeps them consistent with the layouts.
 
+use super::issuers::successor;
 use super::service::{AdmissionService, REMOVAL_GRACE};
 use dunlin_core::control::{LayoutFreshness, PeerState, View};
 use dunlin_host::data_dir::identity::write_durably;
@@ -70,6 +71,9 @@ impl AdmissionTask {
             }
             changes.extend(self.ended_tickets(&rules, snapshot.view.me));
             changes.extend(self.settings_changes(&snapshot));
+            if self.is_current(&snapshot.view) && successor(&rules, &snapshot) == Some(snapshot.view.me) {
+                changes.push(PeerRules::appoint(snapshot.view.me));
+            }
             if Instant::now() >= retry_at
                 && !snapshot.view.is_removed()
                 && let Err(error) = self.save(&rules, snapshot.view.me, changes).await
@@ -98,6 +102,10 @@ impl AdmissionTask {
         if is_checked && is_member { snapshot.settings.changes(me, &snapshot.own_settings) } else { Vec::new() }
     }
 
+    fn is_current(&self, view: &View) -> bool {
+        self.service.authenticator.is_synchronized() && view.layouts.freshness == LayoutFreshness::Current
+    }
+
     fn membership_changes(
         &self,
         rules: &PeerRules,
@@ -105,8 +113,7 @@ impl AdmissionTask {
         due_since: &mut BTreeMap<NodeId, (Instant, Option<PeerState>)>,
     ) -> Vec<PolicyChange> {
         // Outdated state could revoke a node that has been readmitted.
-        let is_current =
-            self.service.authenticator.is_synchronized() && view.layouts.freshness == LayoutFreshness::Current;
+        let is_current = self.is_current(view);
         let mut changes = if is_current {
             [rules.new_owners(view.me, view.layout()), rules.deferred_rotations()].concat()
         } else {
@@ -158,7 +165,7 @@ impl AdmissionTask {
     /// Returns this node's entry. An issuer first generates a CA if it has none from the current generation.
     async fn own_keys(&self, rules: &PeerRules, me: NodeId) -> Result<NodeKeys, ServeError> {
         let (settings, before) = (Arc::clone(&self.settings), rules.nodes.get(&me).cloned().unwrap_or_default());
-        let is_issuer = settings.tls.authority_key.is_some();
+        let is_issuer = settings.tls.authority_key.is_some() || rules.is_appointed(me);
         let mut keys = NodeKeys {
             name: settings.node.name.clone(),
             key: self.service.own_key.borrow().map(|key| key.to_string()).unwrap_or_default(),

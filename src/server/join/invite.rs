@@ -38,10 +38,11 @@ pub enum InviteError {
     #[error("a ticket must be valid for 1 second to 30 days")]
     Validity,
     #[error(
-        "this node cannot admit new nodes because its tls.authority_key is not set; send the request to the first \
-         node of `dunlin cluster init`, or set it on this node"
+        "this node cannot admit new nodes because its tls.authority_key is not set; send the request to {0}, or set it on this node"
     )]
-    NotAnIssuer,
+    NotAnIssuer(String),
+    #[error("no node can admit new nodes; copy ca-key.pem to a node, set its tls.authority_key and restart it")]
+    NoIssuer,
     #[error("cannot use the certificate authority: {0}")]
     Authority(#[from] CertificateError),
     #[error(transparent)]

@@ -8,7 +8,7 @@ use super::message::{
 use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
 use crate::admission::AdmissionService;
-use dunlin_api::{NewTicket, TicketRequest};
+use dunlin_api::{Authorities, NewTicket, TicketRequest};
 use dunlin_host::data_dir::join_files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Durability, Settings, is_name};
@@ -32,12 +32,12 @@ const MAX_CONCURRENT_JOINS: usize = 256;
 /// Maximum number of seeds sent to a new node.
 const MAX_SEEDS: usize = 16;
 
-/// Serves join requests on a node that has the CA key.
+/// Serves join requests on an issuer. Every node has a server, because it can become an issuer while it runs.
 pub(crate) struct JoinServer {
     me: TicketIssuer,
     cluster: ClusterId,
     /// The files of the CA's certificate and key. They are read for each request, because they may be replaced.
-    authority_files: (PathBuf, PathBuf),
+    authority_files: (PathBuf, Option<PathBuf>),
     shares_authority_key: bool,
     token_secrets: Vec<PathBuf>,
     /// The data directory, which has this node's CA after a rotation.
@@ -72,21 +72,24 @@ impl fmt::Debug for JoinServer {
 }
 
 impl JoinServer {
-    /// Creates the server, or returns `None` if `tls.authority_key` is not set.
+    /// Creates the server. Fails if `tls.authority_key` is set but unusable.
     pub(crate) fn open(
         settings: &Settings,
         (node, cluster): (NodeId, ClusterId),
         service: Arc<AdmissionService>,
-    ) -> Result<Option<Arc<JoinServer>>, ServeError> {
-        let Some(key_file) = &settings.tls.authority_key else { return Ok(None) };
-        Authority::load(cluster, &settings.tls.ca, key_file).map_err(|error| {
-            let (key, ca) = (key_file.display(), settings.tls.ca.display());
-            ServeError::Refused(format!("tls.authority_key {key} must be the key of a certificate in {ca}: {error}"))
-        })?;
-        Ok(Some(Arc::new(JoinServer {
+    ) -> Result<Arc<JoinServer>, ServeError> {
+        if let Some(key_file) = &settings.tls.authority_key {
+            Authority::load(cluster, &settings.tls.ca, key_file).map_err(|error| {
+                let (key, ca) = (key_file.display(), settings.tls.ca.display());
+                ServeError::Refused(format!(
+                    "tls.authority_key {key} must be the key of a certificate in {ca}: {error}"
+                ))
+            })?;
+        }
+        Ok(Arc::new(JoinServer {
             me: TicketIssuer { id: node, name: settings.node.name.clone(), address: settings.advertised_address() },
             cluster,
-            authority_files: (settings.tls.ca.clone(), key_file.clone()),
+            authority_files: (settings.tls.ca.clone(), settings.tls.authority_key.clone()),
             shares_authority_key: settings.tls.share_authority_key,
             token_secrets: settings.cluster.secret_file.clone(),
             durability: settings.storage.durability,
@@ -95,7 +98,7 @@ impl JoinServer {
             service,
             used_tickets: Mutex::new(UsedTickets::open(&settings.node.data_dir)?),
             slots: Slots::new(MAX_CONCURRENT_JOINS),
-        })))
+        }))
     }
 
     /// Creates a ticket that this node accepts. Its lifetime starts at `now`.
@@ -105,6 +108,14 @@ impl JoinServer {
         creator: &Caller,
         now: WallTime,
     ) -> Result<NewTicket, InviteError> {
+        if self.authority_files.1.is_none() && !self.service.appoint().await? {
+            let issuers = self.service.issuers();
+            return Err(if issuers.is_empty() {
+                InviteError::NoIssuer
+            } else {
+                InviteError::NotAnIssuer(issuers.join(" or "))
+            });
+        }
         let ticket = self.me.ticket(&self.authority()?, self.cluster, request, seeds(&self.service.snapshot()), now)?;
         let ticket = ticket.for_storing(self.service.own_key.borrow().filter(|_| !self.self_issued));
         let (invitation, id) = (&ticket.invitation, ticket.invitation.id());
@@ -119,15 +130,27 @@ impl JoinServer {
         Ok(NewTicket { id: Some(id), ..self.me.describe(&ticket, now) })
     }
 
+    /// Returns the CAs whose new certificates the cluster accepts.
+    pub(crate) fn accepted_authorities(&self) -> Result<Authorities, InviteError> {
+        let rules = self.service.rules();
+        let rotated = rules.generation().is_some();
+        let path = &self.authority_files.0;
+        let certificates = if rotated {
+            rules.authorities().into_values().collect()
+        } else {
+            fs::read_to_string(path)
+                .map_err(|error| CertificateError::File { path: path.display().to_string(), error })?
+        };
+        Ok(Authorities { rotated, certificates, issuers: self.service.issuers() })
+    }
+
     fn authority(&self) -> Result<Authority, CertificateError> {
-        if self.service.rules().authorities().contains_key(&self.me.id) {
-            return Authority::load(
-                self.cluster,
-                &self.directory.join(AUTHORITY_FILE),
-                &self.directory.join(AUTHORITY_KEY_FILE),
-            );
+        if let (certificate, Some(key)) = &self.authority_files
+            && !self.service.rules().authorities().contains_key(&self.me.id)
+        {
+            return Authority::load(self.cluster, certificate, key);
         }
-        Authority::load(self.cluster, &self.authority_files.0, &self.authority_files.1)
+        Authority::load(self.cluster, &self.directory.join(AUTHORITY_FILE), &self.directory.join(AUTHORITY_KEY_FILE))
     }
 
     /// Returns the handler that the transport calls for each join connection.
@@ -440,7 +463,7 @@ mod tests {
         JoinServer {
             me: TicketIssuer { id: ISSUER, name: "a".into(), address: "h:1".into() },
             cluster: CLUSTER,
-            authority_files,
+            authority_files: (authority_files.0, Some(authority_files.1)),
             shares_authority_key: false,
             token_secrets: vec![secret],
             durability: Durability::Fsync,

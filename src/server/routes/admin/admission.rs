@@ -2,7 +2,8 @@
 
 use super::access::name;
 use crate::admission::{AdmissionError, AdmissionService};
-use dunlin_api::{Code, RevokedNodes, Rotated, Tickets};
+use crate::join::JoinServer;
+use dunlin_api::{Authorities, Code, RevokedNodes, Rotated, Tickets};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
@@ -66,6 +67,14 @@ pub(super) async fn readmit_node(request: ApiRequest) -> Result<Response, Proble
     let node = name(&request)?;
     for_change(&request)?.readmit_node(&node).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"node": node, "revoked": false})))
+}
+
+/// List the certificate authorities and the issuers
+#[utoipa::path(get, path = "/admin/authorities", tag = "access", responses(
+    (status = 200, description = "The CAs whose new peer certificates the cluster accepts", body = Authorities),
+))]
+pub(super) async fn list_authorities(request: ApiRequest) -> Result<Response, Problem> {
+    Ok(response::json(StatusCode::OK, &request.state.admin_service::<JoinServer>()?.accepted_authorities()?))
 }
 
 /// Rotate the certificate authority and the context token secret

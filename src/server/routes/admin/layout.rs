@@ -52,8 +52,7 @@ pub(super) async fn create_ticket(request: ApiRequest) -> Result<Response, Probl
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid ticket request: {error}")))?;
     let ticket = request
         .state
-        .admin_service::<JoinServer>()
-        .or(Err(InviteError::NotAnIssuer))?
+        .admin_service::<JoinServer>()?
         .invite(&wanted, &request.caller, request.state.service.now())
         .await?;
     let mut response = response::json(StatusCode::CREATED, &ticket);
@@ -205,7 +204,7 @@ impl From<InviteError> for Problem {
         let code = match error {
             InviteError::Access(error) => return error.into(),
             InviteError::Name | InviteError::Zone | InviteError::Validity => Code::ParameterInvalid,
-            InviteError::NotAnIssuer | InviteError::Authority(_) => Code::PreconditionFailed,
+            InviteError::NotAnIssuer(_) | InviteError::NoIssuer | InviteError::Authority(_) => Code::PreconditionFailed,
         };
         Problem::new(code, error.to_string())
     }

@@ -44,6 +44,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(admission::list_revoked_nodes)),
         Route::new(ADMIN, routes!(admission::revoke_node)).errors(&[NAME_ERRORS, POLICY_ERRORS, NODE_ERRORS]),
         Route::new(ADMIN, routes!(admission::readmit_node)).errors(&[NAME_ERRORS, POLICY_ERRORS, NODE_ERRORS]),
+        Route::new(ADMIN, routes!(admission::list_authorities)).errors(&[&[Code::PreconditionFailed]]),
         Route::new(ADMIN, routes!(admission::rotate_secrets)).errors(&[POLICY_ERRORS, &[Code::PreconditionFailed]]),
         Route::new(ADMIN, routes!(layout::get_layout)),
         Route::new(ADMIN, routes!(layout::stage_change)).errors(&[BODY_ERRORS, LAYOUT_ERRORS, &[Code::DiskFull]]),
