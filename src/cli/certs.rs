@@ -9,17 +9,20 @@ use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::LoginArgs;
-use anyhow::{Result, anyhow};
+use crate::remote::trust::{Trust, is_listed};
+use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
 use dunlin_api::{CertificateRequest, LayoutReport, Timestamp};
 use dunlin_client::Method;
-use dunlin_host::settings::{NAME_RULE, is_name};
+use dunlin_host::settings::{HostPattern, NAME_RULE, Sources, is_name};
 use dunlin_host::tls::certificates::{Authority, IssuedCertificate};
 use dunlin_host::tls::client_certificate::ClientCertificate;
+use dunlin_host::tls::inspect::{certificates_in, is_for_client};
 use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_model::ring::Layout;
 use serde_json::{Value, json};
 use std::fs::{self, DirBuilder};
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -85,7 +88,7 @@ pub(super) struct IssueClient {
     /// User name
     #[arg(long, value_name = "USER")]
     user: String,
-    /// Register the certificate at this node, so that it is listed before its first use
+    /// Check the CA and register the certificate at this node, so that it is listed before its first use
     #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
@@ -98,6 +101,7 @@ pub(super) struct IssueClient {
 ///
 /// Writes DIR/NODE/certificate.pem and key.pem. Copy both next to the node's node.toml, or into its data directory if
 /// it joined with a ticket. The node reloads them without a restart. The old certificate stays valid until it expires.
+/// The replaced files are kept as previous-certificate.pem and previous-key.pem.
 #[derive(clap::Args)]
 pub(super) struct Issue {
     /// Cluster directory, containing ca.pem and ca-key.pem
@@ -106,8 +110,8 @@ pub(super) struct Issue {
     /// Node name
     #[arg(long, value_name = "NAME")]
     node: String,
-    /// Look up the node's id at this running node; required for nodes that joined after `cluster init`. If DIR/NODE has a
-    /// node.toml but no layout.json, also writes the current layout there
+    /// Check the CA and look up the node's id at this running node; required for nodes that joined after `cluster init`.
+    /// If DIR/NODE has a node.toml but no layout.json, also writes the current layout there
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
@@ -121,37 +125,30 @@ impl CertsCommand {
         match self {
             Self::Issue(issue) => issue.run(),
             Self::Http(Http { dir, node, hosts, format }) => {
+                check_name("node", &node)?;
+                let is_host =
+                    |host: &str| host.parse::<IpAddr>().is_ok() || (host != "*" && host.parse::<HostPattern>().is_ok());
+                if let Some(host) = hosts.iter().find(|host| !is_host(host)) {
+                    return Err(usage(format!("--hosts: {host:?} is not a host name or IP address without a port")));
+                }
                 let issued = authority(&dir)?.issue_http(&hosts)?;
                 let home = dir.join(&node);
                 let saved = save(&issued, &node, &home.join(HTTP_CERTIFICATE_FILE), &home.join(HTTP_KEY_FILE))?;
                 format.print(&saved, "")
             }
-            Self::Client(IssueClient { dir, user, url, login, format }) => {
-                if !is_name(&user) {
-                    return Err(usage(format!("invalid user name {user:?}: {NAME_RULE} are allowed")));
-                }
-                let issued = authority(&dir)?.issue_client(&user)?;
-                let home = dir.join(CLIENTS_DIRECTORY).join(&user);
-                let saved = save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))?;
-                if url.is_some()
-                    && let Err(error) = register(&AdminArgs::new(url, login, format), &home.join(CERTIFICATE_FILE))
-                {
-                    eprintln!("the certificate was not registered, so it is listed only after its first use: {error}");
-                }
-                format.print(&saved, "")
-            }
+            Self::Client(client) => client.run(),
             Self::List { admin } => admin.print("/admin/certificates", |response| {
                 table(response, "certificates", &["id", "user", "created_at", "expires_at", "revoked"])
             }),
             Self::Register { file, admin } => {
-                let id = register(&admin, &file)?;
+                let id = register(&admin, &read(&file)?)?;
                 admin.show(&json!({"id": id}), &format!("{id}\n"))
             }
             Self::Revoke { id, admin } => {
                 let id = if id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                     id
                 } else {
-                    register(&admin, Path::new(&id))?
+                    register(&admin, &read(Path::new(&id))?)?
                 };
                 admin.request(Method::DELETE, &format!("/admin/certificates/{id}"), None)
             }
@@ -159,43 +156,67 @@ impl CertsCommand {
     }
 }
 
+impl IssueClient {
+    fn run(self) -> Result<()> {
+        let Self { dir, user, url, login, format } = self;
+        check_name("user", &user)?;
+        let authority = authority(&dir)?;
+        let admin = url.map(|url| AdminArgs::new(Some(url), login, format));
+        Trust::find(&dir, admin.as_ref())?.check(&authority, &dir)?;
+        let issued = authority.issue_client(&user)?;
+        if let Some(admin) = &admin {
+            register(admin, &issued.certificate_pem)?;
+        }
+        let home = dir.join(CLIENTS_DIRECTORY).join(&user);
+        format.print(&save(&issued, &user, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))?, "")
+    }
+}
+
 impl Issue {
     fn run(&self) -> Result<()> {
+        check_name("node", &self.node)?;
+        if self.has_shared_files() {
+            bail!("the nodes set tls.self_issued and read no certificate file; restart a node to give it a new key");
+        }
         let home = self.dir.join(&self.node);
-        // A lost node needs the current layout to start, because the initial one lacks the nodes that joined later.
-        let current = self
-            .url
-            .as_ref()
-            .filter(|_| home.join(NODE_FILE).exists() && !home.join(LAYOUT_FILE).exists())
-            .map(|url| self.fetch_layout(url));
-        let current = current.transpose()?;
-        let layout = current.clone().map_or_else(|| self.layout(&home), Ok)?;
-        let node = match &self.url {
-            Some(url) => member_id(url, &self.login, &self.node)?,
-            None => layout.node_named(&self.node).map(|node| node.id),
+        let admin = self.url.clone().map(|url| AdminArgs::new(Some(url), self.login.clone(), self.format));
+        let layout = match &admin {
+            Some(admin) => admin.request::<LayoutReport>(Method::GET, "/admin/layout", None)?.layout,
+            None => self.layout(&home)?,
         };
-        let node = node.ok_or_else(|| {
-            let name = &self.node;
-            anyhow!(match &self.url {
-                Some(url) => format!("{url} knows no node named {name:?}"),
-                None => {
-                    format!(
-                        "node {name:?} is not in the initial layout; if it joined later, pass --url with the \
-                     address of a running node"
-                    )
-                }
-            })
-        })?;
-        let issued = self.issue(&home, layout.cluster, node)?;
-        if let Some(layout) = current {
+        let node = self.node_id(&layout)?;
+        let trust = Trust::find(&self.dir, admin.as_ref())?;
+        if trust.is_revoked(node) {
+            bail!("{} is revoked; run `dunlin cluster readmit` first, or join a new node with a ticket", self.node);
+        }
+        let authority = authority_of(&self.dir, layout.cluster)?;
+        trust.check(&authority, &self.dir)?;
+        add_authority(&home, &authority, &trust)?;
+        let issued = save(&authority.issue(node)?, &self.node, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))?;
+        // A lost node needs the current layout to start, because the initial one lacks the nodes that joined later.
+        if admin.is_some() && home.join(NODE_FILE).exists() && !home.join(LAYOUT_FILE).exists() {
             replace_file(&home.join(LAYOUT_FILE), &serde_json::to_string(&layout)?)?;
         }
         self.format.print(&issued, "")
     }
 
-    fn fetch_layout(&self, url: &str) -> Result<Layout> {
-        let admin = AdminArgs::new(Some(url.into()), self.login.clone(), self.format);
-        admin.request(Method::GET, "/admin/layout", None).map(|report: LayoutReport| report.layout)
+    fn has_shared_files(&self) -> bool {
+        let Ok(sources) = Sources::of_process(&self.dir.join(NODE_FILE), Vec::new()) else { return false };
+        sources.read().is_ok_and(|settings| settings.tls.self_issued)
+    }
+
+    fn node_id(&self, layout: &Layout) -> Result<NodeId> {
+        let name = &self.node;
+        if let Some(node) = layout.node_named(name) {
+            return Ok(node.id);
+        }
+        let Some(url) = &self.url else {
+            bail!(
+                "node {name:?} is not in the initial layout; if it joined later, pass --url with the address of a \
+                 running node"
+            );
+        };
+        member_id(url, &self.login, name)?.ok_or_else(|| anyhow!("{url} knows no node named {name:?}"))
     }
 
     /// Reads the initial layout from the cluster directory or, failing that, from the node's directory.
@@ -203,11 +224,30 @@ impl Issue {
         let text = read(&self.dir.join(LAYOUT_FILE)).or_else(|_| read(&home.join(LAYOUT_FILE)))?;
         serde_json::from_str(&text).map_err(|error| anyhow!("{LAYOUT_FILE}: {error}"))
     }
+}
 
-    fn issue(&self, home: &Path, cluster: ClusterId, node: NodeId) -> Result<Value> {
-        let issued = authority_of(&self.dir, cluster)?.issue(node)?;
-        save(&issued, &self.node, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))
+/// Adds `authority` to the CAs in a node's directory, because a node does not start with a certificate from another CA.
+fn add_authority(home: &Path, authority: &Authority, trust: &Trust) -> Result<()> {
+    let path = home.join(AUTHORITY_FILE);
+    let trusted = if path.exists() { read(&path)? } else { String::new() };
+    if is_listed(authority, &trusted)? || (trusted.is_empty() && !trust.is_rotated()) {
+        return Ok(());
     }
+    if !trust.is_known() && !trust.is_rotated() {
+        bail!("{} lacks this CA; nothing was written. Pass --url, or append the CA to that file", path.display());
+    }
+    create_directory(home)?;
+    replace_file(&path, &format!("{}\n{trusted}", authority.certificate_pem().trim_end()))?;
+    eprintln!("added the CA to {}; append that file to the node's ca.pem if it runs elsewhere", path.display());
+    Ok(())
+}
+
+fn check_name(kind: &str, name: &str) -> Result<()> {
+    if is_name(name) { Ok(()) } else { Err(usage(format!("invalid {kind} name {name:?}: {NAME_RULE} are allowed"))) }
+}
+
+fn create_directory(path: &Path) -> Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| anyhow!("{}: {error}", path.display()))
 }
 
 /// Loads the CA from a cluster directory.
@@ -222,19 +262,28 @@ fn authority_of(directory: &Path, cluster: ClusterId) -> Result<Authority> {
     Ok(Authority::from_pem(cluster, &certificate, &key)?)
 }
 
-/// Registers the client certificate in `file`, and returns its id.
-fn register(admin: &AdminArgs, file: &Path) -> Result<String> {
-    let ClientCertificate { fingerprint, user, expires_at, .. } = ClientCertificate::from_pem(&read(file)?)
-        .ok_or_else(|| anyhow!("{} contains no certificate with a common name", file.display()))?;
+/// Registers the client certificate in `pem`, and returns its id.
+fn register(admin: &AdminArgs, pem: &str) -> Result<String> {
+    if !certificates_in(pem).first().is_some_and(is_for_client) {
+        bail!("the file has no client certificate; for a node, use `dunlin cluster revoke` or `dunlin cluster rotate`");
+    }
+    let ClientCertificate { fingerprint, user, expires_at, .. } =
+        ClientCertificate::from_pem(pem).ok_or_else(|| anyhow!("the certificate has no common name"))?;
     let body = serde_json::to_string(&CertificateRequest { user, expires_at: Timestamp(expires_at) })?;
     admin.request(Method::PUT, &format!("/admin/certificates/{fingerprint}"), Some(body)).map(|()| fingerprint)
 }
 
-/// Writes the certificate and key, replacing existing files. Returns their paths for `--json`.
+/// Writes the certificate and key, and keeps the files that they replace. Returns their paths for `--json`.
 fn save(issued: &IssuedCertificate, name: &str, certificate: &Path, key: &Path) -> Result<Value> {
     let home = certificate.parent().unwrap_or(Path::new("."));
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(home).map_err(|error| anyhow!("{}: {error}", home.display()))?;
+    create_directory(home)?;
+    for path in [certificate, key] {
+        if let Some(name) = path.file_name()
+            && path.exists()
+        {
+            replace_file(&home.join(format!("previous-{}", name.display())), &read(path)?)?;
+        }
+    }
     replace_file(certificate, &issued.certificate_pem)?;
     replace_file(key, &issued.key_pem)?;
     eprintln!("issued a certificate for {name}: {}, {}", certificate.display(), key.display());

@@ -135,7 +135,10 @@ fn empty_directory(path: &Path) -> Result<()> {
         Ok(mut entries) => {
             match entries.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.file_name() == "lost+found")) {
                 None => Ok(()),
-                Some(_) => Err(anyhow!("{} is not empty; refusing to overwrite it", path.display())),
+                Some(_) => Err(anyhow!(
+                    "{} is not empty; refusing to overwrite it. After an interrupted run, empty it",
+                    path.display()
+                )),
             }
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -83,7 +83,9 @@ impl Init {
         let plan = self.plan(sharding.as_ref()).map_err(usage)?;
         let directory = self.dir.display();
         if self.if_absent && self.dir.join(AUTHORITY_FILE).exists() {
-            eprintln!("{directory} already contains a cluster");
+            eprintln!(
+                "{directory} already contains a cluster; it is unchanged, and the other options were not applied"
+            );
             return Ok(());
         }
         if self.shared {

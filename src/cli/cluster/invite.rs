@@ -5,7 +5,8 @@ use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::LoginArgs;
-use anyhow::{Result, anyhow};
+use crate::remote::trust::Trust;
+use anyhow::{Result, anyhow, bail};
 use dunlin_api::{ClusterStatus, MemberState, MemberStatus, NewTicket, TicketRequest};
 use dunlin_client::Method;
 use dunlin_host::process::wall_clock::system_wall_clock;
@@ -36,7 +37,7 @@ pub(crate) struct Invite {
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = validity)]
     expires: Duration,
     /// URL of the node that creates and accepts the ticket; of several, the first that responds [default:
-    /// http://127.0.0.1:8101]. With --dir, a node that supplies the current addresses
+    /// http://127.0.0.1:8101]. With --dir, a node that checks the CA and supplies the current addresses
     #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
     url: Option<String>,
     /// Create the ticket without a running node, from a directory that contains ca.pem, ca-key.pem and layout.json.
@@ -93,6 +94,15 @@ impl Invite {
         let authority =
             Authority::load(layout.cluster, &directory.join(AUTHORITY_FILE), &directory.join(AUTHORITY_KEY_FILE));
         let authority = authority.map_err(|error| anyhow!("{}: {error}", directory.display()))?;
+        let admin = self.url.clone().map(|url| AdminArgs::new(Some(url), self.login.clone(), self.format));
+        let trust = Trust::find(directory, admin.as_ref())?;
+        let issuers = trust.issuer_text();
+        if trust.is_rotated() {
+            bail!(
+                "the cluster has rotated its CA and refuses tickets from --dir; omit --dir, and pass the --url of {issuers}"
+            );
+        }
+        trust.check(&authority, directory)?;
         let known = match &self.url {
             Some(url) => members(url, &self.login, &[MemberState::Alive])?,
             None => nodes(&layout),
@@ -102,6 +112,9 @@ impl Invite {
             let names: Vec<&str> = known.iter().map(|node| node.name.as_str()).collect();
             anyhow!("--issuer: unknown node {name:?}; the known nodes are {}", names.join(", "))
         })?;
+        if trust.is_known() && !trust.issuers().contains(&name) {
+            bail!("{name} has no tls.authority_key; set it and restart that node, or pass {issuers} to --issuer");
+        }
         let issuer = TicketIssuer { id: issuer.id, name, address: issuer.address.clone() };
         let seeds = known.into_iter().map(|node| node.membership_address).collect();
         issuer.issue(&authority, layout.cluster, request, seeds, system_wall_clock()).map_err(usage)

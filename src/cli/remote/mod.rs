@@ -3,3 +3,4 @@
 pub(super) mod admin;
 pub(super) mod connection;
 pub mod login;
+pub(crate) mod trust;

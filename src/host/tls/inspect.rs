@@ -22,11 +22,24 @@ pub fn key_hash(certificate: &CertificateDer<'_>) -> Option<blake3::Hash> {
 
 /// Returns whether `certificate` is an unexpired node or client certificate from one of `authorities` (PEM).
 pub fn is_signed_by(certificate: &CertificateDer<'_>, authorities: &str) -> bool {
-    let authorities: Vec<_> = CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten().collect();
+    let authorities = certificates_in(authorities);
     let anchors: Vec<_> = authorities.iter().flat_map(webpki::anchor_from_trusted_cert).collect();
     let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
     webpki::EndEntityCert::try_from(certificate).is_ok_and(|leaf| {
         leaf.verify_for_usage(algorithms, &anchors, &[], UnixTime::now(), webpki::KeyUsage::client_auth(), None, None)
             .is_ok()
     })
+}
+
+/// Returns the well-formed certificates in PEM text.
+pub fn certificates_in(pem: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect()
+}
+
+/// Returns whether a certificate is that of a client, and not that of a CA, a node or an HTTPS server.
+pub fn is_for_client(certificate: &CertificateDer<'_>) -> bool {
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+    let allows_clients =
+        parsed.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth));
+    allows_clients && !parsed.is_ca() && identity_of(certificate).is_none()
 }

@@ -94,7 +94,7 @@ pub struct StoredTicket {
 impl PeerRules {
     /// Parses the entries about peers, without visiting the users and tokens.
     pub fn of(policies: &Policies) -> Self {
-        let kinds = ["node/", "revoked/", "ticket/", "owner/", "rotation/", "salt/"];
+        let kinds = ["node/", "revoked/", "ticket/", "owner/", "issuer/", "rotation/", "salt/"];
         Self::default().with(kinds.into_iter().flat_map(|kind| policies.with_prefix(kind)))
     }
 

@@ -80,8 +80,7 @@ impl AdmissionService {
             self.write(vec![PeerRules::appoint(me)]).await?;
         }
         let mut cluster = self.cluster.clone();
-        let generated = cluster
-            .wait_for(|cluster| PeerRules::default().with(cluster.policies.iter()).authorities().contains_key(&me));
+        let generated = cluster.wait_for(|cluster| PeerRules::of(&cluster.policies).authorities().contains_key(&me));
         // After a timeout, the caller reports that the CA cannot be loaded.
         let _ = tokio::time::timeout(AUTHORITY_TIMEOUT, generated).await;
         Ok(true)

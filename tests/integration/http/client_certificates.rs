@@ -3,6 +3,8 @@
 use crate::support::manual_cluster::{Node, free_port_pair};
 use crate::support::process::{BlockingClient, dunlin, wait_for};
 use dunlin_client::{Client, Method, Request, Security};
+use dunlin_host::tls::certificates::Authority;
+use dunlin_model::base::ClusterId;
 use serde_json::Value;
 use std::fs;
 use tempfile::TempDir;
@@ -126,5 +128,9 @@ fn replaced_authority_cannot_issue_client_certificates() {
     let listed = fixture.issue();
     fixture.run("certs register c/clients/ada/certificate.pem");
     fixture.run("cluster rotate");
-    assert_eq!([&listed, &fixture.issue()].map(status), [200, 401]);
+    // `certs client` refuses the replaced CA, but an attacker needs only the key.
+    let authority = Authority::from_pem(ClusterId(0), &fixture.read("ca.pem"), &fixture.read("ca-key.pem")).unwrap();
+    let forged = authority.issue_client("ada").unwrap();
+    let forged = Security::default().certificate(forged.certificate_pem.as_bytes(), forged.key_pem.as_bytes()).unwrap();
+    assert_eq!([&listed, &fixture.client(forged)].map(status), [200, 401]);
 }

@@ -133,9 +133,9 @@ fn cluster_grows_after_its_founder_is_removed() {
     run(gateway.wait_ready(), "put k v");
     gateway.stop();
     let ticket = run(&b, "cluster invite");
+    let forged = run(&b, &format!("cluster invite --issuer b --dir {}", home.path().join("a").display()));
     run(&b, "cluster apply --wait --remove a");
     assert_exits(a);
-    let forged = run(&b, &format!("cluster invite --issuer b --dir {}", home.path().join("a").display()));
     assert_ticket_ended(home.path(), &forged);
 
     let c = start("c", &["--join", &ticket]);
