@@ -14,7 +14,7 @@ use crate::state::HttpState;
 use axum::body::Body;
 use bytes::Bytes;
 use dunlin_api::header::NEXT;
-use dunlin_api::{Code, Item, Page, Query};
+use dunlin_api::{Item, Page, Query};
 use dunlin_runtime::service::{ListItem, ListPage, Listing, ServiceError};
 use futures_util::{Stream, stream};
 use hyper::{Method, StatusCode};

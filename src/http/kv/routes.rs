@@ -2,6 +2,7 @@
 
 use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN};
 use super::{batch, list, transactions, txn, value};
+use crate::protocol::accept::NDJSON;
 use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use dunlin_api::Code;
 use utoipa_axum::routes;
@@ -68,6 +69,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .headers(&[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
         Route::new(LIST, routes!(list::list_keys))
             .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound]])
+            .also_returns(NDJSON)
             .headers(&[NEXT]),
         Route::new(QUERY, routes!(list::query_keys))
             .errors(&[
@@ -75,6 +77,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 QUORUM_ERRORS,
                 &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound],
             ])
+            .also_returns(NDJSON)
             .headers(&[NEXT]),
         Route::new(POST, routes!(value::post_value))
             .errors(&[CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])

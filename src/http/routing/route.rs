@@ -30,6 +30,7 @@ pub struct Route {
     pub errors: Vec<Code>,
     /// The response headers, besides those of every route.
     pub headers: &'static [ResponseHeader],
+    undeclared_type: Option<&'static str>,
 }
 
 /// A response header, as described in the OpenAPI document.
@@ -55,7 +56,17 @@ impl Route {
                 .map(|(method, operation)| Some((path.clone(), method, operation?)))
         });
         let (path, method, operation) = operations.flatten().next().expect("a handler has a supported method");
-        Route { path, method, endpoint, handler: Some(handler), operation, schemas, errors: Vec::new(), headers: &[] }
+        Route {
+            path,
+            method,
+            endpoint,
+            handler: Some(handler),
+            operation,
+            schemas,
+            errors: Vec::new(),
+            headers: &[],
+            undeclared_type: None,
+        }
     }
 
     /// Creates a route that is documented but bypasses the router. `P` is the `impl_for` type of its `#[utoipa::path]`.
@@ -77,6 +88,11 @@ impl Route {
         Route { headers, ..self }
     }
 
+    /// Adds a media type of successful responses that the OpenAPI operation does not declare.
+    pub(crate) fn also_returns(self, media_type: &'static str) -> Route {
+        Route { undeclared_type: Some(media_type), ..self }
+    }
+
     /// Returns the media types of the successful responses, of which `Accept` must allow one. Health checks and pages
     /// have none, because probes and browsers send headers that their users cannot choose.
     pub fn negotiated_types(&self) -> Vec<String> {
@@ -89,6 +105,7 @@ impl Route {
                 types.extend(response.content.keys().cloned());
             }
         }
+        types.extend(self.undeclared_type.map(str::to_owned));
         types
     }
 
