@@ -134,3 +134,15 @@ fn replaced_authority_cannot_issue_client_certificates() {
     let forged = Security::default().certificate(forged.certificate_pem.as_bytes(), forged.key_pem.as_bytes()).unwrap();
     assert_eq!([&listed, &fixture.client(forged)].map(status), [200, 401]);
 }
+
+#[test]
+fn value_read_with_a_certificate_is_private_unless_it_was_stored_as_public() {
+    let fixture = Fixture::start();
+    let writer = fixture.client(Security::default().token(fixture.read("a/data/admin-token").trim()).unwrap());
+    let reader = fixture.issue();
+    for (stored, served) in [("max-age=60", "private, max-age=60"), ("public, max-age=60", "public, max-age=60")] {
+        let put = Request::put(b"k", "v").query("timeout", "30s").header(hyper::header::CACHE_CONTROL, stored);
+        assert!(writer.send(put).status.is_success());
+        assert_eq!(reader.send(Request::get(b"k").query("timeout", "30s")).header("cache-control"), Some(served));
+    }
+}

@@ -59,18 +59,23 @@ fn files_are_sent_in_parts_and_downloads_resume_within_one_version() {
 fn export_and_backup_carry_large_values_and_never_half_of_one() {
     let (source, directory) = (start(), tempfile::tempdir().unwrap());
     let [plain, sibling, strong] = [1, 2, 3].map(|seed| sample(seed, MIB + 1));
-    expect(201, source.send(with_header(put("a", plain.clone()).query("ttl", "1h"), "dunlin-meta-color", "red")));
+    let encoded = |request| with_header(request, "content-encoding", "br");
+    expect(
+        201,
+        source.send(with_header(encoded(put("a", plain.clone())).query("ttl", "1h"), "dunlin-meta-color", "red")),
+    );
     let absent = source.send(get("b")).context().unwrap().to_owned();
     expect(201, source.send(put("b", sibling.clone()).context(&absent)));
     expect(204, source.send(put("b", "small").context(&absent)));
-    source.put(b"strong/c", &strong);
+    expect(201, source.send(encoded(put("strong/c", strong.clone()))));
     let check = |target: &Cluster| {
         let response = expect_bytes(200, &plain, target.send(get("a")));
         assert!(response.header("dunlin-meta-color") == Some("red") && response.header("dunlin-expires-at").is_some());
         let siblings = expect(409, target.send(get("b"))).json().unwrap()["siblings"].take();
         assert_eq!((siblings.as_array().unwrap().len(), &siblings[0]["size"]), (2, &json!(5)));
         expect_bytes(200, &sibling, target.send(get("b").query("sibling", siblings[1]["id"].as_str().unwrap())));
-        expect_bytes(200, &strong, target.send(get("strong/c")));
+        let of_strong = expect_bytes(200, &strong, target.send(get("strong/c")));
+        assert_eq!([&response, &of_strong].map(|read| read.header("content-encoding")), [Some("br"); 2]);
     };
     let (target, path) = (start(), directory.path());
     run(&source, path, "backup --to backup", 0);
