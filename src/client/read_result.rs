@@ -31,6 +31,8 @@ pub struct Sibling {
     pub content_type: String,
     /// The value's `Dunlin-Meta-*` headers, keyed by lowercase name without the prefix.
     pub metadata: BTreeMap<String, String>,
+    /// The stored headers, keyed by lowercase name. If they include `content-encoding`, `value` is still encoded.
+    pub headers: BTreeMap<String, String>,
     /// When the value expires, by the cluster time.
     pub expires_at: Option<Timestamp>,
 }
@@ -60,7 +62,8 @@ impl ReadResult {
                     }
                     let value = sibling.value_bytes().ok_or(InvalidResponse::Field("value_b64"))?.into();
                     let (content_type, metadata) = (sibling.content_type, sibling.metadata.unwrap_or_default());
-                    siblings.push(Sibling { value, content_type, metadata, expires_at: sibling.expires_at });
+                    let headers = sibling.headers.unwrap_or_default();
+                    siblings.push(Sibling { value, content_type, metadata, headers, expires_at: sibling.expires_at });
                 }
                 Ok(ReadResult { omitted, siblings, context: conflict.context })
             }
@@ -76,6 +79,11 @@ impl ReadResult {
         for (name, value) in &newest.metadata {
             let name = HeaderName::try_from(format!("{}{name}", header::META_PREFIX));
             request = request.header(name.map_err(|_| InvalidResponse::Field("metadata"))?, value);
+        }
+        for name in header::STORED {
+            if let Some(value) = newest.headers.get(name.as_str()) {
+                request = request.header(name, value);
+            }
         }
         Ok(request.header(CONTENT_TYPE, &newest.content_type).header(IF_MATCH, &format!("\"{}\"", self.context)))
     }
@@ -111,5 +119,11 @@ fn single_value(response: &Response) -> Result<Sibling, InvalidResponse> {
         .filter_map(|(name, value)| Some((name.as_str().strip_prefix(header::META_PREFIX)?.to_owned(), text(value))));
     let content_type = response.headers.get(CONTENT_TYPE).map(text).unwrap_or_default();
     let expires_at = serde_json::from_value(response.header(header::EXPIRES_AT).into())?;
-    Ok(Sibling { value: response.body.clone(), content_type, metadata: named.collect(), expires_at })
+    Ok(Sibling {
+        value: response.body.clone(),
+        content_type,
+        metadata: named.collect(),
+        headers: response.stored_headers(),
+        expires_at,
+    })
 }

@@ -7,6 +7,7 @@ use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 
 /// Escapes everything except alphanumerics and `-_~`. Dots are escaped so that proxies do not normalize `..` in keys.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
@@ -194,6 +195,18 @@ impl Response {
     /// Returns the `Dunlin-Context` token.
     pub fn context(&self) -> Option<&str> {
         self.header(header::CONTEXT)
+    }
+
+    /// Returns the headers that were stored with the value, such as `content-encoding`, keyed by lowercase name.
+    pub fn stored_headers(&self) -> BTreeMap<String, String> {
+        let mut stored = BTreeMap::new();
+        for name in header::STORED {
+            // A value without a stored `Cache-Control` is served with `no-cache`.
+            if let Some(value) = self.header(&name).filter(|value| *value != "no-cache") {
+                stored.insert(name.to_string(), value.to_owned());
+            }
+        }
+        stored
     }
 
     /// Returns the body parsed as JSON, or `None` if it is not JSON.

@@ -496,15 +496,9 @@ fn as_json(response: &Response) -> Value {
             Err(_) => ("value_b64", STANDARD.encode(&response.body)),
         };
         fields.insert(name.into(), value.into());
-        let mut stored = Map::new();
-        for name in header::STORED {
-            // A value without a stored `Cache-Control` is served with `no-cache`.
-            if let Some(value) = response.header(&name).filter(|value| *value != "no-cache") {
-                stored.insert(name.to_string(), value.into());
-            }
-        }
+        let stored = response.stored_headers();
         if !stored.is_empty() {
-            fields.insert("headers".into(), stored.into());
+            fields.insert("headers".into(), json!(stored));
         }
     }
     Value::Object(fields)

@@ -118,6 +118,7 @@ fn racing_updates_all_apply_and_keep_the_attributes() {
             let mut expected = cluster.get(key).await.unwrap().siblings;
             expected[0].value = vec![1].into();
             assert!(expected[0].expires_at.is_some());
+            assert_eq!([&expected[0].metadata["owner"], &expected[0].headers["content-language"]], ["ada", "de"]);
             cluster.update(key, add_one).await.unwrap();
             assert_eq!(cluster.get(key).await.unwrap().siblings, expected);
         }
