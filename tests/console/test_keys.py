@@ -85,6 +85,7 @@ def test_response_of_another_server_or_cluster_is_not_a_success(admin: Console, 
     with admin.page.expect_request(re.compile("/batch")) as sent:
         admin.submit("Save")
     assert sent.value.headers["dunlin-cluster"] == before["Dunlin-Cluster"]
+    assert cluster.get("origin").headers["Dunlin-Expires-At"] == before["Dunlin-Expires-At"]
 
 
 def test_scripts_in_keys_and_values_do_not_run(admin: Console, cluster: Cluster) -> None:

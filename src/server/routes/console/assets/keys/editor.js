@@ -7,7 +7,7 @@ import { DURATION_PATTERN, relative } from '../lib/format.js';
 import { indented, isJson, isObjectOrArray } from '../lib/json.js';
 import { html, useEffect, useMemo, useState } from '../lib/view.js';
 import { Button, Choice, Field, Notice } from '../lib/widgets.js';
-import { encodingOf, readKey, remainingTtl, writeKey } from './store.js';
+import { encodingOf, readKey, writeKey } from './store.js';
 import { asText, Value } from './value.js';
 
 /**
@@ -26,12 +26,12 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
   async function save(fields) {
     const key = entry?.key ?? fromDisplay(fields.key);
     const { blob, contentType } = source === 'File' ? fileOf(fields) : textOf(fields, original);
-    const ttl = fields.ttl || (sibling && remainingTtl(sibling));
     // The text or file that replaces an encoded value is not encoded.
     const { 'content-encoding': _, ...stored } = sibling?.headers ?? {};
     const options = {
       contentType,
-      ttl,
+      ttl: fields.ttl || undefined,
+      original: sibling,
       metadata: sibling?.metadata,
       stored,
       signal: cancellation.signal,

@@ -90,7 +90,7 @@ export async function download(key, sibling, name) {
 }
 
 /** Returns the `ttl` with which a rewritten value keeps the expiry of `sibling`. */
-export function remainingTtl({ expires_at }) {
+function remainingTtl({ expires_at }) {
   return expires_at ? `${Math.max(Math.ceil((Date.parse(expires_at) - serverNow()) / 1000), 1)}s` : 'none';
 }
 
@@ -103,10 +103,23 @@ async function runInBatch(op, key, fields) {
 
 /**
  * Writes a `Blob`. `base` is the result of `readKey` that the write replaces, or undefined for a new key. Fails with
- * status 412 if the key is no longer in that state.
+ * status 412 if the key is no longer in that state. Without `options.ttl`, the value keeps the expiry of the sibling
+ * `options.original`.
  */
 export async function writeKey(key, base, blob, options) {
-  await put(key, base, blob, options);
+  const { ttl, original } = options;
+  const putWith = (ttl) => put(key, base, blob, { ...options, ttl });
+  if (ttl || !original) {
+    await putWith(ttl);
+  } else if (base.siblings.length === 1 && base.siblings[0] === original) {
+    await putWith('keep').catch((error) => {
+      // During an upgrade, the cluster may not support `keep` yet.
+      if (error.status !== 400) throw error;
+      return putWith(remainingTtl(original));
+    });
+  } else {
+    await putWith(remainingTtl(original));
+  }
   await deleteUncovered(key, base?.siblings ?? []);
 }
 
@@ -141,7 +154,7 @@ export async function keepSibling(base, kept) {
   if (kept.context) return deleteKey({ ...base, siblings: base.siblings.filter((sibling) => sibling !== kept) });
   if (kept.bytes === undefined && encodingOf(kept))
     throw new ApiError({ detail: 'A browser cannot copy a large value without decoding it. Use a client library.' });
-  const options = { contentType: kept.content_type, ttl: remainingTtl(kept), metadata: kept.metadata };
+  const options = { contentType: kept.content_type, original: kept, metadata: kept.metadata };
   return writeKey(base.key, base, await readBlob(base.key, kept), { ...options, stored: kept.headers });
 }
 
