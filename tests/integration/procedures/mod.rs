@@ -8,6 +8,8 @@ mod everyday;
 mod failover;
 mod golden;
 mod import;
+mod issuers;
 mod origin;
 mod restarts;
 mod revocation;
+mod settings;
