@@ -112,7 +112,7 @@ pub(super) struct Issue {
     node: String,
     /// Check the CA and look up the node's id at this running node; required for nodes that joined after `cluster init`.
     /// If DIR/NODE has a node.toml but no layout.json, also writes the current layout there
-    #[arg(long, value_name = "URL")]
+    #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
     login: LoginArgs,
