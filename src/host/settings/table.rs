@@ -87,8 +87,8 @@ settings! {
         /// The initial layout. It is read only if the data directory is empty.
         layout_file: PathBuf = "layout.json", Bounds::NONE;
         "Rarely needs changing."
-        /// Files with the 32-byte secret that signs context tokens, identical on all nodes. With two files, the first
-        /// signs new tokens and both are accepted.
+        /// Files with the 32-byte secret that signs context tokens, identical on all nodes. With two files, both are
+        /// accepted, and the first one that all nodes have signs new tokens.
         secret_file: Vec<PathBuf> = "secret", Bounds::between(1, 2);
         "Rarely needs changing. `dunlin cluster rotate` derives a new secret without changing the files."
     }
