@@ -417,6 +417,9 @@ impl Control {
                 LayoutEffect::TransfersSet { request } => effects.push(ControlEffect::TransfersSet { request }),
                 LayoutEffect::Event(event) => effects.push(ControlEffect::LayoutEvent(event)),
                 LayoutEffect::Live(layouts) => {
+                    if !layouts.newest().fenced.is_empty() {
+                        self.policies.on_takeover(layouts.newest().nodes.iter().map(|node| node.id));
+                    }
                     self.publish_view(View { layouts, ..(*self.view).clone() }, effects);
                     self.update_identity(now, effects);
                 }

@@ -67,3 +67,19 @@ fn commands_without_a_useful_result_fail() {
     fails(&["certs", "revoke", &format!("{dir}/a/certificate.pem"), "--url", &url], "no client certificate");
     fails(&["certs", "http", "--node=a", "--hosts=db:8101", "--dir", &dir], "without a port");
 }
+
+#[test]
+fn restarted_survivor_of_a_takeover_becomes_the_issuer_and_changes_tokens() {
+    let cluster = Cluster::init(&["a", "b"].map(|name| (name, free_port_pair())));
+    let [a, b] = ["a", "b"].map(|name| cluster.serve(name, &[]));
+    b.wait_ready();
+    b.stop();
+    drop(a);
+    let b = cluster.serve("b", &[]);
+    b.wait_for_log("serving under the saved users");
+    let url = b.url();
+    succeeds(&["cluster", "leave", "a", "--dead", "--url", &url]);
+    succeeds(&["cluster", "apply", "--force", "--yes", "--wait", "--url", &url]);
+    b.wait_for_log("generated a new certificate authority");
+    succeeds(&["token", "create", "--role", "admin", "--url", &url]);
+}

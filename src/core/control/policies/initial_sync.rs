@@ -52,6 +52,12 @@ impl InitialSync {
         (!sync.others.is_empty()).then_some(sync)
     }
 
+    /// Replaces the nodes whose responses count.
+    pub(super) fn set_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.others = nodes.into_iter().filter(|node| *node != self.me).collect();
+        self.starting.retain(|node| self.others.contains(node));
+    }
+
     /// Records a response from a peer that has not completed its own initial sync.
     pub(super) fn on_starting_peer(&mut self, now: Time, node: NodeId) {
         if node != self.me && self.others.contains(&node) {

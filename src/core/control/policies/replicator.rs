@@ -146,6 +146,14 @@ impl PolicyReplicator {
         self.initial_sync.is_none()
     }
 
+    /// Lets an unfinished initial sync wait for the `nodes` of the layout after a forced takeover, as a restart would. The
+    /// lost majority never responds.
+    pub(crate) fn on_takeover(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        if let Some(sync) = &mut self.initial_sync {
+            sync.set_nodes(nodes);
+        }
+    }
+
     /// Returns the durable policies, which are the ones in effect.
     pub fn policies(&self) -> &Arc<Policies> {
         &self.saved
