@@ -68,8 +68,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     OpenFiles::raise().report(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
     let (boot_id, certificates) = (rand::random::<u64>(), CertificateWatcher::new(&settings.tls));
-    let tls = load_tls(&settings, identity.node, identity.layout.cluster)?;
-    tls.admission().rules.send_replace(Arc::new(PeerRules::of(&identity.policies)));
+    let tls = initial_tls(&settings, &identity)?;
     let disk = open_disk(&settings).inspect(|disk| unknown_files::report(disk))?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
     let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
@@ -135,6 +134,13 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     services.insert(issuer);
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
+}
+
+/// Loads the peer certificates, with the saved rules for admitting peers.
+fn initial_tls(settings: &Settings, identity: &NodeIdentity) -> Result<TlsFiles, ServeError> {
+    let tls = load_tls(settings, identity.node, identity.layout.cluster)?;
+    tls.admission().rules.send_replace(Arc::new(PeerRules::of(&identity.policies)));
+    Ok(tls)
 }
 
 fn initial_view(identity: &NodeIdentity, layouts: &LayoutReplicator) -> Arc<View> {
