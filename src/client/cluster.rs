@@ -264,7 +264,7 @@ impl Cluster {
 
     /// Reads a key, calls `change` on its siblings, and replaces them with the result unless the key has changed. If it
     /// has, starts again until [`RetryPolicy::retry_for`] has passed, and then fails with status 412. The new value has
-    /// the expiry, content type, metadata and stored headers of the newest sibling.
+    /// the latest expiry of the siblings, and the content type, metadata and stored headers of the newest.
     ///
     /// The change is applied at most once: a write with an unknown outcome is never repeated. While nodes fail, racing
     /// updates of an eventual key can become siblings. Fails with the code `siblings` if those exceed one response.
@@ -303,11 +303,14 @@ impl Cluster {
             }));
         }
         let write = read.replacement(key, change(&read.siblings).into())?;
-        let Some(newest) = read.siblings.first() else { return self.send(write).await.map(drop) };
+        let expiry = |sibling: &&super::Sibling| sibling.expires_at.map_or(u64::MAX, |at| at.0.0);
+        let Some(last_to_expire) = read.siblings.iter().max_by_key(expiry) else {
+            return self.send(write).await.map(drop);
+        };
         match self.send(write.clone().keep_ttl()).await {
             // The cluster does not support `ttl=keep` yet.
             Err(RequestError::Refused(problem)) if problem.status == StatusCode::BAD_REQUEST => {
-                self.send(write.query("ttl", &newest.remaining_ttl(&response))).await.map(drop)
+                self.send(write.query("ttl", &last_to_expire.remaining_ttl(&response))).await.map(drop)
             }
             sent => sent.map(drop),
         }

@@ -435,16 +435,14 @@ impl Write {
     }
 }
 
-/// Returns the version whose expiry a write with the context `seen` keeps: the newest unexpired one that it supersedes.
-/// If the context is outdated and covers none, the newest one is the successor of the version that the client has read.
+/// Returns the version whose expiry a write with the context `seen` keeps: of those that it supersedes, the last to expire.
+/// Merging siblings thus never shortens the life of their data. An outdated context may cover no version, and
+/// their successors then decide.
 fn expiry_source<'a>(visible: &'a Filled, seen: &DotSet, wall: WallTime) -> Option<&'a Content> {
-    let unexpired = visible.versions.iter().filter(|version| version.content.expires_at.is_none_or(|at| at > wall));
-    let newest = unexpired
-        .clone()
-        .max_by_key(|version| (seen.contains(version.dot), version.content.written_at, version.dot))?;
-    // Readers see equal versions as one value, which has the latest of their expiry times.
-    let merged = unexpired.filter(|version| version.dot == newest.dot || version.content.merges_with(&newest.content));
-    merged.map(|version| &*version.content).max_by_key(|content| content.expires_at.unwrap_or(WallTime(u64::MAX)))
+    let expiry = |content: &Content| content.expires_at.unwrap_or(WallTime(u64::MAX));
+    let unexpired = visible.versions.iter().filter(|version| expiry(&version.content) > wall);
+    let last = unexpired.max_by_key(|version| (seen.contains(version.dot), expiry(&version.content)))?;
+    Some(&last.content)
 }
 
 /// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.

@@ -227,7 +227,7 @@ fn kept_expiry_is_that_of_a_version_which_the_coordinator_has_missed() {
 }
 
 #[test]
-fn kept_expiry_is_that_of_the_newest_superseded_sibling() {
+fn kept_expiry_is_the_latest_of_the_superseded_siblings() {
     let mut scene = Scene::of(3);
     let [node, ..] = scene.primaries();
     let mut write = |command| written(scene.run(node, command));
@@ -235,11 +235,13 @@ fn kept_expiry_is_that_of_the_newest_superseded_sibling() {
     write(put_sibling("k", "newer".into()));
     assert_eq!(write(keeping(put("k", "a")).with_context(&older.context)).expires_at, older.expires_at);
 
-    let newest = write(expiring(put_sibling("k", "newest".into()), 20_000));
+    assert_eq!(write(keeping(put("k", "merged"))).expires_at, None, "one sibling was permanent");
+
+    let longest = write(expiring(put("k", "longest"), 20_000));
     write(expiring(put_sibling("k", "newest".into()), 10_000));
-    assert_eq!(write(keeping(put("k", "b"))).expires_at, newest.expires_at, "equal siblings are one value");
+    assert_eq!(write(keeping(put("k", "b"))).expires_at, longest.expires_at);
     let outdated = write(keeping(put("k", "c")).with_context(&older.context));
-    assert_eq!(outdated.expires_at, newest.expires_at);
+    assert_eq!(outdated.expires_at, longest.expires_at);
 }
 
 #[test]
