@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONTENT_LENGTH, ETAG, HeaderValue};
+use hyper::header::{CACHE_CONTROL, CONTENT_LENGTH, ETAG, HeaderValue};
 use hyper::{Method, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy;
@@ -295,6 +295,10 @@ impl Client {
             self.identity().check_url(base)?;
             let id = self.identity().id_to_send();
             let mut sent = request.clone();
+            if sent.method.is_safe() && !sent.headers.contains_key(CACHE_CONTROL) {
+                // The stored `Cache-Control` of a value may allow a proxy to serve it after it has changed.
+                sent = sent.header(CACHE_CONTROL, "no-cache");
+            }
             if let Some(id) = id {
                 sent = sent.header(header::CLUSTER, &id.to_string());
             }

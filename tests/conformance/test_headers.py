@@ -67,7 +67,8 @@ def test_stored_headers_label_only_responses_that_are_the_value(node: Node, key:
         read = node.request("GET", key, headers)
         assert (read.body, read["content-encoding"], read["cache-control"]) == (value, "gzip", "max-age=60")
     assert {name: read[name] for name in SANDBOX_HEADERS} == SANDBOX_HEADERS
-    assert "authorization" in str(read["vary"])
+    assert {"authorization", "cache-control"} <= set(str(read["vary"]).split(", "))
+    assert node.request("GET", key, {"Cache-Control": "no-cache"})["vary"] == "*"
     same = node.request("GET", key, {"If-None-Match": f'"{read.context}"'})
     assert (same.status, same["cache-control"], same["vary"]) == (304, "max-age=60", read["vary"])
 

@@ -85,6 +85,8 @@ pub(crate) fn set_headers(allowed: &[AllowedOrigin], head: &Parts, response: &mu
     }
     // A cache must not give a page the response to a request with another origin, or without one.
     match response.headers().get(VARY).map(|others| [others.as_bytes(), b", Origin"].concat()) {
+        // Some caches recognize the wildcard only on its own.
+        Some(names) if names.starts_with(b"*") => {}
         Some(names) => response::set(response, VARY, names),
         None => response::set(response, VARY, const { HeaderValue::from_static("Origin") }),
     }

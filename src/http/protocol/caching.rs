@@ -9,7 +9,8 @@ use hyper::{HeaderMap, StatusCode};
 
 /// A cache reuses a fresh response without contacting a node, so it must compare every request header that selects the
 /// value or authorizes the read. Some shared caches, such as that of nginx, would otherwise disregard `Authorization`.
-const VARY_IF_CACHEABLE: &str = "accept, accept-encoding, authorization, dunlin-cluster, dunlin-transaction";
+const VARY_IF_CACHEABLE: &str =
+    "accept, accept-encoding, authorization, cache-control, dunlin-cluster, dunlin-transaction";
 
 /// Replaces the default caching headers of a response for `content` if the value has a stored `Cache-Control`. A 304
 /// also gets it, because a cache updates its copy from that response.
@@ -18,7 +19,10 @@ pub(crate) fn apply_stored(response: &mut Response, content: &Content, caller: &
     if !response.status().is_success() && response.status() != StatusCode::NOT_MODIFIED {
         return;
     }
-    response::set(response, VARY, VARY_IF_CACHEABLE);
+    // nginx ignores `no-cache` in a request. With `Vary`, such a request matches no stored response and creates none.
+    let wants_current =
+        request.get(CACHE_CONTROL).and_then(|list| list.to_str().ok()).is_some_and(|list| list.contains("no-cache"));
+    response::set(response, VARY, if wants_current { "*" } else { VARY_IF_CACHEABLE });
     // `Vary` cannot name a client certificate.
     let used_certificate = matches!(caller, Caller::Authenticated(_)) && !request.contains_key(AUTHORIZATION);
     if used_certificate && !restricts_or_allows_sharing(stored) {
