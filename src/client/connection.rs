@@ -290,7 +290,7 @@ impl Client {
             return self.exchange(base, request, timeout).await;
         }
         self.identify().await?;
-        // An accepted 421 has taught the client its cluster id, so there are at most two rounds.
+        // An accepted refusal has taught the client its cluster id, so there are at most two rounds.
         loop {
             self.identity().check_url(base)?;
             let id = self.identity().id_to_send();
@@ -305,7 +305,9 @@ impl Client {
             let (response, body) = self.exchange(base, sent, timeout).await?;
             self.check_origin(base, &request, &response).await?;
             let has_learned_id = id == Some(UNKNOWN_CLUSTER) && self.identity().id_to_send() != id;
-            if response.status != StatusCode::MISDIRECTED_REQUEST || !has_learned_id {
+            let is_refused =
+                matches!(response.status, StatusCode::MISDIRECTED_REQUEST | StatusCode::SERVICE_UNAVAILABLE);
+            if !is_refused || !has_learned_id {
                 return Ok((response, body));
             }
         }

@@ -1,4 +1,4 @@
-"""Runs the shipped proxy configurations. Only addresses, paths and the user are changed."""
+"""Runs the shipped proxy configurations. Only addresses, paths, the cluster id and the user are changed."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class Proxy:
 
 
 @contextmanager
-def running_proxy(name: str, node_urls: list[str]) -> Iterator[Proxy]:
+def running_proxy(name: str, node_urls: list[str], cluster_id: str | None = None) -> Iterator[Proxy]:
     """The proxy inherits its listening socket, so that clients can connect at once."""
     with tempfile.TemporaryDirectory() as directory, socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
@@ -90,6 +90,9 @@ def running_proxy(name: str, node_urls: list[str]) -> Iterator[Proxy]:
             command = ["haproxy", "-f", config]
         for number, url in enumerate(node_urls, start=1):
             text = text.replace(f"10.0.0.{number}:8101", url.removeprefix("http://"))
+        if cluster_id is not None:
+            text = text.replace('Dunlin-Cluster ""', f"Dunlin-Cluster {cluster_id}")
+            text = text.replace("hdr Host localhost", f"hdr Host localhost hdr Dunlin-Cluster {cluster_id}")
         text = re.sub(r"(?m)^ *(user|group) .*$", "", text)
         config.write_text(text.replace("/etc/ssl/dunlin", directory))
 

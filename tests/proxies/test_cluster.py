@@ -36,7 +36,7 @@ def cluster() -> Iterator[Cluster]:
     with pytest.MonkeyPatch.context() as patch:
         # A slow machine must not make requests time out.
         patch.setenv("DUNLIN_DEFAULTS_TIMEOUT", "30s")
-        with dev_cluster("--partitions", "8") as cluster:
+        with dev_cluster() as cluster:
             yield cluster
 
 
@@ -74,6 +74,16 @@ def test_large_headers_and_values_pass(proxy: Proxy) -> None:
     response = proxy.succeed("GET", path)
     assert response.body == b"".join(chunks)
     assert {name: response.headers[name] for name in metadata} == metadata
+
+
+def test_node_of_another_cluster_gets_no_requests(proxy: Proxy, cluster: Cluster) -> None:
+    cluster_id = proxy.succeed("PUT", "/kv/present", "v").headers["Dunlin-Cluster"]
+    with (
+        dev_cluster("--nodes", "1", "--consistency", "eventual") as other,
+        running_proxy(proxy.name, [*other.urls, *cluster.urls[1:]], cluster_id) as mixed,
+    ):
+        # A new HAProxy uses all nodes until their first check.
+        wait_until(lambda: all(mixed.send("GET", "/kv/present").status == 200 for _ in range(9)))
 
 
 def run_client(proxy: Proxy, done: Event) -> int:

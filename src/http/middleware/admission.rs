@@ -55,8 +55,9 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
 }
 
 /// Rejects a request that names another cluster. This node may have taken over the address of one of its nodes.
-pub(crate) fn check_cluster(state: &HttpState, headers: &HeaderMap) -> Result<(), Problem> {
-    if headers.get_all(CLUSTER).iter().all(|named| named.as_bytes().eq_ignore_ascii_case(state.cluster.as_bytes())) {
+pub(crate) fn check_cluster(state: &HttpState, head: &Parts) -> Result<(), Problem> {
+    if head.headers.get_all(CLUSTER).iter().all(|named| named.as_bytes().eq_ignore_ascii_case(state.cluster.as_bytes()))
+    {
         return Ok(());
     }
     let detail = format!(
@@ -64,7 +65,9 @@ pub(crate) fn check_cluster(state: &HttpState, headers: &HeaderMap) -> Result<()
          has started without its data directory",
         state.name, state.cluster
     );
-    Err(Problem::transient(Code::WrongCluster, detail))
+    // nginx can try another node after a health check has returned 503, but not after 421.
+    let code = if head.uri.path() == "/readyz" { Code::NotReady } else { Code::WrongCluster };
+    Err(Problem::transient(code, detail))
 }
 
 /// Rejects a request that a web page of another site may have caused.

@@ -41,7 +41,7 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     cors::mark_request(&state.allowed_origins, &mut head, peer);
     // Nearly all requests are for one key. They bypass the router, which costs several allocations per request. The router's
     // future is boxed so that it does not enlarge theirs.
-    let (mut response, endpoint) = if let Err(problem) = admission::check_cluster(state, &head.headers) {
+    let (mut response, endpoint) = if let Err(problem) = admission::check_cluster(state, &head) {
         drain(&head, &mut body, problem.status()).await;
         (problem.into_response(), None)
     } else if let Some(raw_key) = head.uri.path().strip_prefix("/kv/") {
