@@ -92,7 +92,7 @@ impl KeyWriter<'_> {
                 let request = put(key, sibling).context(context);
                 if has_equal { request.header(IF_MATCH, "*") } else { request }
             };
-            succeeded(&self.send(write).await?)?;
+            succeeded(sibling, &self.send(write).await?)?;
         }
         if live.len() > MAX_SIBLINGS {
             let all = live.len();
@@ -108,7 +108,7 @@ impl KeyWriter<'_> {
         for condition in [IF_NONE_MATCH, IF_MATCH].iter().cycle().take(MAX_CONDITIONAL_WRITES) {
             let response = self.send(|| put(self.key, sibling).header(condition.clone(), "*")).await?;
             if response.status != StatusCode::PRECONDITION_FAILED {
-                return succeeded(&response);
+                return succeeded(sibling, &response);
             }
         }
         Err(ReplaceError::Key("other clients keep creating and deleting the key".into()))
@@ -126,8 +126,18 @@ impl KeyWriter<'_> {
     }
 }
 
-fn succeeded(response: &Response) -> Result<(), ReplaceError> {
-    if response.status.is_success() { Ok(()) } else { Err(refused(response)) }
+fn succeeded(sibling: &Sibling, response: &Response) -> Result<(), ReplaceError> {
+    if !response.status.is_success() {
+        return Err(refused(response));
+    }
+    if !sibling.headers.is_empty() && response.header(header::CLUSTER).is_none() {
+        let names = Vec::from_iter(sibling.headers.keys().map(String::as_str)).join(", ");
+        return Err(ReplaceError::Key(format!(
+            "a node of version 0.1.0 has stored the value without its headers ({names}); upgrade the cluster, or use \
+             the command of version 0.1.0 to accept that"
+        )));
+    }
+    Ok(())
 }
 
 fn refused(response: &Response) -> ReplaceError {
