@@ -37,3 +37,6 @@ pub const META_PREFIX: &str = "dunlin-meta-";
 
 /// The standard headers of a write that are stored and returned with the value, besides `Content-Type`.
 pub const STORED: [HeaderName; 4] = [CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE];
+
+/// The `Cache-Control` directives that only forbid caching. Browsers and HTTP libraries add them to any request.
+pub const NO_CACHING: &[&str] = &["no-cache", "no-store", "no-transform", "max-age=0", "must-revalidate"];

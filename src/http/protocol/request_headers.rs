@@ -5,11 +5,9 @@
 use super::endpoint::Endpoint;
 use super::problem::Problem;
 use dunlin_api::Code;
+use dunlin_api::header::NO_CACHING;
 use hyper::header::{HeaderName, HeaderValue, IF_MATCH};
 use hyper::http::request::Parts;
-
-/// The `Cache-Control` directives that only forbid caching. Browsers and HTTP libraries add them to any request.
-const NO_CACHING: &[&str] = &["no-cache", "no-store", "no-transform", "max-age=0", "must-revalidate"];
 
 /// The treatment of a header that the endpoint does not declare.
 enum Rule {

@@ -5,7 +5,7 @@
 use super::core_handle::CoreHandle;
 use super::error::ServiceError;
 use bytes::Bytes;
-use dunlin_api::header::STORED;
+use dunlin_api::header::{NO_CACHING, STORED};
 use dunlin_core::replication::{IfAbsent, NewContent, NewExpiry};
 use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::Content;
@@ -206,11 +206,11 @@ impl StoredHeaders {
         self.0.is_empty()
     }
 
-    /// Returns the name of a header that has no effect unless it is stored. Browsers add `Cache-Control: no-cache` or
-    /// `max-age=0` to some writes, and a value without stored headers is served with the same meaning.
+    /// Returns the name of a header that has no effect unless it is stored. [`NO_CACHING`] directives also have a meaning
+    /// for the request itself, and refusing them would fail ordinary writes during an upgrade.
     fn first_significant(&self) -> Option<&str> {
         for (name, value) in &self.0 {
-            if name != "cache-control" || !matches!(value.as_str(), "no-cache" | "max-age=0") {
+            if name != "cache-control" || !value.split(',').all(|directive| NO_CACHING.contains(&directive.trim())) {
                 return Some(name);
             }
         }

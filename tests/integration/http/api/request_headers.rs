@@ -78,7 +78,7 @@ fn features_that_older_nodes_lack_are_refused_before_cluster_version_3() {
         }
         assert_eq!(api.commands(), 0);
         // A browser adds this header to a conditional write.
-        expect(201, api.send(with_header(put(1), "cache-control", "no-cache")).await);
+        expect(201, api.send(with_header(put(1), "cache-control", "no-cache, no-store")).await);
         assert_eq!(api.get("/kv/k").await.header("vary"), Some("accept"), "the header must not be stored");
     });
 }
