@@ -21,7 +21,7 @@ install --editable 'clients/python[test]'
 start_open_cluster() {
     scratch=$(mktemp -d)
     mkfifo "$scratch/ready"
-    "$DUNLIN_BINARY" dev --http-port 0 --data "$scratch/data" > "$scratch/ready" 2> "$scratch/log" &
+    "$DUNLIN_BINARY" dev --http-port 0 --partitions 32 --data "$scratch/data" > "$scratch/ready" 2> "$scratch/log" &
     cluster=$!
     trap 'kill "$cluster" 2> /dev/null || true; wait "$cluster" 2> /dev/null || true; rm -rf "$scratch"' EXIT
     read -r _ url _ < "$scratch/ready" || { cat "$scratch/log" >&2; exit 1; }
