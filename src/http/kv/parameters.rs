@@ -18,6 +18,7 @@ pub(super) const GET: Endpoint = per_key(
         SIBLING,
         RESOLVE,
         WAIT,
+        Parameter { description: "A context token. It is verified, and does not change the result.", ..CONTEXT },
         IF_MATCH,
         IF_NONE_MATCH,
         RANGE,
