@@ -59,7 +59,7 @@ def test_stored_headers_follow_the_bytes_that_they_describe(admin: Console, clus
     kept = cluster.get("encoded")
     assert (kept.body, kept.headers["Content-Encoding"]) == (encoded, "gzip")
 
-    admin.button("Edit").click()
+    admin.button("Replace").click()
     admin.dialog.get_by_label("File").set_input_files({"name": "a", "mimeType": "text/plain", "buffer": b"replaced"})
     admin.submit("Save")
     expect(admin.region("Key").locator("pre")).to_have_text("replaced")
