@@ -7,7 +7,8 @@ use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_host::tls::inspect::is_signed_by;
 use dunlin_model::base::WallTime;
 use dunlin_model::policy::{
-    AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyEntry, PolicyVersion, parse_namespaces,
+    AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyChange, PolicyEntry, PolicyVersion,
+    parse_namespaces,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -167,6 +168,14 @@ impl AccessRules {
             }
         }
         rules
+    }
+
+    /// Returns the change that saves that authentication is on, if that follows only from the credentials of an older binary.
+    pub fn unsaved_authentication(&self) -> Option<PolicyChange> {
+        if !self.requires_authentication || self.has_policy(AUTHENTICATION_ENTRY) {
+            return None;
+        }
+        Some((AUTHENTICATION_ENTRY.into(), Some("true".into())))
     }
 
     /// Returns whether there is any user or token.

@@ -70,6 +70,9 @@ impl AdmissionTask {
                 self.admission.rules.send_replace(Arc::new(effective));
             }
             changes.extend(self.ended_tickets(&rules, snapshot.view.me));
+            if self.service.authenticator.is_synchronized() {
+                changes.extend(self.service.authenticator.rules().unsaved_authentication());
+            }
             changes.extend(self.settings_changes(&snapshot));
             if self.is_current(&snapshot.view) && successor(&rules, &snapshot) == Some(snapshot.view.me) {
                 changes.push(PeerRules::appoint(snapshot.view.me));

@@ -11,6 +11,7 @@ use dunlin_client::{Method, Request, Response};
 use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::VersionRange;
+use dunlin_model::policy::AUTHENTICATION_ENTRY;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -55,6 +56,9 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     assert_eq!(get_json(&node, "/admin/layout")["staged"]["changes"][0]["zone"]["zone"], "east");
     let [before, after] = [golden, directory.path()].map(|path| read_json(&path.join("runs.json"))["history"].take());
     assert_eq!(after["ended"][DOCUMENTS]["boot_id"].as_u64().unwrap(), before["current"]["boot_id"]);
+
+    let is_saved = || read_json(&directory.path().join("policies.json"))["entries"].get(AUTHENTICATION_ENTRY).cloned();
+    wait_for("the node to save that authentication is on", is_saved);
 
     let text = |name: &str| saved[name].as_str().unwrap();
     let page = as_root(&node, get("/kv?prefix=doc/").query("cursor", text("cursor")));
