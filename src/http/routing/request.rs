@@ -45,12 +45,18 @@ impl ApiRequest {
 
     /// Reads the whole JSON body, which must not exceed `max_bytes`. A byte-order mark is removed.
     pub async fn read_body(&self, max_bytes: usize) -> Result<Received, Problem> {
-        let mut body = self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await?;
-        body.value = body.value.slice_ref(without_byte_order_mark(&body.value));
+        let body = self.read_trusted_body(max_bytes).await?;
         if body.value.len() > MAX_JSON_ELEMENTS && count_elements(&body.value) > MAX_JSON_ELEMENTS {
             let detail = format!("a JSON body may have at most {MAX_JSON_ELEMENTS} elements");
             return Err(Problem::new(Code::RequestMalformed, detail).limit(MAX_JSON_ELEMENTS));
         }
+        Ok(body)
+    }
+
+    /// Like [`Self::read_body`], without a limit on the number of JSON elements. Only for the requests of admins.
+    pub async fn read_trusted_body(&self, max_bytes: usize) -> Result<Received, Problem> {
+        let mut body = self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await?;
+        body.value = body.value.slice_ref(without_byte_order_mark(&body.value));
         Ok(body)
     }
 }

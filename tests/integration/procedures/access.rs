@@ -131,7 +131,8 @@ fn expired_tokens_make_room_and_live_tokens_block_nothing_else() {
     admin.node.wait_ready();
     admin.run("user add root --role admin --no-password");
     let limit = KindLimit::of("token/", ClusterVersion::V3).unwrap().entries;
-    let token = json!({"hash": "0".repeat(64), "grants": [{"role": "read"}], "created_at": 1});
+    let grants = json!([{"role": "read", "prefix": "a/"}, {"role": "write", "prefix": "b/"}]);
+    let token = json!({"hash": "0".repeat(64), "grants": grants, "created_at": 1});
     let mut tokens = Map::from_iter((0..limit).map(|number| (format!("{number:016x}"), token.clone())));
     tokens["0000000000000000"]["expires_at"] = json!(2);
     let restore = Request::raw(Method::POST, "/admin/restore/complete").json(&json!({"users": {}, "tokens": tokens}));

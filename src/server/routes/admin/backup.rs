@@ -65,7 +65,7 @@ pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Probl
     responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
 )]
 pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_CREDENTIALS_BYTES).await?);
+    let (admin, body) = (credential_admin(&request)?, request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?);
     let credentials: StoredCredentials = parse_json(&body.value)?;
     let (users, tokens): (Vec<_>, Vec<_>) = (credentials.users.keys().collect(), credentials.tokens.keys().collect());
     let change = json!({"restored": {"users": users, "tokens": tokens}});
