@@ -1,11 +1,12 @@
 //! The saved state of authentication, concurrent changes of users and namespaces, and the limit on tokens.
 
 use super::commands::{fails, path, succeeds};
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong, single_node};
 use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, with_header};
 use dunlin_client::{Method, Request, Response};
-use dunlin_model::base::ClusterVersion;
+use dunlin_host::data_dir::policies::{load_policies, save_policies};
+use dunlin_model::base::{ClusterVersion, NodeId, WallTime};
 use dunlin_model::policy::KindLimit;
 use serde_json::{Map, Value, json};
 
@@ -122,6 +123,22 @@ fn changes_on_separated_nodes_merge_and_keep_removals_and_demotions() {
         expect(204, a.send(Request::raw(Method::DELETE, "/admin/users/demoted")));
     });
     assert_eq!(a.list("users")[0]["name"], "regranted");
+}
+
+#[test]
+fn strong_namespace_omits_the_quorum_of_a_concurrent_change() {
+    let (cluster, node) = single_node(&[]);
+    expect(200, make_strong(&node, "s/"));
+    drop(node);
+    let data = cluster.home().join("a/data");
+    let mut policies = load_policies(&data).unwrap().policies;
+    policies.write(WallTime(1), NodeId(1), "namespace/s/", Some(r#"{"w":"1"}"#.into())).unwrap();
+    save_policies(&data, &policies).unwrap();
+
+    let admin = Admin::start(&cluster, "a");
+    admin.node.wait_ready();
+    admin.run("namespace set s/ --ttl 1s");
+    assert_eq!(admin.list("namespaces"), json!([{"prefix": "s/", "consistency": "strong", "ttl_ms": 1000}]));
 }
 
 #[test]

@@ -72,7 +72,8 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
     let current = || {
         let rules = request.state.service.authenticator().rules();
         let own = rules.namespaces.iter().find(|(other, _)| **other == prefix);
-        own.map(|(_, settings)| settings.clone()).unwrap_or_default()
+        let stored = own.map(|(_, settings)| settings.clone()).unwrap_or_default();
+        strong::namespace_info(&request.state.service, prefix.clone(), stored)
     };
     // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
     let known = [&Namespace::FIELDS[..], &["consistency"]].concat();
@@ -80,7 +81,7 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
         let detail = format!("unknown namespace setting {unknown:?}");
         return Err(Problem::new(Code::ParameterUnknown, detail).allowed(known));
     }
-    let NamespaceRequest { consistency, settings } = serde_json::from_value(patch.applied_to(&current()))
+    let NamespaceRequest { consistency, settings } = serde_json::from_value(patch.applied_to(&current().settings))
         .map_err(|error| Problem::new(Code::RequestMalformed, error.to_string()))?;
     // An impossible quorum would make every request in the namespace fail.
     let replicas = request.state.service.core().status().replicas;
@@ -92,10 +93,9 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
     strong::set_consistency(request, &prefix, consistency, &settings).await?;
     patch.0.remove("consistency");
     admin(request)?.update_namespace(&prefix, patch.0).await?;
-    let settings = current();
-    let mut change = Map::from_iter([("namespace".into(), json!(prefix)), ("rules".into(), json!(settings))]);
+    let info = current();
+    let mut change = Map::from_iter([("namespace".into(), json!(prefix)), ("rules".into(), json!(info.settings))]);
     change.extend(consistency.map(|consistency| ("consistency".into(), json!(consistency))));
-    let info = strong::namespace_info(&request.state.service, prefix, settings);
     Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
 }
 

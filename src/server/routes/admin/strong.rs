@@ -47,8 +47,13 @@ pub(super) fn namespaces(service: &KeyValueService) -> Vec<NamespaceInfo> {
     all.into_iter().map(|(prefix, settings)| namespace_info(service, prefix, settings)).collect()
 }
 
-pub(super) fn namespace_info(service: &KeyValueService, prefix: KeyPrefix, settings: Namespace) -> NamespaceInfo {
+/// Omits the settings that have no effect on a strong prefix. A change that raced with the switch may have stored some.
+pub(super) fn namespace_info(service: &KeyValueService, prefix: KeyPrefix, mut settings: Namespace) -> NamespaceInfo {
     let consistency = Some(service.core().consistency().of(prefix.as_bytes()));
+    if consistency == Some(Consistency::Strong) {
+        let blind_writes = settings.blind_writes.filter(|policy| *policy != BlindWrites::Sibling);
+        settings = Namespace { r: None, w: None, sloppy: None, conflicts: None, blind_writes, ..settings };
+    }
     NamespaceInfo { prefix, consistency: consistency.filter(|found| *found == Consistency::Strong), settings }
 }
 
