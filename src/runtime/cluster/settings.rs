@@ -127,13 +127,20 @@ pub(super) fn differences(nodes: &[ComparedNode<'_>]) -> Vec<SettingDifference> 
     differences
 }
 
-/// Fails if most of the running `nodes` have none of the secrets in `own`. In a tie, the node that started first decides.
-pub(super) fn check_secret(own: &NodeSettings, nodes: &[ComparedNode<'_>]) -> Result<(), SettingConflict> {
-    let running = nodes.iter().filter(|node| node.running_since.is_some());
+/// Fails if a majority of all `total` nodes is among `nodes` and has none of the secrets in `own`, and one of them is running.
+/// If exactly half have another secret, the node that started first decides.
+pub(super) fn check_secret(
+    own: &NodeSettings,
+    nodes: &[ComparedNode<'_>],
+    total: usize,
+) -> Result<(), SettingConflict> {
     let (same, other): (Vec<_>, Vec<_>) =
-        running.partition(|node| node.settings.secrets().iter().any(|secret| own.secrets().contains(secret)));
+        nodes.iter().partition(|node| node.settings.secrets().iter().any(|secret| own.secrets().contains(secret)));
     let first_start = |group: &[&ComparedNode<'_>]| group.iter().filter_map(|node| node.running_since).min();
-    if other.len() > same.len() || (other.len() == same.len() && first_start(&other) < first_start(&same)) {
+    if first_start(&other).is_none() {
+        return Ok(());
+    }
+    if 2 * other.len() > total || (2 * other.len() == total && first_start(&other) < first_start(&same)) {
         let names: Vec<&str> = other.iter().map(|node| node.name).collect();
         return Err(SettingConflict::OtherSecret(names.join(", ")));
     }
@@ -166,9 +173,12 @@ mod tests {
     fn minority_or_later_node_has_the_wrong_secret() {
         let [x, y] = ["x", "y"].map(|hash| serde_json::from_value::<NodeSettings>(json!({"secrets": [hash]})).unwrap());
         let node = |settings, running_since| ComparedNode { name: "n", capacity: 1, running_since, settings };
-        for (third, expected) in [(Some(3), [false, true]), (None, [true, false])] {
-            let nodes = [node(&x, Some(1)), node(&y, Some(2)), node(&y, third)];
-            assert_eq!([&x, &y].map(|own| check_secret(own, &nodes).is_ok()), expected);
+        let passes = |nodes: &[ComparedNode<'_>], total| [&x, &y].map(|own| check_secret(own, nodes, total).is_ok());
+        for third in [Some(3), None] {
+            assert_eq!(passes(&[node(&x, Some(1)), node(&y, Some(2)), node(&y, third)], 3), [false, true]);
         }
+        let two = [node(&x, Some(1)), node(&y, Some(2))];
+        assert_eq!(passes(&two, 2), [true, false]);
+        assert_eq!(passes(&two, 3), [true, true], "the secret of the third node is unknown");
     }
 }

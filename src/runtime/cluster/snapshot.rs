@@ -83,9 +83,16 @@ impl ClusterSnapshot {
         differences(&self.compared_nodes())
     }
 
-    /// Fails if this node has another secret than most running nodes.
+    /// Fails if this node has another secret than most nodes.
     pub fn check_secret(&self) -> Result<(), SettingConflict> {
-        check_secret(&self.own_settings, &self.compared_nodes())
+        check_secret(&self.own_settings, &self.compared_nodes(), self.current_nodes().len())
+    }
+
+    /// Like [`Self::check_secret`], but does not rely on the nodes that are down, which may start with a new secret.
+    pub fn check_secret_of_running_nodes(&self) -> Result<(), SettingConflict> {
+        let mut running = self.compared_nodes();
+        running.retain(|node| node.running_since.is_some());
+        check_secret(&self.own_settings, &running, self.current_nodes().len())
     }
 
     /// Returns the position in `cluster.secret_file` of the first secret that all current nodes accept, or else 0.

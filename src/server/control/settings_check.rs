@@ -107,7 +107,7 @@ pub(crate) async fn secret_conflict(
         let has_conflict = cluster.wait_for(|snapshot| snapshot.check_secret().is_err());
         if tokio::time::timeout(SECRET_GRACE, has_conflict).await.is_ok() {
             tokio::time::sleep(SECRET_GRACE).await;
-            if let Err(conflict) = cluster.borrow().check_secret() {
+            if let Err(conflict) = cluster.borrow().check_secret_of_running_nodes() {
                 return ServeError::Refused(conflict.to_string());
             }
         }
