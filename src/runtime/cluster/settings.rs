@@ -81,10 +81,8 @@ impl ClusterSettings {
     /// Checks that node `me` may store data with its `own` settings. A node that already has unencrypted data may
     /// continue, so that encryption can be enabled one node at a time.
     pub fn check_key(&self, me: NodeId, own: &NodeSettings, directory: DirectoryUse) -> Result<(), SettingConflict> {
-        let needs_key = match self.get(me) {
-            Some(earlier) => earlier.is_encrypted(),
-            None => directory == DirectoryUse::New && self.is_encrypted(),
-        };
+        let had_key = self.get(me).is_some_and(NodeSettings::is_encrypted);
+        let needs_key = had_key || (directory == DirectoryUse::New && self.is_encrypted());
         if needs_key && own.lacks_key() { Err(SettingConflict::NoKey) } else { Ok(()) }
     }
 }
@@ -164,7 +162,7 @@ mod tests {
         let nodes = [(NodeId(1), with_flag("storage-encryption-key-file", "k")), (NodeId(2), plain.clone())].into();
         let cluster = ClusterSettings { nodes, revoked: Vec::new() };
         let passes = |own, directory| [1, 2, 3].map(|node| cluster.check_key(NodeId(node), own, directory).is_ok());
-        assert_eq!(passes(&plain, DirectoryUse::New), [false, true, false]);
+        assert_eq!(passes(&plain, DirectoryUse::New), [false; 3]);
         assert_eq!(passes(&plain, DirectoryUse::Used), [false, true, true]);
         assert_eq!(passes(&with_flag("storage-allow-unencrypted", "true"), DirectoryUse::New), [true; 3]);
     }
