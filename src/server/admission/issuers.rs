@@ -8,7 +8,8 @@ use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 pub(super) fn issuers(rules: &PeerRules, cluster: &ClusterSnapshot) -> Vec<String> {
     let mut names = Vec::new();
     for (id, name) in cluster.current_nodes() {
-        if rules.is_appointed(id) || is_configured(rules, cluster, id) {
+        // Release 0.1.0 does not know that it was appointed.
+        if (rules.is_appointed(id) && !cluster.has_old_binary(id)) || is_configured(rules, cluster, id) {
             names.push(name.to_owned());
         }
     }
