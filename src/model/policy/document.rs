@@ -15,6 +15,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
+/// The name prefix of the entries that revoke a client certificate.
+pub const REVOKED_CERTIFICATE: &str = "revoked-certificate/";
+
 /// Entries and tombstones by name.
 pub type PolicyEntries = BTreeMap<Arc<str>, PolicyEntry>;
 
@@ -162,6 +165,8 @@ impl Policies {
                 PolicyEntry::new(pruned, None).updated(version, fields)
             }
             (PolicyEdit::Remove, Some(_)) => PolicyEntry::new(version, None),
+            // The horizon does not convey this removal, so its tombstone must last.
+            (PolicyEdit::Expire, Some(_)) if name.starts_with(REVOKED_CERTIFICATE) => PolicyEntry::new(version, None),
             (PolicyEdit::Expire, Some(entry)) if entry.value().is_some() => {
                 PolicyEntry::new(PolicyVersion { time: successor(entry.version().time), ..entry.version() }, None)
             }
@@ -212,7 +217,7 @@ impl Policies {
 
     /// Merges another document, including the removals implied by its horizon.
     pub fn merge(&mut self, other: &Policies) {
-        self.entries.retain(|name, entry| entry.version().time > other.horizon || other.entries.contains_key(name));
+        self.entries.retain(|name, entry| !other.may_have_removed(name, entry) || other.entries.contains_key(name));
         self.insert_all(&other.changes_since(self));
         self.horizon = self.horizon.max(other.horizon);
         self.prune_tombstones();
@@ -229,11 +234,17 @@ impl Policies {
         delta.iter().all(|(name, entry)| self.entries.get(name) == Some(entry))
     }
 
+    /// Returns whether the absence of another document's entry from this one counts as its removal.
+    fn may_have_removed(&self, name: &str, entry: &PolicyEntry) -> bool {
+        // A revocation is removed only after its certificate has expired, so its return is harmless, unlike its loss.
+        entry.version().time <= self.horizon && !name.starts_with(REVOKED_CERTIFICATE)
+    }
+
     fn insert_all(&mut self, entries: &PolicyEntries) {
         for (name, entry) in entries {
             if let Some(own) = self.entries.get_mut(name) {
                 *own = own.merged(entry);
-            } else if entry.version().time > self.horizon {
+            } else if !self.may_have_removed(name, entry) {
                 self.entries.insert(Arc::clone(name), entry.clone());
             }
         }
@@ -406,6 +417,16 @@ mod tests {
         let partitioned = edit(&old, 8_000, 2, "user/a", upsert(json!({})));
         let swept = edit_tokens(&old, 9_000, MAX_TOMBSTONES + 9, &PolicyEdit::Expire);
         assert_eq!(Vec::from_iter(merged(&partitioned, &swept).iter()), [("user/a", "{}")]);
+    }
+
+    #[test]
+    fn revocation_on_a_partitioned_node_survives_the_horizon() {
+        let partitioned = edit(&Policies::default(), 1, 2, "revoked-certificate/a", PolicyEdit::Set("x".into()));
+        let others = edit_tokens(&Policies::default(), 2, MAX_TOMBSTONES + 1, &PolicyEdit::Set("x".into()));
+        let others = edit_tokens(&others, 3, MAX_TOMBSTONES + 1, &PolicyEdit::Expire);
+        for both in [merged(&partitioned, &others), merged(&others, &partitioned)] {
+            assert_eq!(both.get("revoked-certificate/a"), Some("x"));
+        }
     }
 
     #[test]

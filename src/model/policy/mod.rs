@@ -21,7 +21,7 @@ mod updates;
 
 pub use crate::base::{KeyPrefix, PrefixError, PrefixMap};
 pub use compression::Compression;
-pub use document::{Policies, PolicyEdit, PolicyEntries};
+pub use document::{Policies, PolicyEdit, PolicyEntries, REVOKED_CERTIFICATE};
 pub use entry::PolicyEntry;
 pub use limits::{AUTHENTICATION_ENTRY, KindLimit, MAX_DOCUMENT_BYTES, PolicyError};
 pub use namespace::{BlindWrites, Conflicts, Namespace, Namespaces, namespace_entry_name, parse_namespaces};

@@ -8,7 +8,7 @@ use dunlin_host::tls::inspect::is_signed_by;
 use dunlin_model::base::WallTime;
 use dunlin_model::policy::{
     AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyChange, PolicyEntry, PolicyVersion,
-    parse_namespaces,
+    REVOKED_CERTIFICATE, parse_namespaces,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,9 @@ use std::sync::Arc;
 const USER: &str = "user/";
 const TOKEN: &str = "token/";
 
-/// The name prefixes of client certificates. A revocation has its own entry, so that a node that has missed it cannot
+/// The name prefix of client certificates. A revocation has its own entry, so that a node that has missed it cannot
 /// overwrite it by recording the certificate.
 const CERTIFICATE: &str = "certificate/";
-const REVOKED_CERTIFICATE: &str = "revoked-certificate/";
 
 /// The name prefix of the records of removed users. Unlike tombstones, they are not displaced by revoked tokens.
 const REMOVED_USER: &str = "removed-user/";
