@@ -163,3 +163,16 @@ def test_key_that_a_proxy_would_normalize_is_refused(connect: Any, cluster: Clus
         for alias in ("/" + key, "other/../" + key, key.replace("/", "//")):
             with pytest.raises(errors.Misdirected, match="normalize"):
                 db.get(alias)
+
+
+def test_dunlin_problem_from_a_proxy_is_retried(connect: Any, cluster: Cluster, key: str) -> None:
+    refusals = [Reply(503, {}, b'{"type": "urn:dunlin:problem:not_ready", "code": "not_ready"}')] * 2
+
+    def refuse_writes(call: Call) -> Reply:
+        return refusals.pop() if refusals and call.method == "PUT" else call.forward(cluster.urls[0])
+
+    with proxy(refuse_writes) as front:
+        with pytest.raises(errors.Unavailable):
+            connect(front.url, options=ONCE).put(key, "value")
+        connect(front.url).put(key, "value")
+    assert not refusals

@@ -118,7 +118,7 @@ class Identity:
         """Returns `response` if it comes from the requested endpoint of the client's cluster, and else a failure."""
         url = attempt.url
         if not response.is_from_node:
-            return _not_from_node(attempt, response)
+            return response if _is_unavailable(response) else _not_from_node(attempt, response)
         self._record(url, response)
         self._choose_unanimous()
         shown = response.headers.get("dunlin-cluster")
@@ -176,6 +176,11 @@ class Identity:
     def _describe(self, url: str, shown: str | None) -> str:
         remedy = "Check the URL, and whether the node has started without its data directory"
         return f"{url} is not used, because it is in the cluster {shown} instead of {self.cluster_id}. {remedy}"
+
+
+def _is_unavailable(response: Response) -> bool:
+    """Recognizes the 503 of the proxies in `configs/` and of a node at its connection limit. Nothing was written."""
+    return response.status == 503 and str(response.json().get("type")).startswith("urn:dunlin:problem:")
 
 
 def _not_from_node(attempt: Attempt, response: Response) -> ConnectionFailure:
