@@ -46,7 +46,7 @@ def test_update_keeps_attributes(db: Any, key: str, prefix: str, size: int) -> N
 def test_resolve_keeps_attributes_and_values_are_not_decoded(db: Any, key: str) -> None:
     absent = db.get(key)
     packed = gzip.compress(b"text")
-    db.put(key, "old", context=absent)
+    db.put(key, "old", context=absent, ttl=300)
     [newest] = db.batch([Put(key, "new", "a/b", {"c": "d"}, 600, absent, headers=HEADERS)])
     for entry in (db.resolve(key, lambda _: packed), *db.batch([Get(key)]), *db.entries(key)):
         value = entry.only
@@ -92,3 +92,21 @@ def test_applied_write_without_a_response_has_an_unknown_outcome(connect: Any, c
         assert isinstance(db.batch([Put(key + "/new", "", only_if=Condition.ABSENT)])[0], errors.OutcomeUnknown)
         with pytest.raises(errors.OutcomeUnknown):
             db.txn([Compare("strong/" + key, exists=False)], [Put("strong/" + key, "")])
+
+
+@pytest.mark.parametrize("ttl", [6000, None])
+@pytest.mark.parametrize("merge", [add_one, lambda values: values[0], lambda _: Sibling(b"3")])
+def test_merge_keeps_the_latest_expiry(cluster: Cluster, key: str, ttl: int | None, merge: Any) -> None:
+    def refuse_keep(call: Call) -> Reply:
+        call.path = call.path.replace("ttl=keep", "ttl=unknown")
+        return call.forward(cluster.urls[0])
+
+    with proxy(refuse_keep) as front, Client(front.url) as db:
+        absent = db.get(key)
+        latest: Any = db.put(key, "1", context=absent, ttl=ttl).expires_at
+        db.put(key, "2", context=absent, ttl=600)
+        kept = db.resolve(key, merge).only.expires_at
+    if ttl is None:
+        assert kept is None
+    else:
+        assert abs(kept - latest) < timedelta(seconds=60)

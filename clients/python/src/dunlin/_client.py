@@ -208,8 +208,9 @@ class Client(Connection):
         after six times `retry_for`, and `ValueOmitted` if one of several siblings is above 1 MiB. It never repeats a
         write after `OutcomeUnknown`, even with `repeat_writes`.
 
-        The value keeps the content type, metadata, headers and expiry of the newest sibling. To change them, return a
-        `Sibling`. During a fault, racing updates of an eventual key can become siblings.
+        The value keeps the content type, metadata and headers of the newest sibling, and the latest expiry of all
+        siblings (none if one has none). To change them, return a `Sibling`.
+        During a fault, racing updates of an eventual key can become siblings.
         """
         return self._run(Update(self._operations, key).apply(change))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from dataclasses import replace
+from datetime import datetime
 
 from . import errors
 from ._delivery import Steps
@@ -74,12 +75,12 @@ class Update:
         if not entry:
             return (yield from self._uploads.put(Put(self._key, value, only_if=Condition.ABSENT)))
         newest = entry.siblings[0]
+        expiry = _latest_expiry(entry)
         if not isinstance(value, Sibling):
-            value = replace(newest, value=body_of(value))
-        elif value.modified is None and value.expires_at is None:
-            # The caller has created this sibling, and has not chosen an expiry.
-            value = replace(value, expires_at=newest.expires_at)
-        if value.expires_at == newest.expires_at and self._can_keep_expiry:
+            value = replace(newest, value=body_of(value), expires_at=expiry)
+        elif not _changes_expiry(value, entry):
+            value = replace(value, expires_at=expiry)
+        if value.expires_at == expiry and self._can_keep_expiry:
             try:
                 return (yield from self._uploads.put(Put(self._key, value, ttl="keep", only_if=entry)))
             except errors.ParameterInvalid:
@@ -87,3 +88,16 @@ class Update:
                 self._can_keep_expiry = False
         put = Put(self._key, value, ttl="none" if value.expires_at is None else None, only_if=entry)
         return (yield from self._uploads.put(put))
+
+
+def _latest_expiry(entry: Entry) -> datetime | None:
+    """Returns the expiry that `ttl=keep` selects, with which no merged data expires early."""
+    expiries = [sibling.expires_at for sibling in entry.siblings if sibling.expires_at is not None]
+    return max(expiries) if len(expiries) == len(entry.siblings) else None
+
+
+def _changes_expiry(value: Sibling, entry: Entry) -> bool:
+    """Returns whether the caller has set an expiry on a new sibling, or has changed that of a sibling of `entry`."""
+    if value.modified is None:
+        return value.expires_at is not None
+    return not any(value.id == read.id and value.expires_at == read.expires_at for read in entry.siblings)
