@@ -110,3 +110,12 @@ def test_merge_keeps_the_latest_expiry(cluster: Cluster, key: str, ttl: int | No
         assert kept is None
     else:
         assert abs(kept - latest) < timedelta(seconds=60)
+
+
+def test_update_refuses_text_for_an_encoded_value(db: Any, key: str) -> None:
+    db.put(key, gzip.compress(b"old"), headers=HEADERS)
+    with pytest.raises(TypeError, match="content-encoding gzip"):
+        db.update(key, lambda _: "new")
+    assert gzip.decompress(db.get(key).only.value) == b"old"
+    db.update(key, lambda _: Sibling(b"new"))
+    assert db.get(key).only.headers == {}

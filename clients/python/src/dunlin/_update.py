@@ -75,6 +75,10 @@ class Update:
         if not entry:
             return (yield from self._uploads.put(Put(self._key, value, only_if=Condition.ABSENT)))
         newest = entry.siblings[0]
+        encoding = newest.headers.get("content-encoding", "identity")
+        if isinstance(value, str) and encoding.lower() != "identity":
+            remedy = "return encoded bytes, or a Sibling without that header"
+            raise TypeError(f"the function returned a str, but {entry.key!r} has content-encoding {encoding}: {remedy}")
         expiry = _latest_expiry(entry)
         if not isinstance(value, Sibling):
             value = replace(newest, value=body_of(value), expires_at=expiry)
