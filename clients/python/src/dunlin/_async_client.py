@@ -472,7 +472,7 @@ class AsyncClient(Connection):
         if not attempt.request.is_checked:
             return None
         await self._discover(session)
-        return self._identity.refusal(attempt.url)
+        return await self._drive(self._identity.verify(attempt.url), is_limited=False)
 
     async def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
@@ -486,6 +486,14 @@ class AsyncClient(Connection):
     async def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         if attempt.after:
             await asyncio.sleep(attempt.after)
+        had_id = self.cluster_id is not None
+        outcome = await self._send_once(attempt, is_limited=is_limited)
+        if not had_id and isinstance(outcome, ConnectionFailure) and outcome.status == 421:
+            # The first upgraded node refuses the all-zero id. That is no failure, so `retry_for` does not apply.
+            return await self._send_once(attempt, is_limited=is_limited)
+        return outcome
+
+    async def _send_once(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         session = await self._sessions.current()
         if refusal := await self._refusal(attempt, session):
             return refusal

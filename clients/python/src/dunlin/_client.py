@@ -473,7 +473,7 @@ class Client(Connection):
         if not attempt.request.is_checked:
             return None
         self._discover(session)
-        return self._identity.refusal(attempt.url)
+        return self._drive(self._identity.verify(attempt.url), is_limited=False)
 
     def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
@@ -487,6 +487,14 @@ class Client(Connection):
     def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         if attempt.after:
             time.sleep(attempt.after)
+        had_id = self.cluster_id is not None
+        outcome = self._send_once(attempt, is_limited=is_limited)
+        if not had_id and isinstance(outcome, ConnectionFailure) and outcome.status == 421:
+            # The first upgraded node refuses the all-zero id. That is no failure, so `retry_for` does not apply.
+            return self._send_once(attempt, is_limited=is_limited)
+        return outcome
+
+    def _send_once(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         session = self._sessions.current()
         if refusal := self._refusal(attempt, session):
             return refusal
