@@ -13,7 +13,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `nodes` nodes and waits until all are ready. `configure` can add arguments and environment variables.
+    /// Starts `nodes` nodes with 32 partitions and waits until all are ready. `configure` can add arguments and environment variables.
     /// All keys are eventual.
     pub(crate) fn start(nodes: usize, configure: impl FnOnce(&mut Command)) -> Cluster {
         Cluster::start_with_strong_namespace(nodes, |dev| configure(dev.args(["--consistency", "eventual"])))
@@ -21,15 +21,16 @@ impl Cluster {
 
     /// Like [`Cluster::start`], but with the default of `dunlin dev`: the keys under `strong/` are strong.
     pub(crate) fn start_with_strong_namespace(nodes: usize, configure: impl FnOnce(&mut Command)) -> Cluster {
-        let cluster = Cluster::start_with(|dev| configure(dev.args(["--nodes", &nodes.to_string()])));
+        let cluster =
+            Cluster::start_with(|dev| configure(dev.args(["--partitions", "32", "--nodes", &nodes.to_string()])));
         assert_eq!(cluster.urls.len(), nodes);
         cluster
     }
 
-    /// Starts `dunlin dev` on free ports and with 32 partitions, with the arguments that `configure` adds.
+    /// Starts `dunlin dev` on free ports, with the arguments that `configure` adds.
     pub(crate) fn start_with(configure: impl FnOnce(&mut Command)) -> Cluster {
         let mut command = dunlin();
-        command.args(["dev", "--http-port", "0", "--partitions", "32"]);
+        command.args(["dev", "--http-port", "0"]);
         configure(&mut command);
         let mut dev = Process::start(command);
         let urls: Vec<String> = wait_for("dunlin dev to become ready", || {
