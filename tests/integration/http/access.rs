@@ -400,7 +400,7 @@ fn audit_log_records_changes_and_denials_without_secrets() {
     let mut audited: Vec<&str> = log.lines().filter(|line| line.contains("dunlin::audit")).collect();
     let id = token.split('_').nth(1).unwrap();
     for parts in [
-        ["anonymous", "PUT", "/admin/namespaces/logs%2F", r#""rules":{"compression":"lz4"}"#],
+        ["anonymous", "PATCH", "/admin/namespaces/logs%2F", r#""rules":{"compression":"lz4"}"#],
         ["anonymous", "/admin/users/root", "204", r#""user":"root""#],
         ["admin token", "POST", "201", &format!(r#""token":"{id}""#)],
         [&format!("token {id}"), "denied", "/admin/users/root", "403"],

@@ -14,7 +14,7 @@ const IN_ANY_REQUEST: &[(&str, &str, u16)] = &[
     ("if-match", "*", 400),
     ("if-none-match", "*", 400),
     ("if-unmodified-since", DATE, 400),
-    ("x-http-method-override", "PATCH", 400),
+    ("x-http-method-override", "MOVE", 400),
     ("dunlin-context", "a", 400),
     ("dunlin-contex", "a", 400),
     ("dunlin-meta-*", "a", 400),
