@@ -117,6 +117,10 @@ class ValueOmitted(DunlinError):
     """A value was too large for the response that lists it. Read it with `stream` or `get_file`."""
 
 
+class LimitExceeded(DunlinError, code="limit_exceeded"):
+    """The cluster has reached its limit on tokens, users, namespaces, certificates or tickets."""
+
+
 class NamespaceNotEmpty(DunlinError, code="namespace_not_empty"):
     """A prefix that has keys cannot become strong."""
 
