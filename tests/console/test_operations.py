@@ -62,7 +62,7 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page) -> Non
         console.dialog.get_by_role("textbox", name="Zone").fill("east")
         console.submit("Stage")
         expect(pending).to_contain_text("Move node1 to zone east")
-        expect(console.row("Pending changes", "added")).to_contain_text("0 → 512")
+        expect(console.row("Pending changes", "added")).to_contain_text("0 → 16")
 
         console.button("Apply").click()
         console.submit("Apply")
@@ -70,7 +70,7 @@ def test_layout_change_is_staged_planned_applied_and_followed(page: Page) -> Non
         console.button("Resume transfers").click()
         expect(page.get_by_role("heading", name="Changing to layout")).to_have_count(0)
         expect(console.row("Current layout", "node1")).to_contain_text("east")
-        expect(console.row("Current layout", "added").locator("[data-label=Partitions]")).to_have_text("512")
+        expect(console.row("Current layout", "added").locator("[data-label=Partitions]")).to_have_text("16")
         assert len(cluster.request("GET", "/admin/layout").json()["live"]) == 1
         console.open("overview")
         expect(console.row("Nodes", "node1")).to_contain_text("east")
