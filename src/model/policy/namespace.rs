@@ -1,6 +1,7 @@
 //! Namespaces: settings that apply to all keys with a given prefix.
 
 use super::{Compression, KeyPrefix, Policies, PrefixMap, Quorum, quorum};
+use crate::causal::WriteMode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -67,6 +68,17 @@ pub enum BlindWrites {
     Sibling,
     /// The write is rejected.
     Reject,
+}
+
+impl Conflicts {
+    /// Returns whether a read returns only the newest of the unexpired values that were written in these `modes`.
+    pub fn newest_wins(self, mut modes: impl Iterator<Item = WriteMode>) -> bool {
+        match self {
+            Conflicts::Auto => modes.all(|mode| mode == WriteMode::Plain),
+            Conflicts::Siblings => false,
+            Conflicts::Newest => true,
+        }
+    }
 }
 
 impl Namespace {

@@ -2,7 +2,7 @@
 
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version, WriteMode};
-use dunlin_model::policy::{Conflicts, Namespace};
+use dunlin_model::policy::Namespace;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -52,11 +52,8 @@ impl KeyView {
             same
         });
         values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
-        let newest_wins = match namespace.conflicts.unwrap_or_default() {
-            Conflicts::Auto => values.iter().all(|sibling| sibling.content.mode == WriteMode::Plain),
-            Conflicts::Siblings => false,
-            Conflicts::Newest => true,
-        };
+        let modes = values.iter().map(|sibling| sibling.content.mode);
+        let newest_wins = namespace.conflicts.unwrap_or_default().newest_wins(modes);
         KeyView { values, live_hash, hides_expired: visible < all, newest_wins, context: state.context, live }
     }
 

@@ -33,6 +33,19 @@ fn at_terminal(node: &Node, line: &str, input: &str) -> String {
 }
 
 #[test]
+fn kept_expiry_is_not_that_of_a_value_which_reads_hide() {
+    let (_cluster, node) = single_node(&["--defaults-timeout", "30s"]);
+    let absent = node.send(Request::get(b"k")).context().unwrap().to_owned();
+    send(&node, Request::put(b"k", "permanent").context(&absent));
+    send(&node, Request::put(b"k", "newest").context(&absent).query("ttl", "1h"));
+    set_namespace(&node, "k", r#"{"conflicts":"newest"}"#);
+    let expiry = || node.send(Request::get(b"k")).header("dunlin-expires-at").unwrap().to_owned();
+    let before = expiry();
+    send(&node, Request::put(b"k", "kept").keep_ttl());
+    assert_eq!(expiry(), before);
+}
+
+#[test]
 fn settings_change_only_if_they_are_named() {
     let (_cluster, node) = single_node(&[]);
     let url = node.url();

@@ -21,6 +21,7 @@ use crate::store::{Body, DiskSpace, HintBody, PreviousEntry};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};
+use dunlin_model::policy::Conflicts;
 use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -248,7 +249,7 @@ impl Write {
             .map(|version| version.content.written_at)
             .chain(superseded.map(|version| version.written_at));
         let written_at = clock.next(cx.now.wall, earlier);
-        let content = self.take_content(written_at, cx.now.wall, &visible, &seen);
+        let content = self.take_content(cx, written_at, &visible, &seen);
         let expires_at = content.as_ref().and_then(|content| content.expires_at);
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
         // A bootstrapping replica may hold versions without their full contexts, so it replicates only the new one.
@@ -274,15 +275,20 @@ impl Write {
     /// Adds the write timestamp to the new value, and turns its TTL into an absolute expiry time (expiry rule).
     fn take_content(
         &mut self,
+        cx: &Context,
         written_at: HybridTime,
-        wall: WallTime,
         visible: &Filled,
         seen: &DotSet,
     ) -> Option<Arc<Content>> {
         let mode = self.condition.write_mode(self.seen.as_ref());
         let content = self.content.take()?;
-        let previous = if content.keeps_expiry() { expiry_source(visible, seen, wall) } else { None };
-        Some(Arc::new(Content { mode, ..content.stamp(written_at, wall, previous) }))
+        let mut previous = None;
+        if content.keeps_expiry() {
+            let conflicts =
+                cx.view.namespaces.longest_match(self.key.as_bytes()).and_then(|namespace| namespace.conflicts);
+            previous = expiry_source(visible, seen, cx.now.wall, conflicts.unwrap_or_default());
+        }
+        Some(Arc::new(Content { mode, ..content.stamp(written_at, cx.now.wall, previous) }))
     }
 
     /// Checks that the local store can take the write now.
@@ -435,13 +441,17 @@ impl Write {
     }
 }
 
-/// Returns the version whose expiry a write with the context `seen` keeps: of those that it supersedes, the last to expire.
-/// Merging siblings thus never shortens the life of their data. An outdated context may cover no version, and
-/// their successors then decide.
-fn expiry_source<'a>(visible: &'a Filled, seen: &DotSet, wall: WallTime) -> Option<&'a Content> {
+/// Returns the version whose expiry a write with the context `seen` keeps. Of the values that a read returns and the write
+/// supersedes, it is the last to expire, so that merging siblings never shortens the life of their data. An outdated
+/// context may cover none of them, and their successors then decide.
+fn expiry_source<'a>(visible: &'a Filled, seen: &DotSet, wall: WallTime, conflicts: Conflicts) -> Option<&'a Content> {
     let expiry = |content: &Content| content.expires_at.unwrap_or(WallTime(u64::MAX));
-    let unexpired = visible.versions.iter().filter(|version| expiry(&version.content) > wall);
-    let last = unexpired.max_by_key(|version| (seen.contains(version.dot), expiry(&version.content)))?;
+    let mut values = Vec::from_iter(visible.versions.iter().filter(|version| expiry(&version.content) > wall));
+    if conflicts.newest_wins(values.iter().map(|version| version.content.mode)) {
+        let newest = *values.iter().max_by_key(|version| (version.content.written_at, version.dot))?;
+        values.retain(|version| version.dot == newest.dot || version.content.merges_with(&newest.content));
+    }
+    let last = values.into_iter().max_by_key(|version| (seen.contains(version.dot), expiry(&version.content)))?;
     Some(&last.content)
 }
 
