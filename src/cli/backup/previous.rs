@@ -1,4 +1,4 @@
-//! Keeps `dunlin backup --force` from replacing the backup of another cluster.
+//! Keeps `dunlin backup --force` from replacing the backup of another cluster, or any backup by an empty one.
 
 use super::archive::ArchiveReader;
 use super::manifest::Manifest;
@@ -22,6 +22,8 @@ const REMEDY: &str = "Check --url; to back up this cluster anyway, choose anothe
 /// The file that a new backup replaces. If either has no cluster id, they must have most of a sample of keys in common.
 #[derive(Default)]
 pub(super) struct PreviousBackup {
+    /// Whether the file is of the same cluster and has unexpired keys, while the new backup has no key so far.
+    loses_all_keys: bool,
     sampled: usize,
     /// The sampled keys that the new backup does not have so far.
     missing: BTreeSet<Vec<u8>>,
@@ -40,7 +42,12 @@ impl PreviousBackup {
         }
         let archive = ArchiveReader::new(file, keys)?;
         if cluster.is_some_and(|cluster| archive.is_of(cluster)) {
-            return Ok(PreviousBackup::default());
+            // A file that is corrupt, or has an earlier encryption key, must not stop further backups.
+            let mut lines = archive.split(b'\n').map_while(Result::ok).skip(1);
+            let loses_all_keys = lines.any(
+                |line| matches!(Line::parse(&line), Ok(Line::Entry(entry)) if entry.is_live_at(SystemTime::now())),
+            );
+            return Ok(PreviousBackup { loses_all_keys, ..PreviousBackup::default() });
         }
         let mut lines = archive.split(b'\n');
         let first = lines.next().transpose().map_err(|error| anyhow!("it may be of another cluster, and {error}"))?;
@@ -60,18 +67,23 @@ impl PreviousBackup {
                 sample.insert(entry.key);
             }
         }
-        Ok(PreviousBackup { sampled: sample.len(), missing: sample })
+        Ok(PreviousBackup { loses_all_keys: false, sampled: sample.len(), missing: sample })
     }
 
     /// Records a key line of the new backup.
     pub(super) fn compare(&mut self, line: &Value) {
+        self.loses_all_keys = false;
         if let Some(key) = key_bytes(line) {
             self.missing.remove(&key);
         }
     }
 
-    /// Fails if the new backup lacks most of the sample.
+    /// Fails if the new backup lacks most of the sample, or is empty, as after a restart in in-memory mode.
     pub(super) fn check_replaceable(&self) -> Result<()> {
+        ensure!(
+            !self.loses_all_keys,
+            "the existing file was kept, because it has keys and the new backup has none. {REMEDY}"
+        );
         ensure!(
             2 * self.missing.len() <= self.sampled,
             "the existing file was kept: it seems to be of another cluster, because this one lacks {} of its first {} \
