@@ -341,8 +341,11 @@ impl AccessAdmin {
         let mut after = AccessRules::default();
         after.users.clone_from(&before.users);
         after.tokens.clone_from(&before.tokens);
-        for (name, user) in credentials.users {
+        for (name, mut user) in credentials.users {
             check_user_name(&name)?;
+            // The certificates of a user that was removed after the backup stay invalid.
+            let current = before.users.get(&name).and_then(|current| current.certificates_from);
+            user.certificates_from = user.certificates_from.max(current).max(before.user_removed_at(&name));
             // Concurrent changes can leave a user without grants.
             if !user.grants.is_empty() {
                 check_grant_list(&user.grants)?;

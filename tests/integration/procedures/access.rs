@@ -73,6 +73,10 @@ fn authentication_stays_on_until_it_is_disabled() {
         admin.run(command);
         assert_eq!(admin.node.send(Request::get(b"k")).status, status, "after {command}");
     }
+    let removed = json!({"users": {"root": {"grants": [{"role": "admin"}]}}, "tokens": {}});
+    expect(204, admin.send(Request::raw(Method::POST, "/admin/restore/complete").json(&removed)));
+    let stored = admin.send(Request::raw(Method::GET, "/admin/credentials")).json().unwrap();
+    assert!(stored["users"]["root"]["certificates_from"].is_u64(), "old certificates must stay invalid: {stored}");
 
     let (_other, restored) = single_node(&[]);
     succeeds(&["restore", &without_token, "--url", &restored.url()]);
