@@ -192,8 +192,13 @@ def test_exception_of_a_signal_handler_reaches_the_caller_and_frees_the_lock(clu
         assert not db.get("strong/" + key)
 
 
-def test_signal_handler_is_not_part_of_the_interrupted_transaction(db: Client, key: str) -> None:
+@pytest.mark.parametrize("arguments", ["kept", "converted", "deleted"])
+def test_signal_handler_is_not_part_of_the_interrupted_transaction(db: Client, key: str, arguments: str) -> None:
     def stop(number: int, frame: object) -> None:
+        if arguments == "converted":
+            number = signal.Signals(number)
+        elif arguments == "deleted":
+            del number, frame
         db.put(f"strong/{key}/status", "stopped")
         raise SystemExit
 
