@@ -1,7 +1,7 @@
 //! The client-visible state of a key, and the context tokens for it.
 
 use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version, WriteMode};
+use dunlin_model::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
 use dunlin_model::policy::Namespace;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -109,6 +109,7 @@ impl Sibling {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_model::causal::WriteMode;
     use dunlin_model::causal::{Actor, Version};
 
     fn dot(counter: u64) -> Dot {
