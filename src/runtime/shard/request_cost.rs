@@ -10,7 +10,7 @@ use std::time::Duration;
 /// A request takes one more slot for this many bytes. The default slots then cover half of a peer's send queue.
 const BYTES_PER_SLOT: usize = 32 << 10;
 
-/// The same while several users are active, because the requests of each wait for the bytes of the others.
+/// Replaces [`BYTES_PER_SLOT`] while several users are active, because large requests then delay other users.
 const SHARED_BYTES_PER_SLOT: usize = 8 << 10;
 
 /// A user counts as active for this long after a request.
@@ -28,13 +28,16 @@ const MAX_READERS: usize = 1024;
 /// Returns the size of a key's local record in bytes.
 pub(super) type RecordSizes<'a> = &'a dyn Fn(&Key) -> usize;
 
-/// A record may be compressed or on another node, so a tenant's reads count like its recent large ones.
+/// Estimates the cost of requests. The size of a read is estimated from the tenant's recent large reads, because a record
+/// may be compressed or on another node.
 #[derive(Debug, Default)]
 pub(super) struct RequestCosts {
     read_bytes: BTreeMap<Tenant, usize>,
-    /// The last user, and the times until which it and any other user count as active.
+    /// The user that sent the most recent request.
     last_user: Tenant,
+    /// The time until which `last_user` counts as active.
     active_until: Time,
+    /// The time until which more than one user counts as active.
     shared_until: Time,
 }
 

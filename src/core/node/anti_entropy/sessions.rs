@@ -20,8 +20,8 @@ use std::time::Duration;
 /// Delay between the end of a session and the start of the next ones, so that they start in batches.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
 
-/// Repair runs only a few sessions per round for this long after a hint has arrived. Hints carry just the missed
-/// writes, whereas repair may have to copy whole partitions.
+/// How long anti-entropy is throttled after a hint arrives. Hinted handoff sends only the missed writes, whereas
+/// anti-entropy may have to copy whole partitions.
 const YIELD_TO_HINTS: Duration = Duration::from_secs(1);
 
 /// Time between two sessions of a partition whose values do not fit. They only serve to fetch deletes.
