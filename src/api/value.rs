@@ -8,6 +8,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+/// The media type of [`Siblings`], which lists zero, one or many values.
+pub const SIBLINGS_JSON: &str = "application/vnd.dunlin.siblings+json";
+
 /// One of the concurrent values of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Sibling {

@@ -11,10 +11,15 @@ use super::retry::{InDoubt, RetryState, Step};
 use super::security::Security;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use dunlin_api::{BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, Txn, TxnResults};
+use dunlin_api::{
+    BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, SIBLINGS_JSON, Siblings, Txn,
+    TxnResults,
+};
 use dunlin_model::base::ClusterId;
+use hyper::header::ACCEPT;
 use hyper::{Method, StatusCode};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -293,7 +298,7 @@ impl Cluster {
         change: impl FnOnce(&[super::Sibling]) -> V,
     ) -> Result<(), RequestError> {
         let response = self.send(Request::get(key)).await?;
-        let read = ReadResult::parse(&response)?;
+        let mut read = ReadResult::parse(&response)?;
         if !read.omitted.is_empty() {
             let detail = format!("the siblings are too large for one response ({} omitted)", read.omitted.len());
             return Err(RequestError::Refused(Problem {
@@ -301,6 +306,12 @@ impl Cluster {
                 code: "siblings".into(),
                 detail,
             }));
+        }
+        if let [only] = read.siblings.as_mut_slice()
+            && !only.headers.is_empty()
+        {
+            // If the key has changed since the first read, the condition of the write fails.
+            only.headers = self.stored_headers(key).await?;
         }
         let write = read.replacement(key, change(&read.siblings).into())?;
         let expiry = |sibling: &&super::Sibling| sibling.expires_at.map_or(u64::MAX, |at| at.0.0);
@@ -314,6 +325,16 @@ impl Cluster {
             }
             sent => sent.map(drop),
         }
+    }
+
+    /// Reads the stored headers of the newest value as JSON, because nodes and proxies add to the headers of a response.
+    async fn stored_headers(&self, key: &[u8]) -> Result<BTreeMap<String, String>, RequestError> {
+        let response = self.send(Request::get(key).query("resolve", "newest").header(ACCEPT, SIBLINGS_JSON)).await?;
+        if response.status == StatusCode::NOT_FOUND {
+            return Ok(BTreeMap::new());
+        }
+        let Siblings { siblings, .. } = response.parse()?;
+        Ok(siblings.into_iter().next().and_then(|newest| newest.headers).unwrap_or_default())
     }
 
     /// Sends a request, trying near nodes first, and among those the key's primaries. A write tries the primaries in

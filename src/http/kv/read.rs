@@ -2,11 +2,11 @@
 
 use super::key_response::{KeyResponse, Payload, ResponseToken, content_type_of};
 use super::multipart;
-use crate::protocol::accept::{Accept, Format, MULTIPART, SIBLINGS_JSON};
+use crate::protocol::accept::{Accept, Format, MULTIPART};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::to_json;
 use crate::protocol::values::{ValueEncoding, siblings_of};
-use dunlin_api::{Code, Siblings, Timestamp};
+use dunlin_api::{Code, SIBLINGS_JSON, Siblings, Timestamp};
 use dunlin_runtime::service::{KeyValueService, ReadResponse, ReadStatus, Selection, Sibling};
 use hyper::StatusCode;
 

@@ -1,12 +1,9 @@
 //! Content negotiation with the `Accept` and `Accept-Encoding` headers (RFC 9110, section 12.5).
 
 use super::problem::Problem;
-use dunlin_api::Code;
+use dunlin_api::{Code, SIBLINGS_JSON};
 use hyper::HeaderMap;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING};
-
-/// A JSON envelope that lists zero, one or many values.
-pub(crate) const SIBLINGS_JSON: &str = "application/vnd.dunlin.siblings+json";
 
 /// One part per value.
 pub(crate) const MULTIPART: &str = "multipart/mixed";

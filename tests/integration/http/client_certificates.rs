@@ -1,12 +1,13 @@
 //! Listing and revoking client certificates.
 
 use crate::support::manual_cluster::{Node, free_port_pair};
-use crate::support::process::{BlockingClient, dunlin, wait_for};
-use dunlin_client::{Client, Method, Request, Security};
+use crate::support::process::{BlockingClient, dunlin, runtime, wait_for};
+use dunlin_client::{Client, Cluster, Method, Request, RetryPolicy, Security};
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::ClusterId;
 use serde_json::Value;
 use std::fs;
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A node that accepts client certificates, with the users `root` and `ada`.
@@ -23,6 +24,7 @@ impl Fixture {
         let mut serve = dunlin();
         serve.args(["serve", "--node-http-address", "127.0.0.1:0", "--config"]).arg(home.path().join("c/a/node.toml"));
         serve.arg("--tls-http-client-ca").arg(home.path().join("c/ca.pem"));
+        serve.args(["--defaults-timeout", "30s"]);
         let fixture = Fixture { node: Node::start(serve), home };
         let client = fixture.client(Security::default());
         wait_for("readiness", || client.send(Request::raw(Method::GET, "/readyz")).status.is_success().then_some(()));
@@ -145,4 +147,28 @@ fn value_read_with_a_certificate_is_private_unless_it_was_stored_as_public() {
         assert!(writer.send(put).status.is_success());
         assert_eq!(reader.send(Request::get(b"k").query("timeout", "30s")).header("cache-control"), Some(served));
     }
+}
+
+#[test]
+fn update_does_not_store_the_private_directive_of_a_response() {
+    let fixture = Fixture::start();
+    fixture.run("user add ada --role write --no-password");
+    let put = Request::put(b"k", "old").query("timeout", "30s").header(hyper::header::CACHE_CONTROL, "max-age=60");
+    assert!(fixture.issue().send(put).status.is_success());
+
+    let (certificate, key) = (fixture.read("clients/ada/certificate.pem"), fixture.read("clients/ada/key.pem"));
+    let security = Security::default().certificate(certificate.as_bytes(), key.as_bytes()).unwrap();
+    let security = security.authorities(fixture.read("ca.pem").as_bytes()).unwrap();
+    runtime().block_on(async {
+        let long = Duration::from_secs(60);
+        let patient = RetryPolicy { attempt_timeout: long, retry_for: long, ..RetryPolicy::default() };
+        let seeds = Client::with_security([fixture.url()], security).unwrap();
+        let cluster = Cluster::connect_through(seeds).await.unwrap().with_retry_policy(patient);
+        cluster.update(b"k", |_| "new").await.unwrap();
+    });
+
+    let admin = fixture.client(Security::default().token(fixture.read("a/data/admin-token").trim()).unwrap());
+    let read = admin.send(Request::get(b"k"));
+    assert_eq!(read.body, "new");
+    assert_eq!(read.header("cache-control"), Some("max-age=60"));
 }
