@@ -1,10 +1,10 @@
 //! Tests for running out of file descriptors. They change a process-wide limit, so they need their own test binary.
 
-use dunlin_core::store::{AppendError, Body, InitialState, OpenOptions, OpenOutcome, Record, open};
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_model::causal::{Actor, Dot, DotSet};
 use dunlin_model::ring::PartitionId;
 use dunlin_runtime::storage::disk::RealDisk;
+use dunlin_store::{AppendError, Body, InitialState, OpenOptions, OpenOutcome, Record, open};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -40,7 +40,7 @@ fn log_refuses_appends_without_descriptors_and_recovers() {
     let disk = Arc::new(RealDisk::open(directory.path()).expect("open the directory"));
     let mut store = open(disk, options(7)).expect("create the store");
     let mut written = 0;
-    let mut append = |store: &mut dunlin_core::store::Opened<RealDisk>| {
+    let mut append = |store: &mut dunlin_store::Opened<RealDisk>| {
         let dots = DotSet::from(Dot { actor: Actor(7), counter: written + 1 });
         let record = Record { partition: PartitionId(0), body: Body::Abort { dots } };
         let appended = store.log.append(&[record]);

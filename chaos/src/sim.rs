@@ -1,12 +1,12 @@
 //! `chaos sim`: runs simulator seeds, optionally in parallel, and summarizes the results.
 
 use clap::Args;
-use dunlin_core::store::Durability;
 use dunlin_model::base::Random;
 use dunlin_sim::{
     Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, run_reduced,
     shrink,
 };
+use dunlin_store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;

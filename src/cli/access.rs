@@ -14,10 +14,10 @@ use dunlin_api::{
     Users,
 };
 use dunlin_client::{Method, StatusCode, escaped};
-use dunlin_core::store::Compression;
 use dunlin_host::settings::parse_duration;
 use dunlin_model::policy::{BlindWrites, Conflicts, KeyPrefix, Namespace};
 use dunlin_runtime::auth::BearerToken;
+use dunlin_store::Compression;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::time::Duration;

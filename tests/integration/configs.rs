@@ -122,7 +122,7 @@ fn flags_and_variables_parse_lists_numbers_and_booleans() {
 
 #[test]
 fn compression_is_one_name_or_a_table_by_prefix() {
-    use dunlin_core::store::{Compression, CompressionRules};
+    use dunlin_store::{Compression, CompressionRules};
     let set = |text: &str| load(text, &[], &[]).unwrap().storage.compression;
     let for_all = |compression| CompressionRules::new([(b"".to_vec(), compression)]);
     assert_eq!(set(""), for_all(Compression::None));

@@ -4,9 +4,9 @@ use super::fault::Fault;
 use crate::oracle::FRAME_BYTES;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
-use dunlin_core::store::Durability;
 use dunlin_model::base::Random;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
+use dunlin_store::Durability;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

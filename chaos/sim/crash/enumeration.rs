@@ -8,8 +8,8 @@ use super::states::StateCounts;
 use super::{CompactionStatus, StoreHarness};
 use crate::SimDisk;
 use crate::disk::{CrashOutcome, Operation};
-use dunlin_core::store::{KeyFinder, KeyQuery, OpenOutcome, Opened, Search, open};
 use dunlin_model::base::Random;
+use dunlin_store::{KeyFinder, KeyQuery, OpenOutcome, Opened, Search, open};
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -187,7 +187,7 @@ fn check_further_writes(disk: &Arc<SimDisk>, history: &History) -> Result<(), St
             }
         }
     }
-    let is_synced = history.durability == dunlin_core::store::Durability::Fsync;
+    let is_synced = history.durability == dunlin_store::Durability::Fsync;
     disk.crash_with(|_| if is_synced { CrashOutcome::Dropped } else { CrashOutcome::Kept });
     history.boot += 1;
     check(disk, &history)

@@ -1,8 +1,8 @@
 //! Flips bits in the files of a small store, one at a time, and checks that the store never returns wrong data.
 
 use super::{CorruptRange, EncryptionMode, Impact, ShutdownKind, WrittenStore};
-use dunlin_core::store::{OpenOutcome, RotationReason};
 use dunlin_model::base::Random;
+use dunlin_store::{OpenOutcome, RotationReason};
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -4,9 +4,9 @@ use super::model::{self, Model};
 use super::{CompactionStatus, EncryptionMode, StoreHarness};
 use crate::SimDisk;
 use crate::disk::CrashOutcome;
-use dunlin_core::store::{Body, Disk, FileName, Opened};
 use dunlin_model::base::{ClusterVersion, NodeVersions};
 use dunlin_model::causal::{Dot, DotSet};
+use dunlin_store::{Body, Disk, FileName, Opened};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub fn read(files: &BTreeMap<String, Vec<u8>>) -> Result<String, String> {
         disk.write_at(&file, 0, bytes).map_err(|error| error.to_string())?;
     }
     let encryption = if files.contains_key("keys") { EncryptionMode::Encrypted } else { EncryptionMode::Plain };
-    let opened = dunlin_core::store::open(Arc::new(disk.copied()), encryption.options(model::ACTOR + 1));
+    let opened = dunlin_store::open(Arc::new(disk.copied()), encryption.options(model::ACTOR + 1));
     Ok(describe(&opened.map_err(|error| error.to_string())?))
 }
 

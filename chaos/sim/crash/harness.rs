@@ -2,13 +2,13 @@
 
 use super::{JobRunner, JobSchedule};
 use crate::SimDisk;
-use dunlin_core::store::{
+use dunlin_model::base::Key;
+use dunlin_model::ring::PartitionId;
+use dunlin_store::{
     AppendError, Body, Compaction, CompactionError, CompactionOptions, DiskError, KeyFinder, MergeOptions, OpenError,
     OpenOptions, Opened, PartitionTable, PreviousEntry, Progress, Record, RecordLocation, RecordOwner, RecordRef,
     Relocation, Sequence, open,
 };
-use dunlin_model::base::Key;
-use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,9 +2,9 @@
 
 use super::model::Model;
 use crate::SimDisk;
-use dunlin_core::store::{Body, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason};
 use dunlin_model::base::Random;
 use dunlin_model::causal::Actor;
+use dunlin_store::{Body, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason};
 use std::collections::BTreeSet;
 
 /// The history of one store, as its node would observe it.

@@ -1,7 +1,7 @@
 //! Runs a log's background jobs on different schedules.
 
 use crate::SimDisk;
-use dunlin_core::store::{AppendError, Job, Log};
+use dunlin_store::{AppendError, Job, Log};
 
 /// The schedule on which a test runs background jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,13 @@
 //! A reference model of the store built on plain maps, and builders for test records.
 
 use crate::SimDisk;
-use dunlin_core::store::{
-    Body, CodecOptions, Encryption, HintBody, OpenOptions, Opened, PartitionTable, Record, RecordLocation, Recovered,
-    RecoveredHint, ResidualContext, SecretKey, Sequence,
-};
 use dunlin_model::base::{HybridTime, Key, NodeId};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{
+    Body, CodecOptions, Encryption, HintBody, OpenOptions, Opened, PartitionTable, Record, RecordLocation, Recovered,
+    RecoveredHint, ResidualContext, SecretKey, Sequence,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The actor of the standard workload.

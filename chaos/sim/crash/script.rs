@@ -5,9 +5,9 @@ use super::model::{self, Model};
 use super::{CompactionStatus, JobRunner, JobSchedule, StoreHarness};
 use crate::SimDisk;
 use crate::disk::Operation;
-use dunlin_core::store::{AppendError, Body, CompactionError, Durability, OpenOptions, Record, Sequence};
 use dunlin_model::base::{NodeId, Random};
 use dunlin_model::causal::Dot;
+use dunlin_store::{AppendError, Body, CompactionError, Durability, OpenOptions, Record, Sequence};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@
 mod change;
 
 use change::{DataChange, NameChange, survives};
-use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName};
 use dunlin_model::base::Random;
+use dunlin_store::{Disk, DiskError, DiskErrorKind, FileName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::Xxh3;

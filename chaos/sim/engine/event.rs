@@ -4,9 +4,9 @@ use super::packet::Packet;
 use bytes::Bytes;
 use dunlin_core::control::{ControlInput, LayoutState, RunHistory};
 use dunlin_core::node::{Input, StoreResponse};
-use dunlin_core::store::{KeyQuery, RecordLocation};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{KeyQuery, RecordLocation};
 
 /// An entry of the event queue. Nodes and clients are identified by index.
 pub(crate) enum Event {

@@ -6,7 +6,7 @@ use super::{clock, corruption, disk, network, process};
 use crate::config::Fault;
 use crate::engine::{Context, Event, NO_NODE, Phase};
 use crate::world::World;
-use dunlin_core::store::Durability;
+use dunlin_store::Durability;
 use std::time::Duration;
 
 /// Chooses the time, class and target node of each fault.

@@ -5,8 +5,8 @@ use crate::engine::{Phase, Stream};
 use crate::node::{Nodes, SimNode};
 use crate::workload::STRONG_PREFIX;
 use crate::world::World;
-use dunlin_core::store::Durability;
 use dunlin_model::base::{KeyPrefix, Time};
+use dunlin_store::Durability;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,9 +2,7 @@
 
 use super::traits::JobStep;
 use dunlin_core::node::{Input, Node};
-use dunlin_core::store::{
-    AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, RecordRef,
-};
+use dunlin_store::{AppendError, Compaction, CompactionError, CompactionOptions, Disk, Job, Log, Progress, RecordRef};
 
 /// The name of the step that runs a log job.
 pub(crate) const JOB_DONE: &str = "job: done";

@@ -9,16 +9,16 @@ use super::traits::{
 use crate::checkers::ReplicaState;
 use crate::disk::SimDisk;
 use dunlin_core::node::{Effect, Input, Node, NodeOptions};
-use dunlin_core::store::{
-    AppendError, CodecOptions, Compression, Disk, DiskSpace, Encryption, FileName, InitialState, InspectDepth,
-    KeyFinder, KeyPage, KeyQuery, Linked, Log, MergeOptions, OpenError, OpenOptions, OpenOutcome, Reader, Record,
-    RecordLocation, Reserve, RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
-};
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{Key, NodeId, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet, Outline};
 use dunlin_model::filter::{IndexDefinition, Pointer};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{
+    AppendError, CodecOptions, Compression, Disk, DiskSpace, Encryption, FileName, InitialState, InspectDepth,
+    KeyFinder, KeyPage, KeyQuery, Linked, Log, MergeOptions, OpenError, OpenOptions, OpenOutcome, Reader, Record,
+    RecordLocation, Reserve, RotationReason, Search, SecretKey, Sequence, back_up, inspect, open,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

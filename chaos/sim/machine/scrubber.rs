@@ -2,7 +2,7 @@
 
 use super::traits::JobStep;
 use dunlin_core::node::{Input, Node};
-use dunlin_core::store::{AppendError, CorruptRecords, Disk, Log, LostRecord, Reader, ScrubProgress, SegmentScrub};
+use dunlin_store::{AppendError, CorruptRecords, Disk, Log, LostRecord, Reader, ScrubProgress, SegmentScrub};
 use std::collections::BTreeSet;
 
 /// The number of bytes to verify per step. It is small, so that a segment takes several steps.

@@ -1,10 +1,10 @@
 //! Reads the durable state of a key from a simulated disk, even while a process is using the disk.
 
 use crate::disk::SimDisk;
-use dunlin_core::store::{Body, OpenOptions, Opened, open};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{DotSet, Object, Outline};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, OpenOptions, Opened, open};
 use std::sync::Arc;
 
 /// Returns the stored object of a key, filled with the partition's clock, followed by its pending hints. Returns `None`
@@ -41,9 +41,9 @@ pub(super) fn stored_states(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{HintBody, Record};
     use dunlin_model::base::NodeId;
     use dunlin_model::causal::{Actor, Dot, Filled};
+    use dunlin_store::{HintBody, Record};
 
     const PARTITION: PartitionId = PartitionId(0);
 

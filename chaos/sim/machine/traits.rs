@@ -6,10 +6,10 @@
 use crate::checkers::ReplicaState;
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, NodeConfig};
-use dunlin_core::store::{DiskSpace, Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
 use dunlin_model::base::{Key, NodeId, NodeVersions, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet, Outline};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{DiskSpace, Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -4,9 +4,9 @@ use super::log_queue::{FlushResult, LogQueue};
 use crate::machine::{JOB_COMMITTED, JOB_DONE, JobStep, Process};
 use dunlin_core::control::{Control, ControlEffect, ControlInput};
 use dunlin_core::node::{Effect, Input};
-use dunlin_core::store::DiskSpace;
 use dunlin_model::base::{NodeId, Now, Random, Time};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::DiskSpace;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A running process with its log queue, timers and control plane. It is dropped when the process exits.

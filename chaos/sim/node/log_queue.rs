@@ -3,9 +3,9 @@
 use crate::engine::StoreResponses;
 use crate::machine::{AppendResult, Process, RotationResult};
 use dunlin_core::node::{Effect, StoreResponse};
-use dunlin_core::store::{Body, Record};
 use dunlin_model::base::Random;
 use dunlin_model::causal::Actor;
+use dunlin_store::{Body, Record};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Appends and actor rotations that have not reached the log, in the order in which the core requested them.

@@ -4,7 +4,7 @@
 
 use crate::engine::Counters;
 use dunlin_core::node::NodeEvent;
-use dunlin_core::store::RotationReason;
+use dunlin_store::RotationReason;
 
 /// Counter names, grouped by the number of seeds that must produce them. That number is about 20 times the mean, so a
 /// range misses a counter by chance about once in ten million.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dunlin_core::replication::{Command, Condition, Failure, NewContent, Operation, Options, Outcome, Sloppiness};
-use dunlin_core::store::Durability;
 use dunlin_model::base::NodeId;
 use dunlin_model::policy::Quorum;
 use dunlin_model::register::revision_at;
+use dunlin_store::Durability;
 
 use super::probes::{call, check_progress, command, key, list};
 use super::simulation::Simulation;

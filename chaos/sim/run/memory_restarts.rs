@@ -8,8 +8,8 @@ use crate::engine::Verbosity;
 use crate::faults::{restart_all_in_memory, restart_in_memory};
 use crate::machine::DunlinMachine;
 use dunlin_core::control::ActorGcMode;
-use dunlin_core::store::Durability;
 use dunlin_model::base::Random;
+use dunlin_store::Durability;
 use std::time::Duration;
 
 /// The time between two restarts. Every node writes with its new actor, and actor GC gets time for a round.

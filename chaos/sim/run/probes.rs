@@ -7,8 +7,8 @@ use dunlin_core::replication::{
     Command, Condition, KeyOperation, ListCommand, NewContent, Operation, Options, Outcome, StrongCommand,
     StrongOperation, Transaction,
 };
-use dunlin_core::store::KeyQuery;
 use dunlin_model::base::Key;
+use dunlin_store::KeyQuery;
 
 use super::final_reads::EXPIRY_TIMEOUT;
 use super::simulation::Simulation;

@@ -11,8 +11,8 @@ use crate::node::SimNode;
 use crate::watch::Watchers;
 use crate::workload::Clients;
 use crate::world::{World, operate_upgrade};
-use dunlin_core::store::Durability;
 use dunlin_model::base::{Random, Time};
+use dunlin_store::Durability;
 use std::time::Duration;
 
 /// The time that failure detectors get to find each other before clients start, like waiting for `/readyz`.

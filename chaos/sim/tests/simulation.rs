@@ -3,9 +3,9 @@
 use crate::sweep;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
-use dunlin_core::store::Durability;
 use dunlin_model::base::Random;
 use dunlin_sim::{Counters, DunlinMachine, Fault, Reduction, RunConfig, Verbosity, missing_coverage, run, run_reduced};
+use dunlin_store::Durability;
 
 #[test]
 fn first_seeds_pass_and_cover_the_common_protocol_paths() {

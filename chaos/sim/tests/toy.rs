@@ -10,12 +10,12 @@ use dunlin_core::replication::{
     Command, Condition, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, ReadRequest, ReadResult,
     ReplicateRequest, RequestId, StoreReply, Want, WriteId, WriteResult,
 };
-use dunlin_core::store::{Body, Record, RecordLocation, Sequence};
 use dunlin_model::base::{HybridTime, Key, NodeId, Now, Random, Time};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, WriteMode, entry_hash};
 use dunlin_model::ring::PartitionId;
 use dunlin_sim::checkers::ReplicaState;
 use dunlin_sim::{AppendResult, BootOptions, DiskFaults, Machine, Process};
+use dunlin_store::{Body, Record, RecordLocation, Sequence};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

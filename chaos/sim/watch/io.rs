@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use dunlin_core::node::{WatchIo, WatchRequest};
 use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Sloppiness};
-use dunlin_core::store::KeyQuery;
 use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
+use dunlin_store::KeyQuery;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};

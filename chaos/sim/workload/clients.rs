@@ -15,10 +15,10 @@ use crate::oracle::Oracle;
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input};
 use dunlin_core::replication::{Command, Outcome};
-use dunlin_core::store::Record;
 use dunlin_model::base::{Key, NodeId, Random, Time};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, Partitioning};
+use dunlin_store::Record;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Tracks the nodes that have a durable record of each write, in order to verify acknowledgements.
 
-use dunlin_core::store::{Body, Record};
 use dunlin_model::causal::{Actor, Dot, DotSet};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, Record};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The nodes that have stored each dot, and the replicas whose clocks have been reset.

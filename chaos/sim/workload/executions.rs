@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use dunlin_core::node::{Effect, Input};
 use dunlin_core::replication::{Command, Message, Operation};
-use dunlin_core::store::{Body, HintBody};
 use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::causal::{Actor, Dot};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, HintBody};
 
 use crate::oracle::{Oracle, WriteId, write_of};
 

@@ -15,9 +15,9 @@ use dunlin_core::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadRepair, ReadResult,
     Sloppiness, WriteResult,
 };
-use dunlin_core::store::{Body, Record};
 use dunlin_model::base::{Key, Random, Time};
 use dunlin_model::causal::{Dot, DotSet, Filled, Outline};
+use dunlin_store::{Body, Record};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

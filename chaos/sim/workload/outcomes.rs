@@ -1,7 +1,7 @@
 //! Names of request outcomes for the trace and the counters.
 
 use dunlin_core::replication::{Failure, Outcome, StrongOutcome, TransactionError};
-use dunlin_core::store::PageEnd;
+use dunlin_store::PageEnd;
 
 pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
     match outcome {

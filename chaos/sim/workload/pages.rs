@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use dunlin_core::replication::{ListCommand, Options};
-use dunlin_core::store::KeyQuery;
 use dunlin_model::base::{Random, Time};
 use dunlin_model::filter::Filter;
+use dunlin_store::KeyQuery;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -9,8 +9,8 @@ use dunlin_core::replication::{
     ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction,
     TransactionError, TransactionId,
 };
-use dunlin_core::store::{KeyQuery, PageEnd};
 use dunlin_model::base::{Key, KeyPrefix, Random, Time};
+use dunlin_store::{KeyQuery, PageEnd};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -18,10 +18,10 @@ use dunlin_core::control::{ControlEffect, ControlInput, LayoutEvent, LayoutState
 use dunlin_core::membership::DetectorInput;
 use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{AntiEntropyMessage, Message, PullResponse, ReadReply, ReplicateRequest};
-use dunlin_core::store::{DiskSpace, Durability};
 use dunlin_model::base::{NodeId, Random, VersionRange};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::Layout;
+use dunlin_store::{DiskSpace, Durability};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

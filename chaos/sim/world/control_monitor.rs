@@ -5,8 +5,8 @@ use crate::engine::Context;
 use crate::node::{Death, Nodes, SimNode};
 use dunlin_core::control::{ApplyError, LayoutEvent, LayoutState, StoreCheck, View};
 use dunlin_core::membership::MemberEvent;
-use dunlin_core::store::Durability;
 use dunlin_model::base::NodeId;
+use dunlin_store::Durability;
 use std::collections::BTreeSet;
 
 /// The history of all layouts that became durable on any node.

@@ -12,8 +12,8 @@
 //! on the last one reveals truncation (the STREAM construction, Hoang et al., 2015).
 
 use crate::data::import::BACKUP_MAGIC;
-use dunlin_core::store::{ArchiveCipher, SecretKey};
 use dunlin_model::base::ClusterId;
+use dunlin_store::{ArchiveCipher, SecretKey};
 use std::io::{self, BufRead, Cursor, ErrorKind, Read, Write};
 
 const FORMAT: u8 = 1;

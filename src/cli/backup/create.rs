@@ -7,7 +7,7 @@ use super::previous::PreviousBackup;
 use super::snapshot::Source;
 use crate::data::session::Session;
 use anyhow::{Result, bail};
-use dunlin_core::store::SecretKey;
+use dunlin_store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 use std::fs::File;

@@ -2,9 +2,9 @@
 
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
-use dunlin_core::store::{BackupError, BackupSummary, DiskErrorKind};
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_runtime::maintenance::backup::back_up;
+use dunlin_store::{BackupError, BackupSummary, DiskErrorKind};
 use serde_json::json;
 use std::path::Path;
 

@@ -14,7 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{BeginRequest, Begun, ChangedKeys};
 use dunlin_client::{Method, Request};
-use dunlin_core::store::SecretKey;
+use dunlin_store::SecretKey;
 use hyper::header::HeaderName;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

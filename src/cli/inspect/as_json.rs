@@ -1,7 +1,7 @@
 //! The output of `dunlin inspect --json`.
 
 use super::describe_inconsistency;
-use dunlin_core::store::{
+use dunlin_store::{
     Closed, Durability, InspectedSealed, InspectedSegment, Inspection, LockedFiles, OpenOutcome, Sequence,
 };
 use serde_json::{Value, json};

@@ -5,13 +5,13 @@ mod as_json;
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
-use dunlin_core::store::{
+use dunlin_runtime::storage::disk::RealDisk;
+use dunlin_runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
+use dunlin_store::{
     Closed, Encryption, Finding, FindingKind, Inconsistency, InspectDepth, InspectedSealed, InspectedSegment,
     Inspection, LockedFiles, OpenError, OpenOutcome, RotationReason, Sequence, inspect as inspect_plain,
     inspect_encrypted,
 };
-use dunlin_runtime::storage::disk::RealDisk;
-use dunlin_runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -209,9 +209,9 @@ fn describe_inconsistency(found: &Inconsistency) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{Body, OpenOptions, Record, open};
     use dunlin_model::causal::{Actor, Dot, DotSet};
     use dunlin_model::ring::PartitionId;
+    use dunlin_store::{Body, OpenOptions, Record, open};
 
     #[test]
     fn report_shows_contents_and_next_start_behavior() {

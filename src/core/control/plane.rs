@@ -11,12 +11,12 @@ use super::{
 };
 use crate::membership::{Detector, DetectorEffect, DetectorInput, Identity, MemberEvent, MemberState, MemberTable};
 use crate::replication::{LayoutMessage, LayoutTracker, PolicyMessage, RunReport, TimeMessage};
-use crate::store::Durability;
 use bytes::Bytes;
 use dunlin_model::base::{NodeId, Now, Time};
 use dunlin_model::causal::Actor;
 use dunlin_model::policy::{Policies, PolicyError};
 use dunlin_model::ring::Layout;
+use dunlin_store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

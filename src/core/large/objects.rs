@@ -4,11 +4,11 @@ use super::entry::Entry;
 use crate::replication::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
 };
-use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::base::{Key, Now};
 use dunlin_model::causal::{DotSet, Filled, UploadId, Version};
+use dunlin_store::{KeyPage, KeyQuery};
 use futures_util::future::try_join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -11,10 +11,10 @@ use crate::control::View;
 use crate::replication::{
     AntiEntropyMessage, Failure, Message, Outcome, ReadReply, StrongMessage, StrongRequest, StrongResponse,
 };
-use crate::store::{RecordLocation, RecordOwner, Recovered};
 use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{RecordLocation, RecordOwner, Recovered};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

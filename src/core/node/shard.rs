@@ -24,11 +24,11 @@ use crate::replication::{
     AntiEntropyMessage, ClockReport, Failure, Forwarding, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
     StrongMessage, StrongResponse,
 };
-use crate::store::{PartitionTable, RecoveredHint, Sequence};
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{NodeId, Now, Time};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{PartitionTable, RecoveredHint, Sequence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

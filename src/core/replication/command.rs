@@ -1,11 +1,11 @@
 //! Client requests and their outcomes.
 
 use super::{Changes, Explain, Explanation, StrongOutcome, TransactionError};
-use crate::store::{KeyPage, KeyQuery};
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of};
 use dunlin_model::policy::{Namespace, Quorum};
+use dunlin_store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
 
 /// A client request for one key.

@@ -1,9 +1,9 @@
 //! Selects the replicas for a key listing and merges their pages.
 
 use super::Failure;
-use crate::store::{KeyPage, PageEnd};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_store::{KeyPage, PageEnd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -4,11 +4,11 @@ use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, StrongMessage, TimeMessage,
     WatchMessage,
 };
-use crate::store::{KeyPage, KeyQuery};
 use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, NodeId};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
 use dunlin_model::register::Stamp;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{KeyPage, KeyQuery};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

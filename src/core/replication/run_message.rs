@@ -1,7 +1,7 @@
 //! The message with which nodes detect a data directory that was rolled back. See docs/internals/rollback.md.
 
-use crate::store::Durability;
 use dunlin_model::base::NodeId;
+use dunlin_store::Durability;
 use serde::{Deserialize, Serialize};
 
 /// How far a node's durable state has advanced. Both counters continue across restarts.

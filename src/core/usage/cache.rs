@@ -1,9 +1,9 @@
 //! Caches the totals of key ranges until one of their keys is written.
 
 use crate::large::UploadSettings;
-use crate::store::{Body, Record};
 use dunlin_model::causal::UploadId;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, Record};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -2,9 +2,9 @@
 
 use super::cache::{OpenUpload, PartitionBytes, Range, Totals, UploadTotal, UsageCache};
 use crate::large::{Entry, UploadSettings, has_result};
-use crate::store::{Disk, KeyFinder, KeySnapshot, ListError, NewestEntry};
 use dunlin_model::base::limits::{MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
 use dunlin_model::base::{KeyPrefix, Keyspace};
+use dunlin_store::{Disk, KeyFinder, KeySnapshot, ListError, NewestEntry};
 use std::sync::Arc;
 
 /// Maximum number of keys in a range. After a write, the next scan reads this many entries of the key files.

@@ -9,10 +9,10 @@ use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, IN_MEMORY_FILE, SCRUB_POSITION_FIL
 use crate::process::error::ServeError;
 use crate::settings::Settings;
 use dunlin_core::control::{LayoutState, Removal};
-use dunlin_core::store::{FileName, is_store_file};
 use dunlin_model::base::{ClusterId, NodeId, VersionRange, WallTime};
 use dunlin_model::policy::Policies;
 use dunlin_model::ring::Layout;
+use dunlin_store::{FileName, is_store_file};
 use rand::Rng;
 use std::fs;
 use std::io::{ErrorKind, Write};

@@ -4,7 +4,7 @@ use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
 use super::identity::{NodeIdentity, PriorMembership};
 use crate::process::error::ServeError;
 use dunlin_core::control::{DiskLoss, LayoutState};
-use dunlin_core::store::{OpenOutcome, Recovered};
+use dunlin_store::{OpenOutcome, Recovered};
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

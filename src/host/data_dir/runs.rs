@@ -7,7 +7,7 @@ use super::layouts::{PersistStall, layouts_after_recovery, retry_while_full};
 use crate::process::error::ServeError;
 use crate::settings::Settings;
 use dunlin_core::control::{LayoutState, RunHistory};
-use dunlin_core::store::{Disk, Opened};
+use dunlin_store::{Disk, Opened};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;

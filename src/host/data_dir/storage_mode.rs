@@ -4,8 +4,8 @@ use super::IN_MEMORY_FILE;
 use super::identity::{GENESIS_FILE, NodeIdentity, write_durably};
 use super::runs::RUNS_FILE;
 use crate::process::error::ServeError;
-use dunlin_core::store::{FileName, InitialState, is_segment_file, is_store_file};
 use dunlin_model::causal::Actor;
+use dunlin_store::{FileName, InitialState, is_segment_file, is_store_file};
 use std::fs::{self, File};
 use std::path::Path;
 

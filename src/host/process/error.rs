@@ -1,6 +1,6 @@
 //! Errors that prevent a node from starting or make it stop.
 
-use dunlin_core::store::{DiskErrorKind, OpenError, ReadError};
+use dunlin_store::{DiskErrorKind, OpenError, ReadError};
 use rustix::io::Errno;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -98,7 +98,7 @@ pub fn kind_of(error: &io::Error) -> DiskErrorKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::DiskError;
+    use dunlin_store::DiskError;
 
     #[test]
     fn only_errors_that_need_an_operator_are_refused() {

@@ -1,7 +1,7 @@
 //! The process's limit on open file descriptors, and its division between clients and storage.
 
 use crate::settings::Settings;
-use dunlin_core::store::{DEFAULT_OPEN_SEGMENTS, MAX_COMPACTION_KEY_FILES, MAX_OPEN_KEY_FILES};
+use dunlin_store::{DEFAULT_OPEN_SEGMENTS, MAX_COMPACTION_KEY_FILES, MAX_OPEN_KEY_FILES};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors that every node needs: standard streams, sockets, event loops, the data directory and the log writer.

@@ -24,7 +24,7 @@ mod value;
 pub use allowed_origin::AllowedOrigin;
 pub use check::{NAME_RULE, is_name};
 pub use document::{example_file, file_with, reference_page};
-pub use dunlin_core::store::Durability;
+pub use dunlin_store::Durability;
 pub use error::{Problem, SettingsError};
 pub use host_pattern::{HostPattern, HostPatternError};
 pub use host_port::{HostPort, HostPortError};

@@ -8,8 +8,8 @@ use super::value::{Input, Setting};
 use super::{Bounds, Shape};
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Quorum, Sloppiness};
-use dunlin_core::store::{Compression, CompressionRules, Durability};
 use dunlin_model::base::ClusterId;
+use dunlin_store::{Compression, CompressionRules, Durability};
 use std::net::SocketAddr;
 
 /// Upper limit for [`ShardCount::Auto`]. All shards share one storage thread and one QUIC endpoint.

@@ -1,8 +1,8 @@
 //! Chooses the compression of a record from the namespace of its key.
 
 use super::authenticator::Authenticator;
-use dunlin_core::store::{Compression, CompressionChoice, CompressionRules};
 use dunlin_model::base::Key;
+use dunlin_store::{Compression, CompressionChoice, CompressionRules};
 use std::sync::Arc;
 
 /// Uses the compression of the key's namespace if it sets one, and otherwise the node's setting.

@@ -1,11 +1,11 @@
 //! Backs up the data directory of a running or stopped node. See docs/guide/backup.md.
 
 use crate::storage::disk::RealDisk;
-use dunlin_core::store::{self, BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
 use dunlin_host::data_dir::IN_MEMORY_FILE;
 use dunlin_host::data_dir::identity::BACKED_UP_FILES;
 use dunlin_host::data_dir::join_files::JOINED_FILES;
 use dunlin_host::process::error::kind_of;
+use dunlin_store::{BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
@@ -24,7 +24,7 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
     let target = RealDisk::open(to)?;
     let beside: Vec<FileName> =
         BACKED_UP_FILES.iter().chain(&JOINED_FILES).map(|name| FileName((*name).into())).collect();
-    store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))
+    dunlin_store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))
 }
 
 /// Creates the target directory with owner-only permissions, because a backup contains the node's secrets.

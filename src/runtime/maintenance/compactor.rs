@@ -9,10 +9,10 @@ use crate::storage::backend::{NodeDisk, NodeFile};
 use crate::storage::listing_pool::NodeFinder;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::{ClientActivity, Input};
-use dunlin_core::store::{
+use dunlin_model::base::Time;
+use dunlin_store::{
     AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, DiskSpace, Log, Progress, Reserve,
 };
-use dunlin_model::base::Time;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;

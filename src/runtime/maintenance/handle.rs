@@ -6,7 +6,7 @@
 use crate::storage::backend::NodeDisk;
 use crate::storage::flusher::FlushRequest;
 use dunlin_core::node::{Input, Sharding};
-use dunlin_core::store::{Log, RecordRef};
+use dunlin_store::{Log, RecordRef};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -119,9 +119,9 @@ impl MaintenanceHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{RecordLocation, RecordOwner};
     use dunlin_model::base::Key;
     use dunlin_model::ring::{PartitionId, Partitioning};
+    use dunlin_store::{RecordLocation, RecordOwner};
 
     /// The test drivers report a record as live if its number is even.
     fn query(number: u32) -> RecordRef {

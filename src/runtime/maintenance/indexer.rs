@@ -1,8 +1,8 @@
 //! The indexer thread, which maintains the indexes of values and the merged files. See docs/internals/find.md and
 //! docs/internals/listing.md.
 
-use dunlin_core::store::{Durability, MergeOptions};
 use dunlin_host::settings::Settings;
+use dunlin_store::{Durability, MergeOptions};
 
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::storage::listing_pool::NodeFinder;

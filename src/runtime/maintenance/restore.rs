@@ -1,10 +1,10 @@
 //! Restores the backup of one node into a data directory. See docs/guide/backup.md.
 
 use crate::storage::disk::RealDisk;
-use dunlin_core::store::{self, Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
 use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::data_dir::layouts::load_layouts;
 use dunlin_host::data_dir::policies::load_policies;
+use dunlin_store::{Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -38,8 +38,8 @@ pub fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io::Result
     }
     let disk = Arc::new(RealDisk::open_read_only(backup).map_err(io::Error::other)?);
     let inspection = match encryption {
-        Some(encryption) => store::inspect_encrypted(&disk, encryption, InspectDepth::Records),
-        None => store::inspect(&disk, InspectDepth::Records),
+        Some(encryption) => dunlin_store::inspect_encrypted(&disk, encryption, InspectDepth::Records),
+        None => dunlin_store::inspect(&disk, InspectDepth::Records),
     };
     let inspection = inspection.map_err(io::Error::other)?;
     if inspection.is_corrupt() || inspection.outcome != (OpenOutcome::NewActor { reason: RotationReason::Restored }) {

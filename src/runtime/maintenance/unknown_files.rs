@@ -2,8 +2,8 @@
 
 use crate::storage::backend::NodeDisk;
 use crate::storage::ballast;
-use dunlin_core::store::{Disk, FileName, is_store_file};
 use dunlin_host::data_dir::identity;
+use dunlin_store::{Disk, FileName, is_store_file};
 
 /// Maximum number of file names in the log line.
 const MAX_NAMED: usize = 10;

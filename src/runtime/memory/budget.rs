@@ -5,9 +5,9 @@
 
 use dunlin_api::MemoryStatus;
 use dunlin_core::node::NodeConfig;
-use dunlin_core::store::{DiskSpace, MemoryDisk};
 use dunlin_host::process::log_throttle::LogThrottle;
 use dunlin_host::settings::{Durability, Settings};
+use dunlin_store::{DiskSpace, MemoryDisk};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -213,8 +213,8 @@ impl MemoryMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{Disk, FileName};
     use dunlin_host::settings::Sources;
+    use dunlin_store::{Disk, FileName};
 
     const MIB: u64 = 1 << 20;
 

@@ -12,9 +12,9 @@ use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, ListCommand, Operation, Outcome, Quorum, Sloppiness,
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
-use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{Actor, Dot};
+use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

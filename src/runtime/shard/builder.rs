@@ -28,9 +28,9 @@ use crate::usage::Scanner;
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
-use dunlin_core::store::{DiskSpace, KeyFinder, Opened, Reader};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::Settings;
+use dunlin_store::{DiskSpace, KeyFinder, Opened, Reader};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 

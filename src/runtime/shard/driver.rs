@@ -449,12 +449,12 @@ mod tests {
     use dunlin_api::ClusterStatus;
     use dunlin_core::control::{LayoutReplicator, LayoutState, LayoutTimings};
     use dunlin_core::node::Sharding;
-    use dunlin_core::store::{CodecOptions, Durability, InitialState, OpenOptions, open};
     use dunlin_host::process::wall_clock::system_wall_clock;
     use dunlin_host::settings::Sources;
     use dunlin_host::tls::certificates::{Authority, TlsFiles};
     use dunlin_model::base::{ClusterId, NodeId, Random};
     use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
+    use dunlin_store::{CodecOptions, Durability, InitialState, OpenOptions, open};
     use tokio::sync::watch;
     use tokio::time::sleep;
 

@@ -8,8 +8,8 @@ use crate::memory::MemoryMeter;
 use crate::storage::space_monitor::SpaceMonitor;
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::{ControlInput, View};
-use dunlin_core::store::DiskSpace;
 use dunlin_model::causal::Actor;
+use dunlin_store::DiskSpace;
 use std::sync::Arc;
 use tokio::sync::watch;
 

@@ -52,10 +52,10 @@ impl AppendQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{Body, Record};
     use dunlin_model::base::{HybridTime, Key};
     use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
     use dunlin_model::ring::PartitionId;
+    use dunlin_store::{Body, Record};
     use std::sync::mpsc::{Receiver, channel};
 
     fn append(id: u64, length: usize) -> Append {

@@ -2,10 +2,6 @@
 
 use super::encryption::{encryption, key_variable};
 pub use super::node_disk::{NodeDisk, NodeFile};
-use dunlin_core::store::{
-    self, CodecOptions, CompressionChoice, Disk, DiskErrorKind, InitialState, OpenOptions, OpenOutcome, Opened,
-    Recovered, Reserve,
-};
 use dunlin_host::data_dir::identity::{NodeIdentity, check_cluster_version};
 use dunlin_host::data_dir::storage_mode::{check_durable, claim_for_memory};
 use dunlin_host::platform::platform;
@@ -14,6 +10,10 @@ use dunlin_host::process::open_files::OpenFiles;
 use dunlin_host::settings::{Durability, Settings};
 use dunlin_model::base::NodeVersions;
 use dunlin_model::causal::Actor;
+use dunlin_store::{
+    CodecOptions, CompressionChoice, Disk, DiskErrorKind, InitialState, OpenOptions, OpenOutcome, Opened, Recovered,
+    Reserve,
+};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub fn prepare_to_start(settings: &Settings) -> Result<(), ServeError> {
     let directory = &settings.node.data_dir;
     // `open_disk` reports a missing or unusable directory.
     if let Ok(disk) = NodeDisk::open(directory) {
-        store::check_format(&disk).map_err(|error| ServeError::from_store(directory, &error))?;
+        dunlin_store::check_format(&disk).map_err(|error| ServeError::from_store(directory, &error))?;
         disk.update_ballast(Reserve::default(), 0);
     }
     Ok(())
@@ -82,7 +82,7 @@ pub fn open_store(
         initial_state,
         codec: CodecOptions { compression, encryption, versions: NodeVersions::at(identity.layout.cluster_version) },
     };
-    let opened = store::open(disk, options).and_then(|opened| opened.renew_actor(fresh_actor));
+    let opened = dunlin_store::open(disk, options).and_then(|opened| opened.renew_actor(fresh_actor));
     let opened = opened.map_err(|error| ServeError::from_store(directory, &error))?;
     opened.reader.set_max_open_segments(max_open_segments);
     log_recovery(&opened.recovered, settings);

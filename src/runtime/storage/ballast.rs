@@ -1,7 +1,7 @@
 //! A file that occupies part of the reserve, so that other programs cannot take it.
 
 use super::disk::RealDisk;
-use dunlin_core::store::{Disk, FileName, Reserve};
+use dunlin_store::{Disk, FileName, Reserve};
 
 /// The ballast is created once the free space is below this many reserves. Until then it would only waste space.
 const CREATE_BELOW_RESERVES: u64 = 16;

@@ -1,8 +1,8 @@
 //! The store's [`Disk`] trait implemented on a real file system.
 
-use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName};
 use dunlin_host::platform::platform;
 use dunlin_host::process::error::kind_of;
+use dunlin_store::{Disk, DiskError, DiskErrorKind, FileName};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
@@ -228,11 +228,11 @@ fn failure(operation: &'static str, file: &str, error: &io::Error) -> DiskError 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{
-        Body, CodecOptions, Durability, InitialState, OpenError, OpenOptions, OpenOutcome, Record, open,
-    };
     use dunlin_model::causal::{Actor, Dot, DotSet};
     use dunlin_model::ring::PartitionId;
+    use dunlin_store::{
+        Body, CodecOptions, Durability, InitialState, OpenError, OpenOptions, OpenOutcome, Record, open,
+    };
     use std::sync::Arc;
 
     fn options(actor: u64) -> OpenOptions {
@@ -287,8 +287,8 @@ mod tests {
     fn log_is_send_and_reader_is_sync() {
         fn moves<T: Send>() {}
         fn shared<T: Clone + Send + Sync>() {}
-        moves::<dunlin_core::store::Log<RealDisk>>();
-        shared::<dunlin_core::store::Reader<RealDisk>>();
+        moves::<dunlin_store::Log<RealDisk>>();
+        shared::<dunlin_store::Reader<RealDisk>>();
     }
 
     #[test]
@@ -393,7 +393,7 @@ mod tests {
         let options = OpenOptions { segment_bytes: 2 << 20, ..options(7) };
         let mut log = open(disk(directory.path()), options).unwrap().log;
         let mut counters = (1..).map(record);
-        let mut append = |log: &mut dunlin_core::store::Log<RealDisk>, count| {
+        let mut append = |log: &mut dunlin_store::Log<RealDisk>, count| {
             let records: Vec<_> = counters.by_ref().take(count).collect();
             records.chunks(1000).map(|batch| log.append(batch).unwrap()[0].0.segment).max().unwrap()
         };

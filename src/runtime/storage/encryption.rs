@@ -1,7 +1,7 @@
 //! Loads the keys for encryption at rest from files or from the environment.
 
-use dunlin_core::store::{Encryption, SecretKey};
 pub use dunlin_host::settings::KEY_VARIABLE;
+use dunlin_store::{Encryption, SecretKey};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 

@@ -9,9 +9,9 @@ use super::log_jobs::LogJobs;
 use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::StoreResponse;
-use dunlin_core::store::{AppendError, DiskError, Log, Record};
 use dunlin_core::usage::UsageCache;
 use dunlin_model::causal::Actor;
+use dunlin_store::{AppendError, DiskError, Log, Record};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -349,11 +349,11 @@ pub(crate) fn value_bytes(record: &Record) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::Body;
-    use dunlin_core::store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
     use dunlin_model::base::{HybridTime, Key};
     use dunlin_model::causal::{Content, Dot, DotSet, Object, Version, WriteMode};
     use dunlin_model::ring::PartitionId;
+    use dunlin_store::Body;
+    use dunlin_store::{CodecOptions, Durability, InitialState, OpenOptions, OpenOutcome, Opened, open};
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
     /// The default partition count, which determines the size of a checkpoint.

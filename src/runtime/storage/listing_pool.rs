@@ -9,12 +9,12 @@
 use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
 use crate::fairness::lock;
-use dunlin_core::store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
 use dunlin_core::usage::UsageCache;
 use dunlin_model::base::Tenant;
 use dunlin_model::filter::IndexDefinition;
 use dunlin_model::policy::Namespaces;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{Sender, sync_channel};

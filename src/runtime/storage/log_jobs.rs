@@ -1,7 +1,7 @@
 //! A thread that creates and seals segments, so that the flusher can keep writing batches.
 
 use super::backend::NodeDisk;
-use dunlin_core::store::{AppendError, Job, Log};
+use dunlin_store::{AppendError, Job, Log};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 /// A handle to the log job thread, which runs one job at a time and exits when the handle is dropped.
@@ -70,9 +70,9 @@ impl LogJobs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
     use dunlin_model::causal::{Actor, Dot, DotSet};
     use dunlin_model::ring::PartitionId;
+    use dunlin_store::{Body, CodecOptions, Durability, InitialState, OpenOptions, Record, open};
     use std::sync::Arc;
 
     /// Returns a log with a pending job.

@@ -2,7 +2,7 @@
 
 use super::ballast;
 use super::disk::{RealDisk, RealFile};
-use dunlin_core::store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile, Reserve};
+use dunlin_store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile, Reserve};
 use std::path::PathBuf;
 use std::sync::Arc;
 

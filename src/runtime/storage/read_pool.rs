@@ -3,8 +3,8 @@
 use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
 use dunlin_core::node::{Reuse, StoreResponse};
-use dunlin_core::store::{ReadError, Reader, Record, RecordLocation};
 use dunlin_model::causal::bytes_of_all;
+use dunlin_store::{ReadError, Reader, Record, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -176,10 +176,10 @@ fn response(read: Result<Record, ReadError>) -> StoreResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::store::{Body, CodecOptions, Durability, InitialState, Log, OpenOptions, Sequence, open};
     use dunlin_model::base::{HybridTime, Key, WallTime};
     use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
     use dunlin_model::ring::PartitionId;
+    use dunlin_store::{Body, CodecOptions, Durability, InitialState, Log, OpenOptions, Sequence, open};
     use std::collections::BTreeMap;
 
     struct Harness {

@@ -6,8 +6,8 @@
 
 use crate::telemetry::metrics::{Lookup, Metrics};
 use dunlin_core::node::NodeConfig;
-use dunlin_core::store::{Body, PackedRecord, Record, RecordLocation};
 use dunlin_model::causal::bytes_of_all;
+use dunlin_store::{Body, PackedRecord, Record, RecordLocation};
 use quick_cache::Weighter;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
 use std::sync::Arc;

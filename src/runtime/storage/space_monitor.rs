@@ -2,7 +2,7 @@
 
 use super::node_disk::NodeDisk;
 use crate::telemetry::metrics::Metrics;
-use dunlin_core::store::{Disk, DiskSpace, Reserve};
+use dunlin_store::{Disk, DiskSpace, Reserve};
 use std::sync::Arc;
 
 /// Compares the free disk space with the configured reserve.

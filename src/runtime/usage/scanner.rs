@@ -2,8 +2,8 @@
 
 use crate::storage::flusher::FlushRequest;
 use crate::storage::listing_pool::{NodeFinder, key_snapshot};
-use dunlin_core::store::ListError;
 use dunlin_core::usage::UsageScan;
+use dunlin_store::ListError;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};

@@ -1,7 +1,6 @@
 //! Creates a one-node cluster in an empty data directory.
 
 use super::saved_settings::UnsavedSettings;
-use dunlin_core::store::{FileName, is_store_file};
 use dunlin_host::data_dir::identity::{mark_as_new_cluster, save_identity, write_durably};
 use dunlin_host::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, FOUNDING_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES,
@@ -12,6 +11,7 @@ use dunlin_host::settings::{Settings, file_with};
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_store::{FileName, is_store_file};
 use std::fmt::Display;
 use std::path::PathBuf;
 

@@ -1,9 +1,9 @@
 //! Messages of the join protocol. A connection carries one request and one response, each on its own stream.
 
 use super::ticket::Invitation;
-use dunlin_core::store::Durability;
 use dunlin_model::base::{NodeId, VersionRange};
 use dunlin_model::policy::Policies;
+use dunlin_store::Durability;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;

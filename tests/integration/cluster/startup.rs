@@ -2,11 +2,11 @@
 
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line};
-use dunlin_core::store::{Body, CodecOptions, Disk, Encryption, OpenOptions, Record, SecretKey, open};
 use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_runtime::storage::disk::RealDisk;
+use dunlin_store::{Body, CodecOptions, Disk, Encryption, OpenOptions, Record, SecretKey, open};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -190,7 +190,7 @@ fn store_files(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = fs::read_dir(node.data()).unwrap().map(|entry| entry.unwrap().path());
     let is_store = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
-        dunlin_core::store::is_store_file(&dunlin_core::store::FileName(name.to_owned()))
+        dunlin_store::is_store_file(&dunlin_store::FileName(name.to_owned()))
     };
     entries.filter(is_store).map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }

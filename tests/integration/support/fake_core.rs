@@ -1,7 +1,6 @@
 //! An in-memory replacement for a node's core, for tests of the HTTP API. The `hostile` crate includes this file too.
 
 use dunlin_core::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
-use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_http::{HttpLimits, HttpState};
 use dunlin_model::base::{ClusterId, HybridTime, Key, WallTime};
@@ -10,6 +9,7 @@ use dunlin_runtime::auth::Authenticator;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::service::{ClientRequest, CoreHandle, CoreRequest, KeyValueService, ServiceConfig, TokenSecrets};
 use dunlin_runtime::telemetry::metrics::Metrics;
+use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};

@@ -37,7 +37,7 @@ fn banned_references(source: &Source, banned: &[&str], reason: &str) -> Vec<Stri
 }
 
 fn core_is_sans_io(source: &Source) -> Vec<String> {
-    if !["src/core/", "src/model/"].iter().any(|root| source.path.starts_with(root)) {
+    if !["src/core/", "src/model/", "src/store/"].iter().any(|root| source.path.starts_with(root)) {
         return Vec::new();
     }
     let reason = "the core is deterministic and performs no I/O; the driver passes in time, randomness and results";
@@ -61,6 +61,7 @@ fn core_performs_no_io() {
     ] {
         assert_reports(core_is_sans_io, "src/core/node/shard.rs", bad);
         assert_reports(core_is_sans_io, "src/model/base/key.rs", bad);
+        assert_reports(core_is_sans_io, "src/store/log/mod.rs", bad);
         assert_allows(core_is_sans_io, "src/server/lifecycle.rs", bad);
         assert_allows(core_is_sans_io, "src/core/node/shard.rs", &format!("#[cfg(test)]\nmod tests {{ {bad} }}"));
     }

@@ -8,14 +8,14 @@ const MAX_FILES_PER_FOLDER: usize = 15;
 /// The root directories of the crates whose imports are checked, besides those in [`LAYERS`].
 const TEST_CRATES: &[&str] = &["chaos/sim", "chaos/src"];
 
-/// The crates of the product and the modules of the two deterministic ones, from the lowest layer to the highest. Each
+/// The crates of the product and the modules of the core and the model, from the lowest layer to the highest. Each
 /// may use only lower layers.
 const LAYERS: &[&[&str]] = &[
     &["src/model/base"],
     &["src/model/causal", "src/model/ring", "src/model/filter"],
     &["src/model/register", "src/model/policy"],
     &["src/api", "src/core/membership"],
-    &["src/client", "src/core/store"],
+    &["src/client", "src/store"],
     &["src/bench", "src/core/replication"],
     &["src/core/control", "src/core/large"],
     &["src/core/node", "src/core/usage"],

@@ -4,8 +4,8 @@
 use super::{ObservedRead, check_stale};
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteId, WriteKind, WriteSet, WriteStatus, write_of};
-use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 use dunlin_model::base::{Key, Time};
+use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 
 /// The result of a successful listing.
 #[derive(Debug)]

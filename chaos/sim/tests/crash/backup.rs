@@ -2,13 +2,13 @@
 
 use crate::crash::power::{crashes, run};
 use crate::sweep;
-use dunlin_core::store::{
-    Durability, Linked, Log, OpenError, OpenOptions, OpenOutcome, Opened, RotationReason, back_up as back_up_between,
-    open,
-};
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::JobSchedule;
 use dunlin_sim::crash::model::{ACTOR, Model, encrypted, options, workload};
+use dunlin_store::{
+    Durability, Linked, Log, OpenError, OpenOptions, OpenOutcome, Opened, RotationReason, back_up as back_up_between,
+    open,
+};
 use std::sync::Arc;
 
 /// Runs the standard workload. Returns a snapshot of the disk and the still open log.

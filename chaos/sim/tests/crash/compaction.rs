@@ -3,13 +3,13 @@
 use crate::crash::model::{ACTOR, Model, delete, dot, hint, options, plain, put, workload};
 use crate::crash::power::{Run, check, check_repeatedly, crashes};
 use crate::sweep;
-use dunlin_core::store::{
-    AppendError, Body, CompactionError, Durability, FindingKind, OpenOptions, OpenOutcome, Record, RotationReason, open,
-};
 use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{JobRunner, JobSchedule, Stage, StoreHarness};
 use dunlin_sim::disk::CrashOutcome;
+use dunlin_store::{
+    AppendError, Body, CompactionError, Durability, FindingKind, OpenOptions, OpenOutcome, Record, RotationReason, open,
+};
 use std::sync::Arc;
 
 /// Returns the standard workload followed by overwrites, deletes, drops and hints over many segments.
@@ -185,7 +185,7 @@ fn tombstones_and_deleted_values_are_eventually_removed() {
     compare(&disk, &records);
     harness.store.log.close().unwrap();
     disk.end_process();
-    let inspected = dunlin_core::store::inspect(&disk, dunlin_core::store::InspectDepth::Records).unwrap();
+    let inspected = dunlin_store::inspect(&disk, dunlin_store::InspectDepth::Records).unwrap();
     assert!(!inspected.is_corrupt());
     assert!(inspected.contents.unwrap().kinds["object"] < 20, "tombstones were not removed");
 }

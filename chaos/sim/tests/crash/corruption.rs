@@ -2,16 +2,16 @@
 
 use crate::crash::model::{ACTOR, Model, assert_same, dot, options, put, workload};
 use crate::sweep;
-use dunlin_core::store::{
-    AppendError, Body, Durability, FindingKind, InspectDepth, OpenError, OpenOptions, OpenOutcome, Opened, Record,
-    RecordLocation, RotationReason, inspect, open,
-};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Object};
 use dunlin_model::register::{RegisterVote, VoterId};
 use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::disk::CrashOutcome;
+use dunlin_store::{
+    AppendError, Body, Durability, FindingKind, InspectDepth, OpenError, OpenOptions, OpenOutcome, Opened, Record,
+    RecordLocation, RotationReason, inspect, open,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -396,7 +396,7 @@ fn interrupted_corruption_repair_is_repeated() {
 fn lost_sealed_record_is_removed_from_its_key_file() {
     let (disk, records, flipped) = corrupt();
     let store = check_corrupt(&disk, &records, "both");
-    let lost = |found: &&dunlin_core::store::Finding| found.kind == FindingKind::LostRecords;
+    let lost = |found: &&dunlin_store::Finding| found.kind == FindingKind::LostRecords;
     let segments: BTreeSet<u32> = store.recovered.findings.iter().filter(lost).map(|found| found.segment).collect();
     assert!(segments.contains(&flipped[0].segment), "{segments:?}");
     disk.end_process();

@@ -2,11 +2,11 @@
 
 use crate::crash::model::{ACTOR, Model, assert_same, options, put, workload};
 use crate::sweep;
-use dunlin_core::store::{AppendError, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason, open};
 use dunlin_model::causal::Actor;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{JobRunner, JobSchedule};
 use dunlin_sim::disk::CrashOutcome;
+use dunlin_store::{AppendError, Durability, OpenOptions, OpenOutcome, Opened, Record, RotationReason, open};
 use std::sync::Arc;
 
 /// The result of running a workload until a power cut: the disk, the numbers of acknowledged and attempted records, and

@@ -2,13 +2,13 @@
 
 use crate::crash::model::{Model, delete_by, options, put_by};
 use crate::sweep;
-use dunlin_core::store::{
-    AppendError, CompactionError, Durability, InspectDepth, Linked, OpenOptions, OpenOutcome, Opened, Record,
-    RotationReason, back_up as back_up_between, inspect, open,
-};
 use dunlin_model::base::Random;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{JobRunner, JobSchedule, StoreHarness};
+use dunlin_store::{
+    AppendError, CompactionError, Durability, InspectDepth, Linked, OpenOptions, OpenOutcome, Opened, Record,
+    RotationReason, back_up as back_up_between, inspect, open,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ fn run_session(disk: &Arc<SimDisk>, random: &mut Random, history: &mut History, 
             Err(AppendError::Poisoned(_)) => return,
         }
         for record in &batch {
-            if let dunlin_core::store::Body::Object { dots, .. } = &record.body {
+            if let dunlin_store::Body::Object { dots, .. } = &record.body {
                 let dots = dots.dots().map(|dot| (dot.actor.0, record.partition.0, dot.counter));
                 dots.for_each(|dot| assert!(history.allocated.insert(dot), "seed {seed}: {dot:?} was allocated twice"));
             }

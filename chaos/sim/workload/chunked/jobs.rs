@@ -9,9 +9,9 @@ use dunlin_core::large::{
 use dunlin_core::replication::{
     Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
 };
-use dunlin_core::store::KeyQuery;
 use dunlin_model::base::{Key, Keyspace, Random};
 use dunlin_model::causal::{Content, DotSet, Filled, Part, Version};
+use dunlin_store::KeyQuery;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

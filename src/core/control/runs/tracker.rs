@@ -4,9 +4,9 @@ use super::history::RunHistory;
 use super::removal::{ReadmissionCheck, Removal};
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
 use crate::replication::{DiskPosition, Run, RunReport};
-use crate::store::{DiskSpace, Durability};
 use dunlin_model::base::{NodeId, Time};
 use dunlin_model::policy::Policies;
+use dunlin_store::{DiskSpace, Durability};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

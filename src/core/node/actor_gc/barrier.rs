@@ -2,8 +2,8 @@
 
 use crate::node::context::{Context, Effect};
 use crate::node::local::LocalStore;
-use crate::store::Sequence;
 use dunlin_model::base::Key;
+use dunlin_store::Sequence;
 use std::collections::BTreeSet;
 
 /// Reports `Closed` once everything that was in flight when the GC layout became the only live layout has finished.

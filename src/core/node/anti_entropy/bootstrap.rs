@@ -11,10 +11,10 @@ use crate::node::context::Context;
 use crate::node::local::{Completion, LocalStore, Replica};
 use crate::node::rebalance::Rebalance;
 use crate::replication::ClockReport;
-use crate::store::Body;
 use dunlin_model::base::{NodeId, Nodes, Time};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::Body;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bootstrap state of one shard's partitions. It is not persisted, so a restart begins again.

@@ -8,10 +8,10 @@ use super::transfer::TransferError;
 use crate::node::context::{AntiEntropyTimer, Context, MAX_PAGE_COST, NodeEvent, PullId, SessionId, transfer_cost};
 use crate::node::local::{Base, Completion, HashRange, LocalStore, Merge, MergeOrigin, ReadTag, UpdateError};
 use crate::replication::{AntiEntropyMessage, ClockReport, PullRequest, PullResponse, PulledObject};
-use crate::store::{Body, RecordLocation};
 use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::causal::{Actor, DotSet, Filled, Versions};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, RecordLocation};
 use std::collections::BTreeSet;
 
 /// Maximum number of local index slots that are read at once to find keys that a full sync omitted. If the source has

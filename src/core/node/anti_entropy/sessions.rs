@@ -10,10 +10,10 @@ use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, PullId, Session
 use crate::node::local::{Base, LocalStore, Merge, UpdateError};
 use crate::node::rebalance::Rebalance;
 use crate::replication::{ClockReport, PullResponse, PulledObject};
-use crate::store::DiskSpace;
 use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::causal::{Actor, bytes_of_all};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::DiskSpace;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

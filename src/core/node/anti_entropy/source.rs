@@ -8,10 +8,10 @@ use crate::node::local::{Change, Commit, Found, HashRange, LocalStore, ReadTag};
 use crate::replication::{
     AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
-use crate::store::RecordLocation;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{DotSet, Filled, Object};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::RecordLocation;
 use std::collections::BTreeMap;
 
 /// Maximum number of deleted keys on one page, at most 1 MiB. With more the session fails. The next session starts from

@@ -1,7 +1,7 @@
 //! A node's intervals, timeouts and size limits.
 
 use crate::control::ActorGcMode;
-use crate::store::Durability;
+use dunlin_store::Durability;
 use std::time::Duration;
 
 /// The transfer rate for which the delays before a repeated message allow, 12 Mbit/s.

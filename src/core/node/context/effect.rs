@@ -1,10 +1,10 @@
 //! The [`Effect`]s that a node returns to its driver.
 
 use crate::replication::{Message, Outcome};
-use crate::store::{KeyQuery, Record, RecordLocation};
 use dunlin_model::base::Nodes;
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{KeyQuery, Record, RecordLocation};
 
 /// An action that the driver must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 
 use crate::control::View;
 use crate::replication::{ChangesCommand, Command, ListCommand, Message, StrongCommand};
-use crate::store::{DiskSpace, KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{DiskSpace, KeyPage, LostRecord, Record, RecordLocation, Relocation, Sequence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

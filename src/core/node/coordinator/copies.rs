@@ -7,11 +7,11 @@ use crate::replication::{
     CopyKind, Message, Options, Refusal, ReplicateRequest, RequestId, Sloppiness, StoreReply, UnconfirmedCopy, WriteId,
     WriteTally,
 };
-use crate::store::{Body, HintBody};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
 use dunlin_model::causal::{Actor, Dot, Filled, bytes_of_all};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, HintBody};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

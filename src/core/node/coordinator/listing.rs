@@ -7,9 +7,9 @@ use crate::node::local::ReadablePartitions;
 use crate::replication::{
     Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum, Sloppiness,
 };
-use crate::store::{KeyPage, KeyQuery};
 use dunlin_model::base::{NodeId, Nodes, Random, Shares, Tenant, Time};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

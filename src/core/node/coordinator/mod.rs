@@ -20,12 +20,12 @@ use crate::replication::{
     Command, Eligibility, Failure, Forwarding, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness,
     StoreReply, TallyRow, WriteId,
 };
-use crate::store::DiskSpace;
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::DiskSpace;
 use forward::{Forwards, LocalAttempt};
 use hybrid_clock::HybridClock;
 use quorum::write_quorums;

@@ -17,12 +17,12 @@ use crate::replication::{
     Command, Condition, CopyKind, Failure, Forwarding, NewContent, Operation, Options, Outcome, ReadReply, ReadTally,
     Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
 };
-use crate::store::{Body, DiskSpace, HintBody, PreviousEntry};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};
 use dunlin_model::policy::Conflicts;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, DiskSpace, HintBody, PreviousEntry};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -8,8 +8,8 @@ use crate::node::local::{
     Change, Commit, Completion, Hint, HintDelivery, LoadedHint, LocalStore, Merge, MergeOrigin, Merged, UpdateError,
 };
 use crate::replication::{HandoffId, Message, Refusal, ReplicateRequest, RequestId, StoreReply};
-use crate::store::{Body, HintBody, Record, Sequence};
 use dunlin_model::base::NodeId;
+use dunlin_store::{Body, HintBody, Record, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

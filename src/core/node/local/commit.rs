@@ -2,10 +2,10 @@
 
 use crate::node::context::SessionId;
 use crate::replication::{HandoffId, RequestId, WriteId};
-use crate::store::Sequence;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Object};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::Sequence;
 
 /// A record has become durable and visible to readers.
 ///

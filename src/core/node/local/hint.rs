@@ -1,9 +1,9 @@
 //! The in-memory part of one hint. A long outage produces hundreds of thousands, so the struct is kept small.
 
-use crate::store::RecordLocation;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{DotSet, Outline};
 use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_store::RecordLocation;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 

@@ -1,10 +1,10 @@
 //! The index of the hints in a shard's log. The `handoff` module delivers them.
 
 use super::hint::Hint;
-use crate::store::{HintBody, RecordLocation, RecoveredHint, Sequence};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::Outline;
 use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_store::{HintBody, RecordLocation, RecoveredHint, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Estimated memory per hint: 160 bytes for [`Hint`], 160 for a context with three actors, and 80 for the three trees

@@ -13,10 +13,10 @@ use super::replica::{Candidates, Replica};
 use super::replicas::Replicas;
 use crate::node::context::{Context, Effect, NodeEvent, Reuse};
 use crate::replication::Want;
-use crate::store::{Body, HintBody, PreviousEntry, Record, RecordLocation, Sequence};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Filled, Object, Outline, entry_hash, live_hash};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, HintBody, PreviousEntry, Record, RecordLocation, Sequence};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

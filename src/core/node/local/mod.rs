@@ -33,14 +33,14 @@ use crate::control::{LayoutFreshness, StoreCheck};
 use crate::large::Entry;
 use crate::node::context::{Context, Effect, NodeEvent};
 use crate::replication::{ClockReport, NewContent, WriteId};
-use crate::store::{
-    Body, DiskSpace, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation,
-    Sequence,
-};
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, bytes_of_all};
 use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_store::{
+    Body, DiskSpace, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation,
+    Sequence,
+};
 use hash_range::FullSyncRanges;
 use loads::Loads;
 use replicas::Replicas;

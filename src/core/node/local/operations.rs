@@ -6,10 +6,10 @@ use super::commit::{Completion, PendingAck, StrongCaller};
 use super::version_cache::VersionMeta;
 use crate::node::context::{PageId, SessionId};
 use crate::replication::{HandoffId, KnownState, ReadId, RequestId, Want, WriteId};
-use crate::store::{HintBody, PreviousEntry, Sequence};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Dot, DotSet, Filled, Object, Outline};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{HintBody, PreviousEntry, Sequence};
 
 /// Identifies the operation that is waiting for a read.
 #[derive(Debug, Clone, Copy)]

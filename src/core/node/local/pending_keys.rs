@@ -1,8 +1,8 @@
 //! The keys of one partition that have appends in flight.
 
-use crate::store::PreviousEntry;
 use dunlin_model::base::Key;
 use dunlin_model::causal::Object;
+use dunlin_store::PreviousEntry;
 use std::collections::BTreeMap;
 
 /// There is rarely more than one pending key, so the first is stored inline. A `BTreeMap` allocates 2 KiB for its first

@@ -5,10 +5,10 @@ use super::pending_keys::PendingKeys;
 use super::readable::ReadableFlag;
 use super::version_cache::{CachedVersion, VersionCache, VersionMeta};
 use crate::node::context::Context;
-use crate::store::{Body, HintBody, PartitionTable, PreviousEntry, Record, RecordLocation, apply_to_vote};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outline, Version, Versions, entry_hash};
 use dunlin_model::register::RegisterVote;
+use dunlin_store::{Body, HintBody, PartitionTable, PreviousEntry, Record, RecordLocation, apply_to_vote};
 use smallvec::SmallVec;
 use std::hint::black_box;
 

@@ -2,8 +2,8 @@
 
 use super::readable::ReadablePartitions;
 use super::replica::Replica;
-use crate::store::{PartitionTable, Recovered};
 use dunlin_model::ring::{PartitionId, Partitioning};
+use dunlin_store::{PartitionTable, Recovered};
 use std::collections::BTreeMap;
 
 /// Replicas by partition. Every request needs about a dozen lookups, so this is a vector of boxes: the vector is small

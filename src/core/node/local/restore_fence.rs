@@ -10,9 +10,9 @@ use super::replicas::Replicas;
 use crate::control::ActorGcMode;
 use crate::node::context::Context;
 use crate::replication::ClockReport;
-use crate::store::{OpenOutcome, PartitionTable, Recovered, RotationReason};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{OpenOutcome, PartitionTable, Recovered, RotationReason};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bootstrapping partitions whose clock may come from a backup.

@@ -1,8 +1,8 @@
 //! Caches the version metadata of recently written keys, to avoid disk reads.
 
-use crate::store::RecordLocation;
 use dunlin_model::base::{HybridTime, Key};
 use dunlin_model::causal::Dot;
+use dunlin_store::RecordLocation;
 use smallvec::SmallVec;
 use std::hint::black_box;
 

@@ -16,10 +16,10 @@ pub(crate) use resync::Resync;
 use crate::node::context::{AntiEntropyTimer, Context, Effect, Timer};
 use crate::node::local::{Completion, LocalStore, Replica};
 use crate::replication::ClockReport;
-use crate::store::Body;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::Body;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -12,8 +12,8 @@
 
 use crate::node::context::Context;
 use crate::node::local::{Completion, LocalStore};
-use crate::store::{Body, LostRecord, PreviousEntry, RecordOwner};
 use dunlin_model::causal::{DotSet, Object};
+use dunlin_store::{Body, LostRecord, PreviousEntry, RecordOwner};
 
 /// Replaces each lost record that is still current. Records that cannot be replaced yet are skipped, and the driver
 /// reports them again.

@@ -8,10 +8,10 @@
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
 use crate::replication::{Command, Condition, Operation, Options};
-use crate::store::DiskSpace;
 use dunlin_model::base::{Key, Time, WallTime};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::DiskSpace;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 

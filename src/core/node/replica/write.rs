@@ -3,12 +3,12 @@
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::{Completion, LocalStore, Merge, MergeOrigin, Merged, PendingAck, UpdateError};
 use crate::replication::{Message, Refusal, ReplicateRequest, RequestId, StoreReply};
-use crate::store::{Body, HintBody};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{NodeId, Time};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::register::{PendingWrite, Stamp};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, HintBody};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@ use crate::node::{NodeEvent, transfer_cost};
 use crate::replication::{
     AntiEntropyMessage, Command, Message, Options, PullRequest, PullResponse, Quorum, ReplicateRequest, Sloppiness,
 };
-use crate::store::Body;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::DotSet;
+use dunlin_store::Body;
 use std::time::Duration;
 
 /// Writes `keys` while the third primary is cut off.

@@ -1,9 +1,9 @@
 use super::scene::{CommandExt, Scene, delete, failure, get, put, values, written};
 use crate::node::{Input, NodeEvent};
 use crate::replication::{Command, Failure, Message, Quorum, Refusal, Sloppiness, StoreReply};
-use crate::store::{Body, DiskSpace};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
+use dunlin_store::{Body, DiskSpace};
 
 /// Returns a cluster whose first primary sees the others as down, so that its writes do not leave it.
 fn isolated() -> (Scene, [NodeId; 3]) {

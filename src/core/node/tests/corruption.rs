@@ -3,9 +3,9 @@
 use super::scene::{CommandExt, PARTITION, Packet, Scene, delete, get, put, values, written};
 use crate::node::{Input, NodeEvent};
 use crate::replication::{Failure, Message, Outcome, Quorum, Refusal, StoreReply};
-use crate::store::{Body, LostRecord};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::{Actor, DotSet};
+use dunlin_store::{Body, LostRecord};
 use std::collections::BTreeSet;
 
 const NEW: Actor = Actor(77_777);
@@ -227,7 +227,7 @@ fn lost_hint_is_discarded_after_the_actor_rotation() {
     assert_eq!(scene.hints(fallback, b), 1, "the hint is kept until the actor is rotated");
     scene.complete_rotation_with(fallback, NEW);
     scene.feed(fallback, Input::Lost(vec![lost]));
-    assert!(matches!(scene.appended(fallback)[..], [crate::store::Record { body: Body::HintDone { .. }, .. }]));
+    assert!(matches!(scene.appended(fallback)[..], [dunlin_store::Record { body: Body::HintDone { .. }, .. }]));
     scene.settle();
     assert_eq!(scene.hints(fallback, b), 0);
 }

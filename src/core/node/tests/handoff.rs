@@ -3,10 +3,10 @@ use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::node::local::HintTable;
 use crate::replication::{Command, Message, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId};
-use crate::store::{RecordLocation, RecoveredHint, Sequence};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled};
 use dunlin_model::ring::Layout;
+use dunlin_store::{RecordLocation, RecoveredHint, Sequence};
 use std::sync::Arc;
 
 /// Makes a write for which `f` holds a hint for `c`. `f` still considers `c` up.

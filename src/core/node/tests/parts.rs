@@ -3,10 +3,10 @@
 use crate::control::{ClusterTime, Confirmation, LiveLayouts, StoreCheck, View};
 use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions};
 use crate::replication::{ListMessage, Message};
-use crate::store::{KeyQuery, Recovered};
 use dunlin_model::base::{ClusterId, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
+use dunlin_store::{KeyQuery, Recovered};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

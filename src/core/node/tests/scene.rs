@@ -8,13 +8,13 @@ use crate::replication::{
     Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, StrongCommand,
     StrongOperation, WriteResult,
 };
-use crate::store::{
-    Body, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome, Opened, PageEnd, PartitionTable,
-    PreviousEntry, Reader, Record, RecordLocation, RecordOwner, Recovered, Relocation, RotationReason, Sequence, open,
-};
 use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{Actor, DotSet, entry_hash};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
+use dunlin_store::{
+    Body, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome, Opened, PageEnd, PartitionTable,
+    PreviousEntry, Reader, Record, RecordLocation, RecordOwner, Recovered, Relocation, RotationReason, Sequence, open,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

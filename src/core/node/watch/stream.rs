@@ -5,10 +5,10 @@ use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
     Positions, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys,
 };
-use crate::store::KeyQuery;
 use bytes::Bytes;
 use dunlin_model::base::Key;
 use dunlin_model::causal::Filled;
+use dunlin_store::KeyQuery;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

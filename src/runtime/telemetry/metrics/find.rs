@@ -1,6 +1,6 @@
 //! Metrics for queries by value and their indexes.
 
-use dunlin_core::store::IndexStatus;
+use dunlin_store::IndexStatus;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

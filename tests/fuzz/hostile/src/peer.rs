@@ -11,10 +11,10 @@ use dunlin_core::replication::{
     ChangesCommand, Command, Condition, Message, NewContent, Operation, Options, Positions, Quorum, StrongCommand,
     StrongMessage, StrongOperation, Wait, WatchMessage, WatchedKeys,
 };
-use dunlin_core::store::{Record, RecordLocation, Recovered, Sequence};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::Layout;
+use dunlin_store::{Record, RecordLocation, Recovered, Sequence};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

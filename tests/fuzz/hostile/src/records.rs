@@ -3,11 +3,11 @@
 use super::Target;
 use crate::support::memory::within;
 use crate::support::messages::{chunk_list, vote};
-use dunlin_core::store::{Body, Disk, FileName, InspectDepth, Opened, Record, Recovered, inspect, open};
 use dunlin_model::base::{ClusterVersion, NodeVersions, VersionRange};
 use dunlin_model::ring::PartitionId;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::model::{self, Model};
+use dunlin_store::{Body, Disk, FileName, InspectDepth, Opened, Record, Recovered, inspect, open};
 use std::sync::Arc;
 
 const SEGMENT: u32 = 1;

@@ -1,11 +1,11 @@
 //! Fuzz target for recovery from a corrupted data directory.
 
 use super::Target;
-use dunlin_core::store::{Disk, FileName};
 use dunlin_model::base::Random;
 use dunlin_sim::SimDisk;
 use dunlin_sim::crash::{CorruptRange, EncryptionMode, ShutdownKind, WrittenStore};
 use dunlin_sim::disk::SECTOR_BYTES;
+use dunlin_store::{Disk, FileName};
 use std::cell::LazyCell;
 
 /// Input bytes per corruption: kind (1), file (1), offset in 65,536ths of the file (2) and length (2).

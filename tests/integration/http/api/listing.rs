@@ -5,9 +5,9 @@ use crate::support::fake_core::FakeCore;
 use crate::support::requests::keys;
 use dunlin_client::{Method, Request, Response};
 use dunlin_core::replication::{Failure, Outcome, Quorum};
-use dunlin_core::store::{KeyPage, PageEnd};
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode, entry_hash};
+use dunlin_store::{KeyPage, PageEnd};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

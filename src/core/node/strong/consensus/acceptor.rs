@@ -4,11 +4,11 @@ use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
 use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, VoteReport};
-use crate::store::{Body, DiskSpace, Durability};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revisions_up_to};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::{Body, DiskSpace, Durability};
 use std::sync::Arc;
 
 pub(crate) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongResponse) {

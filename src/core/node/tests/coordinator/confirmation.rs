@@ -4,8 +4,8 @@ use crate::control::{Confirmation, LiveLayouts, View};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, get, put, values};
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum, Sloppiness};
-use crate::store::KeyQuery;
 use dunlin_model::base::NodeId;
+use dunlin_store::KeyQuery;
 use std::sync::Arc;
 
 const REFUSED: Outcome = Outcome::Failed(Failure::TooFewReplicas { required: 1, reachable: 0 });

@@ -1,8 +1,8 @@
 use crate::control::LiveLayouts;
 use crate::node::tests::scene::{Scene, delete, put};
 use crate::replication::{Failure, ListCommand, Options, Outcome, Quorum};
-use crate::store::{KeyQuery, PageEnd};
 use dunlin_model::base::NodeId;
+use dunlin_store::{KeyQuery, PageEnd};
 use std::sync::Arc;
 
 fn list(limit: usize) -> ListCommand {

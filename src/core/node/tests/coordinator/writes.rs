@@ -3,11 +3,11 @@ use crate::node::{Input, NodeEvent};
 use crate::replication::{
     Condition, Explain, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, Sloppiness, StoreReply, WriteId,
 };
-use crate::store::DiskSpace;
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLING_BYTES};
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode};
+use dunlin_store::DiskSpace;
 
 #[test]
 fn write_is_replicated_while_it_is_appended() {

@@ -4,9 +4,9 @@ use crate::node::tests::scene::{CommandExt, Packet, Scene, failure, get, put, va
 use crate::replication::{
     Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, ReadId, RequestId, Sloppiness,
 };
-use crate::store::KeyQuery;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
+use dunlin_store::KeyQuery;
 
 const EAST: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const WEST: [NodeId; 3] = [NodeId(4), NodeId(5), NodeId(6)];

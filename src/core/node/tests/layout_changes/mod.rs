@@ -6,10 +6,10 @@ use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, put_sibling,
 use crate::control::{LiveLayouts, TransferMode};
 use crate::node::{NodeEvent, Transfer, TransferError};
 use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Outcome, Quorum, Sloppiness};
-use crate::store::Body;
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::Layout;
+use dunlin_store::Body;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,13 +5,13 @@ mod fake_core;
 
 use dunlin_api::ClusterStatus;
 use dunlin_core::replication::Command;
-use dunlin_core::store::KeyQuery;
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_http::{HttpLimits, HttpState, serve_stream};
 use dunlin_model::base::WallTime;
 use dunlin_model::policy::Policies;
 use dunlin_runtime::auth::{AnonymousAccess, Authenticator};
 use dunlin_runtime::service::CoreHandle;
+use dunlin_store::KeyQuery;
 use fake_core::{FakeCore, http_state};
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

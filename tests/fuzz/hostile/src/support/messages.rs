@@ -12,7 +12,6 @@ use dunlin_core::replication::{
     StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId, VoteReport,
     VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
-use dunlin_core::store::{KeyPage, KeyQuery, PageEnd};
 use dunlin_model::base::{ClusterId, ClusterVersion, HybridTime, Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
 use dunlin_model::filter::{Filter, Operator, ValueCondition};
@@ -22,6 +21,7 @@ use dunlin_model::register::{
     TransactionRecord, VoterId, revision_dot,
 };
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
+use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);

@@ -1,0 +1,510 @@
+//! A compact in-memory hash index from key hashes to record locations.
+
+use super::slot::{KEPT_BITS, Slot};
+use crate::RecordLocation;
+
+/// Load factor in percent above which the table grows, to keep probe sequences short.
+const MAX_LOAD_PERCENT: usize = 85;
+
+/// Load factor in percent below which the table shrinks. Bounds memory at 12 / 0.55 = 21.8 bytes per key. A resize
+/// leaves the load at 68 to 70%, so about a fifth of the keys must be added or removed before the next one.
+const MIN_LOAD_PERCENT: usize = 55;
+
+/// Load factor in percent after shrinking.
+const SHRUNK_LOAD_PERCENT: usize = 70;
+
+/// Number of home slots in the smallest table.
+const MIN_HOMES: usize = 8;
+
+/// Number of overflow slots added after the last home slot. At maximum load, one table in 200 needs more.
+const TAIL_SLOTS: usize = 16;
+
+/// Maps each key of a partition to the location of its newest record, without storing the key.
+///
+/// # Truncated hashes
+///
+/// The key hashes of a partition share their top bits. The index derives this common *prefix* from the inserted hashes,
+/// and a slot stores only the next 28 bits. As a result:
+///
+/// - [`Index::candidates`] may return locations of other keys, so the caller must compare the key it reads. A key
+///   without candidates is absent.
+/// - [`Index::holds`] and [`Index::remove`] are exact, because a location belongs to one key.
+/// - [`Index::from`] yields truncated hashes, whose remaining bits are zero. Keys with the same truncated hash form a
+///   group, and iteration starts with the whole group that contains `from`. Pages that end at group boundaries
+///   therefore miss no key, even if the prefix shrinks between pages. The first and last group of a page may include
+///   keys outside its hash range.
+/// - A truncated hash stays valid for `holds`, because the prefix only shrinks until the index is empty.
+///
+/// # Layout
+///
+/// The table uses ordered linear probing. An entry's *home* slot is its hash scaled to the table size. The entry is
+/// stored at or after its home with no empty slot in between, and all entries are sorted by hash and location. Tables
+/// are 55 to 85% full and grow by a quarter, which costs 14.1 to 21.8 bytes per key. A resize moves every entry of the
+/// partition, and clustered hashes are searched linearly.
+#[derive(Debug, Clone, Default)]
+pub struct Index {
+    /// The home slots, followed by the overflow slots.
+    slots: Vec<Slot>,
+    homes: usize,
+    len: usize,
+    /// Sum of the rounded record lengths.
+    bytes: u64,
+    prefix: Prefix,
+}
+
+/// The leading bits shared by all hashes inserted since the index was last empty.
+#[derive(Debug, Clone, Copy, Default)]
+struct Prefix {
+    /// The prefix, padded with zeros.
+    base: u64,
+    /// The prefix length, at most [`MAX_PREFIX_BITS`].
+    bits: u32,
+}
+
+/// The prefix must leave enough hash bits to fill a slot.
+const MAX_PREFIX_BITS: u32 = u64::BITS - KEPT_BITS;
+
+impl Index {
+    /// Returns the number of keys.
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns whether the index has no keys.
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Returns the total size of the indexed records. Each length is rounded up by at most a quarter.
+    pub fn record_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the memory used by the index, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.slots.capacity() * size_of::<Slot>()
+    }
+
+    /// Returns the locations that may hold a key with this hash, in ascending order and with rounded-up lengths. If
+    /// there are none, the key is absent.
+    pub fn candidates(&self, hash: u64) -> impl Iterator<Item = RecordLocation> + '_ {
+        let kept = self.prefix.kept(hash).filter(|_| self.len > 0);
+        let start = kept.map_or(self.slots.len(), |kept| self.search(Slot::before_all_of(kept)));
+        let group = self.slots_from(start).take_while(move |slot| !slot.is_empty() && Some(slot.kept()) == kept);
+        group.map(Slot::location)
+    }
+
+    /// Prefetches the home slot of `hash` into the CPU cache.
+    pub fn prefetch(&self, hash: u64) {
+        let home = self.prefix.kept(hash).map(|kept| self.home(Slot::before_all_of(kept)));
+        std::hint::black_box(home.and_then(|home| self.slots.get(home).copied()));
+    }
+
+    /// Returns whether `location` is still the newest record of its key. `hash` is the key's full or truncated hash.
+    pub fn holds(&self, hash: u64, location: RecordLocation) -> bool {
+        self.find(hash, location).is_some()
+    }
+
+    /// Adds an entry. `location` must not already be in the index.
+    pub fn insert(&mut self, hash: u64, location: RecordLocation) {
+        let mut prefix = self.prefix;
+        if self.is_empty() {
+            prefix = Prefix::of(hash);
+        }
+        prefix.widen(hash);
+        if prefix.bits != self.prefix.bits || self.is_full() {
+            let homes = if self.is_full() { grown(self.homes) } else { self.homes };
+            self.rebuild(homes, prefix);
+        }
+        let kept = self.prefix.kept(hash).expect("the prefix was adjusted to cover this hash");
+        let slot = Slot::new(kept, location);
+        self.put(slot);
+        (self.len, self.bytes) = (self.len + 1, self.bytes + u64::from(slot.location().length));
+    }
+
+    /// Removes an entry if it exists.
+    pub fn remove(&mut self, hash: u64, location: RecordLocation) {
+        let Some(at) = self.find(hash, location) else { return };
+        self.take(at);
+        let length = self.prefix.kept(hash).map_or(0, |kept| Slot::new(kept, location).location().length);
+        (self.len, self.bytes) = (self.len - 1, self.bytes - u64::from(length));
+        if self.len == 0 {
+            *self = Self::default();
+        } else if self.homes > MIN_HOMES && self.len * 100 < self.homes * MIN_LOAD_PERCENT {
+            self.rebuild((self.len * 100 / SHRUNK_LOAD_PERCENT).max(MIN_HOMES), self.prefix);
+        }
+    }
+
+    /// Returns the entries whose full hash may be at least `from`, sorted by hash and location. Hashes are truncated
+    /// and lengths rounded up.
+    pub fn from(&self, from: u64) -> impl Iterator<Item = (u64, RecordLocation)> + '_ {
+        let start = match self.prefix.kept(from) {
+            Some(kept) if self.len > 0 => self.search(Slot::before_all_of(kept)),
+            None if from > self.prefix.base => self.slots.len(),
+            _ => 0,
+        };
+        let full = self.slots_from(start).filter(|slot| !slot.is_empty());
+        full.map(|slot| (self.prefix.hash(slot.kept()), slot.location()))
+    }
+
+    fn slots_from(&self, start: usize) -> impl Iterator<Item = Slot> + '_ {
+        self.slots.get(start..).unwrap_or_default().iter().copied()
+    }
+
+    fn find(&self, hash: u64, location: RecordLocation) -> Option<usize> {
+        let slot = Slot::new(self.prefix.kept(hash)?, location);
+        let at = self.search(slot);
+        (self.slots.get(at) == Some(&slot)).then_some(at)
+    }
+
+    /// Returns the position of `slot`, or the position at which to insert it.
+    fn search(&self, slot: Slot) -> usize {
+        let home = self.home(slot);
+        let before = self.slots_from(home).take_while(|other| !other.is_empty() && *other < slot).count();
+        home + before
+    }
+
+    fn home(&self, slot: Slot) -> usize {
+        ((slot.kept() as u64 * self.homes as u64) >> KEPT_BITS) as usize
+    }
+
+    /// Inserts `slot` in order, shifting later entries up to the next empty slot.
+    fn put(&mut self, slot: Slot) {
+        let at = self.search(slot);
+        let run = self.slots_from(at).take_while(|other| !other.is_empty()).count();
+        if at + run >= self.slots.len() {
+            self.lengthen(at + run + 1);
+        }
+        if let Some(run) = self.slots.get_mut(at..=at + run) {
+            run.rotate_right(1);
+            run.first_mut().into_iter().for_each(|first| *first = slot);
+        }
+    }
+
+    /// Removes the entry at `at`, shifting displaced entries back toward their homes.
+    fn take(&mut self, at: usize) {
+        let rest = self.slots.get(at + 1..).unwrap_or_default().iter().zip(at + 1..);
+        let run = rest.take_while(|(slot, at)| !slot.is_empty() && self.home(**slot) < *at).count();
+        if let Some(run) = self.slots.get_mut(at..=at + run) {
+            run.rotate_left(1);
+            run.last_mut().into_iter().for_each(|last| *last = Slot::EMPTY);
+        }
+    }
+
+    /// Adds overflow slots. Reserves exactly, because doubling the vector would waste memory.
+    fn lengthen(&mut self, needed: usize) {
+        let length = needed + TAIL_SLOTS;
+        self.slots.reserve_exact(length.saturating_sub(self.slots.len()));
+        self.slots.resize(length, Slot::EMPTY);
+    }
+
+    fn is_full(&self) -> bool {
+        (self.len + 1) * 100 > self.homes * MAX_LOAD_PERCENT
+    }
+
+    /// Rebuilds the table with a new size and a prefix no longer than the current one.
+    fn rebuild(&mut self, homes: usize, prefix: Prefix) {
+        let old = std::mem::take(self);
+        let kept = |slot: Slot| prefix.kept(old.prefix.hash(slot.kept())).map(|kept| slot.with_kept(kept));
+        *self = Index { slots: Vec::new(), homes: homes.max(MIN_HOMES), len: old.len, bytes: old.bytes, prefix };
+        self.lengthen(self.homes);
+        let slots = old.slots.iter().copied().filter(|slot| !slot.is_empty());
+        if prefix.bits == old.prefix.bits {
+            return self.fill(slots);
+        }
+        // A shorter prefix merges groups, whose locations must be sorted again.
+        let mut slots: Vec<Slot> = slots.filter_map(kept).collect();
+        slots.sort_unstable();
+        self.fill(slots.into_iter());
+    }
+
+    /// Fills an empty table from sorted entries.
+    fn fill(&mut self, slots: impl Iterator<Item = Slot>) {
+        let mut next = 0;
+        for slot in slots {
+            let at = self.home(slot).max(next);
+            if at >= self.slots.len() {
+                self.lengthen(at + 1);
+            }
+            if let Some(target) = self.slots.get_mut(at) {
+                *target = slot;
+            }
+            next = at + 1;
+        }
+    }
+}
+
+impl Prefix {
+    /// Returns the longest allowed prefix of `hash`.
+    fn of(hash: u64) -> Prefix {
+        Prefix { base: hash & !(u64::MAX >> MAX_PREFIX_BITS), bits: MAX_PREFIX_BITS }
+    }
+
+    /// Shortens the prefix until it covers `hash`.
+    fn widen(&mut self, hash: u64) {
+        self.bits = self.bits.min((self.base ^ hash).leading_zeros());
+        self.base &= !(u64::MAX >> self.bits);
+    }
+
+    /// Returns the bits of `hash` that a slot stores, or `None` if `hash` does not start with the prefix.
+    fn kept(self, hash: u64) -> Option<u32> {
+        let inside = (self.base ^ hash).leading_zeros() >= self.bits;
+        inside.then_some((hash << self.bits >> (u64::BITS - KEPT_BITS)) as u32)
+    }
+
+    /// Returns the lowest hash with these stored bits.
+    fn hash(self, kept: u32) -> u64 {
+        self.base | u64::from(kept) << (u64::BITS - KEPT_BITS - self.bits)
+    }
+}
+
+/// Compares the entries as [`Index::from`] yields them. Table size is ignored, but prefix length affects the result.
+impl PartialEq for Index {
+    fn eq(&self, other: &Self) -> bool {
+        self.len == other.len && self.from(0).eq(other.from(0))
+    }
+}
+
+impl Eq for Index {}
+
+/// Returns the next larger table size.
+fn grown(homes: usize) -> usize {
+    (homes + homes / 4).max(MIN_HOMES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_model::base::Random;
+    use proptest::prelude::*;
+    use std::collections::BTreeSet;
+
+    /// Returns a distinct location for each number.
+    fn location(number: u32) -> RecordLocation {
+        RecordLocation { segment: number >> 4, offset: (number & 15) * 8, length: 8 }
+    }
+
+    #[test]
+    fn colliding_keys_are_all_candidates() {
+        let mut index = Index::default();
+        index.insert(5, location(0));
+        index.insert(5, location(1));
+        index.insert(6 << 40, location(2));
+        assert_eq!(index.candidates(5).collect::<Vec<_>>(), [location(0), location(1)]);
+        index.remove(5, location(0));
+        assert_eq!(index.candidates(5).collect::<Vec<_>>(), [location(1)]);
+        assert_eq!(index.from(6 << 40).collect::<Vec<_>>(), [(6 << 40, location(2))]);
+    }
+
+    #[test]
+    fn iteration_starts_with_the_whole_hash_group() {
+        let mut index = Index::default();
+        // The first and last hash share no prefix, so the two in the middle truncate to the same 28 bits.
+        for (hash, number) in [(0, 1), (7 << 36 | 9, 2), (7 << 36 | 5, 3), (1 << 63, 4)] {
+            index.insert(hash, location(number));
+        }
+        let listed = |from| index.from(from).map(|(hash, location)| (hash, location.offset / 8)).collect::<Vec<_>>();
+        assert_eq!(listed(0), [(0, 1), (7 << 36, 2), (7 << 36, 3), (1 << 63, 4)]);
+        assert_eq!(listed(7 << 36 | 8), [(7 << 36, 2), (7 << 36, 3), (1 << 63, 4)]);
+        assert_eq!(listed(8 << 36), [(1 << 63, 4)]);
+        assert!(listed(u64::MAX).is_empty());
+        assert!(index.holds(7 << 36, location(2)) && index.holds(7 << 36 | 9, location(2)));
+        assert!(!index.holds(8 << 36, location(2)));
+    }
+
+    #[test]
+    fn iteration_from_outside_the_prefix_yields_all_or_nothing() {
+        let mut index = Index::default();
+        index.insert(5 << 60, location(1));
+        index.insert((5 << 60) + 1, location(2));
+        assert_eq!(index.from(4 << 60).count(), 2);
+        assert_eq!(index.from(6 << 60).count(), 0);
+        assert_eq!(index.candidates(6 << 60).count(), 0);
+        assert_eq!(Index::default().from(0).count(), 0);
+        assert_eq!(Index::default().candidates(0).count(), 0);
+    }
+
+    #[test]
+    fn index_stores_the_bits_after_the_common_prefix() {
+        let mut index = Index::default();
+        let hash = |low: u64| 923 << 54 | low;
+        let mut random = Random::from_seed(7);
+        for number in 0..1000 {
+            index.insert(hash(random.below(1 << 54)), location(number));
+        }
+        assert_eq!(index.prefix.bits, 10);
+        assert!(
+            index.slots.len() <= index.homes + 2 * TAIL_SLOTS,
+            "home slots must be spread over the partition's hash range"
+        );
+    }
+
+    #[test]
+    fn table_shrinks_as_keys_are_removed() {
+        let mut index = Index::default();
+        let mut random = Random::from_seed(7);
+        let keys: Vec<(u64, RecordLocation)> = (0..10_000).map(|n| (random.below(u64::MAX), location(n))).collect();
+        keys.iter().for_each(|(hash, location)| index.insert(*hash, *location));
+        for (left, (hash, location)) in (0..keys.len()).rev().zip(&keys) {
+            index.remove(*hash, *location);
+            let max_bytes = (left * 24).max((MIN_HOMES + 2 * TAIL_SLOTS + 2) * size_of::<Slot>()) + 512;
+            assert!(index.memory_bytes() <= max_bytes, "{} bytes for {left} keys", index.memory_bytes());
+        }
+        assert_eq!(index.memory_bytes(), size_of::<Index>());
+    }
+
+    /// Asserts that entries are sorted and that no empty slot lies between an entry and its home.
+    fn is_well_formed(index: &Index) {
+        let full: Vec<Slot> = index.slots.iter().copied().filter(|slot| !slot.is_empty()).collect();
+        assert!(full.is_sorted_by(|a, b| a < b));
+        assert_eq!(full.len(), index.len);
+        assert_eq!(full.iter().map(|slot| u64::from(slot.location().length)).sum::<u64>(), index.bytes);
+        for (at, slot) in index.slots.iter().enumerate().filter(|(_, slot)| !slot.is_empty()) {
+            let home = index.home(*slot);
+            assert!(home <= at && index.slots[home..at].iter().all(|slot| !slot.is_empty()));
+        }
+    }
+
+    /// Checks every query method against a set of full hashes.
+    fn agrees(index: &Index, model: &BTreeSet<(u64, RecordLocation)>, probes: &[u64]) {
+        is_well_formed(index);
+        assert_eq!((index.len(), index.is_empty()), (model.len(), model.is_empty()));
+        let cut = |hash: u64| index.prefix.kept(hash).map(|kept| index.prefix.hash(kept));
+        let mut all: Vec<(u64, RecordLocation)> =
+            model.iter().map(|(hash, location)| (cut(*hash).unwrap(), *location)).collect();
+        all.sort_unstable();
+        assert_eq!(index.from(0).collect::<Vec<_>>(), all);
+        for &probe in probes {
+            let like = all.iter().filter(|(hash, _)| Some(*hash) == cut(probe)).map(|(_, location)| *location);
+            assert!(index.candidates(probe).eq(like), "candidates of {probe:x}");
+            let beyond = index.from(probe).collect::<BTreeSet<_>>();
+            for (hash, location) in model {
+                let shown = (cut(*hash).unwrap(), *location);
+                assert!(*hash < probe || beyond.contains(&shown), "{hash:x} is missing from {probe:x} on");
+                assert!(index.holds(*hash, *location) && index.holds(shown.0, *location));
+            }
+            assert!(beyond.iter().all(|(hash, _)| cut(probe).is_some_and(|cut| *hash == cut) || *hash >= probe));
+        }
+    }
+
+    #[derive(Debug, Clone)]
+    enum Step {
+        Insert(u64),
+        /// Removes the key at this rank, scaled to the number of keys.
+        Remove(u16),
+        /// Removes this many keys, starting from the lowest hash.
+        RemoveMany(u8),
+    }
+
+    /// Generates uniform, clustered, nearly equal, equal and extreme hashes.
+    fn hash() -> impl Strategy<Value = u64> {
+        prop_oneof![
+            4 => any::<u64>(),
+            4 => (0u64..1 << 20).prop_map(|low| 923 << 54 | low << 20),
+            4 => (0u64..64).prop_map(|low| 923 << 54 | low),
+            2 => (0u64..64).prop_map(|low| !low),
+            1 => Just(923 << 54),
+            1 => Just(0),
+            1 => Just(u64::MAX),
+        ]
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            8 => hash().prop_map(Step::Insert),
+            3 => any::<u16>().prop_map(Step::Remove),
+            1 => (0u8..40).prop_map(Step::RemoveMany),
+        ]
+    }
+
+    /// Generates steps either with arbitrary hashes or, as in a real partition, within one hash range.
+    fn steps() -> impl Strategy<Value = Vec<Step>> {
+        let sliced = |steps: Vec<Step>| {
+            let slice = |step| match step {
+                Step::Insert(hash) => Step::Insert(923 << 54 | hash >> 10),
+                other => other,
+            };
+            steps.into_iter().map(slice).collect()
+        };
+        let any = || proptest::collection::vec(step(), 0..300);
+        prop_oneof![any(), any().prop_map(sliced)]
+    }
+
+    proptest! {
+        #[test]
+        fn index_matches_a_set_of_full_hashes(
+            steps in steps(),
+            probes in proptest::collection::vec(hash(), 4),
+        ) {
+            let (mut index, mut model) = (Index::default(), BTreeSet::new());
+            for (step, number) in steps.into_iter().zip(1..) {
+                let (count, skipped) = match step {
+                    Step::Insert(hash) => {
+                        index.insert(hash, location(number));
+                        model.insert((hash, location(number)));
+                        (0, 0)
+                    }
+                    Step::Remove(rank) => (1, (usize::from(rank) * model.len()) >> 16),
+                    Step::RemoveMany(count) => (usize::from(count), 0),
+                };
+                for (hash, location) in model.iter().copied().skip(skipped).take(count).collect::<Vec<_>>() {
+                    index.remove(hash, location);
+                    index.remove(hash, location);
+                    model.remove(&(hash, location));
+                }
+                is_well_formed(&index);
+            }
+            agrees(&index, &model, &probes);
+        }
+
+        /// Pages through the index as a full sync does, inserting keys between pages.
+        #[test]
+        fn paging_misses_no_key_when_the_prefix_shrinks(
+            keys in proptest::collection::vec(hash(), 1..60),
+            others in proptest::collection::vec(hash(), 0..60),
+            page in 1usize..4,
+        ) {
+            let mut index = Index::default();
+            let keys: Vec<(u64, RecordLocation)> = keys.into_iter().zip((0..).map(location)).collect();
+            keys.iter().for_each(|(hash, location)| index.insert(*hash, *location));
+            let mut others = others.into_iter().zip((1000..).map(location));
+            let (mut from, mut listed) = (0, BTreeSet::new());
+            loop {
+                let mut slots: Vec<(u64, RecordLocation)> = Vec::new();
+                let whole = |slots: &[(u64, RecordLocation)], hash| slots.last().is_none_or(|(last, _)| *last != hash);
+                let mut next = None;
+                for (hash, location) in index.from(from) {
+                    if slots.len() >= page && whole(&slots, hash) {
+                        next = Some(hash);
+                        break;
+                    }
+                    slots.push((hash, location));
+                }
+                listed.extend(slots.iter().map(|(_, location)| *location));
+                let missing = keys.iter().find(|(hash, location)| {
+                    *hash >= from && next.is_none_or(|next| *hash < next) && !slots.iter().any(|slot| slot.1 == *location)
+                });
+                prop_assert_eq!(missing, None, "from {:x} to {:x?}", from, next);
+                let Some(next) = next else { break };
+                prop_assert!(next > from);
+                from = next;
+                others.next().into_iter().for_each(|(hash, location)| index.insert(hash, location));
+            }
+            prop_assert!(keys.iter().all(|(_, location)| listed.contains(location)));
+        }
+    }
+
+    #[test]
+    fn index_uses_less_than_24_bytes_per_key() {
+        let mut tables = vec![Index::default(); 1024];
+        let mut random = Random::from_seed(2);
+        for count in 1..=1_300_000u32 {
+            let hash = random.u64();
+            tables[(hash >> 54) as usize].insert(hash, location(count));
+            if count >= 1_000_000 && count % 20_000 == 0 {
+                let bytes: usize = tables.iter().map(Index::memory_bytes).sum();
+                assert!(bytes < 24 * count as usize, "{bytes} bytes for {count} keys");
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Sorted, compressed chunks of a [`KeyRun`](super::KeyRun).
+
+use super::KeyEntry;
+use super::block::{Block, BlockBuilder, first_key};
+use crate::Sequence;
+
+/// Target block size. Kept small because a key listing scans half a block of every chunk on average.
+const BLOCK_BYTES: usize = 1 << 10;
+
+/// An immutable, shareable batch of entries in key file encoding. An entry takes about 20 bytes plus the suffix that
+/// its key does not share with the previous one.
+#[derive(Debug)]
+pub(super) struct Chunk {
+    segment: u32,
+    lowest: Sequence,
+    blocks: Box<[Box<[u8]>]>,
+}
+
+impl Chunk {
+    /// Sorts and encodes `entries`.
+    pub(super) fn of<'a>(segment: u32, entries: impl IntoIterator<Item = &'a KeyEntry>) -> Chunk {
+        let mut sorted: Vec<&KeyEntry> = entries.into_iter().collect();
+        sorted.sort_by(|one, other| one.order(other));
+        let lowest = sorted.iter().map(|entry| entry.sequence).min().unwrap_or_default();
+        let (mut blocks, mut block) = (Vec::new(), BlockBuilder::default());
+        for (entry, count) in sorted.iter().zip(1..) {
+            block.put(lowest, entry, None);
+            if block.bytes.len() >= BLOCK_BYTES || count == sorted.len() {
+                blocks.push(block.bytes.as_slice().into());
+                block.clear();
+            }
+        }
+        Chunk { segment, lowest, blocks: blocks.into() }
+    }
+
+    pub(super) fn segment(&self) -> u32 {
+        self.segment
+    }
+
+    /// Returns the base for the entries' relative sequence numbers.
+    pub(super) fn lowest(&self) -> Sequence {
+        self.lowest
+    }
+
+    /// Returns the first block that may hold `key` or a higher key. A key's entries may begin in the block before the
+    /// one that starts with it.
+    pub(super) fn first_block_for(&self, key: &[u8]) -> usize {
+        self.blocks.partition_point(|block| first_key(block) < key).saturating_sub(1)
+    }
+
+    /// Returns block `number`, or `None` past the end.
+    pub(super) fn block(&self, number: usize) -> Option<Block> {
+        self.blocks.get(number).map(|bytes| Block::new(bytes.to_vec()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key_file::EntryKind;
+    use dunlin_model::base::Key;
+    use dunlin_model::ring::PartitionId;
+
+    /// The memory use of a node under write load depends on this.
+    #[test]
+    fn typical_entry_takes_less_than_half_its_unpacked_size() {
+        let entry = |number: u32| KeyEntry {
+            partition: PartitionId(number % 1024),
+            key: Key::new(format!("user{:012}", number * 7919 % 100_000)).unwrap(),
+            sequence: Sequence(1 << 40 | u64::from(number)),
+            offset: (60 << 20) + number * 168,
+            length: 168,
+            content_bytes: 0,
+            entry_hash: u64::MAX - u64::from(number),
+            kind: EntryKind::Live,
+        };
+        let entries: Vec<KeyEntry> = (0..2048).map(entry).collect();
+        let chunk = Chunk::of(1, &entries);
+        let bytes = size_of_val(&*chunk.blocks) + chunk.blocks.iter().map(|bytes| bytes.len()).sum::<usize>();
+        assert!(2 * bytes < size_of_val(entries.as_slice()), "{bytes} bytes");
+    }
+}

@@ -1,0 +1,274 @@
+//! The indexes of all segments, and their upkeep in the background.
+
+use super::memory_index::{IndexError, IndexSource, MemoryIndex};
+use super::page::Merge;
+use super::snapshot::Segment;
+use super::{KeyQuery, KeySnapshot};
+use crate::disk::files::remove_if_exists;
+use crate::format::names::{index_file_name, is_index_file};
+use crate::format::sealed::SealedSegment;
+use crate::key_file::{KeyFile, KeyFileError, NewestCursor, NewestEntry, write_key_file};
+use crate::{Disk, DiskError, FileName};
+use dunlin_model::filter::{IndexDefinition, Term};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Maximum number of a segment's latest records that a lookup indexes itself. With more, it scans the segment.
+const MAX_LOOKUP_BACKLOG: u64 = 16_384;
+
+/// Number of updates that skip a segment after it could not be indexed.
+const RETRY_AFTER_UPDATES: u32 = 40;
+
+/// A segment number and the id of an index definition.
+type IndexId = (u32, u64);
+
+/// The state of a store's indexes, and the result of an update.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct IndexStatus {
+    /// The number of index files that sealed segments still lack. Lookups scan those segments.
+    pub missing_files: usize,
+    /// The total size of the index files in bytes.
+    pub file_bytes: u64,
+    /// The number of files that this update has written: 0 or 1.
+    pub written_files: u64,
+    /// The errors of this update. The failed work is retried later.
+    pub errors: Vec<String>,
+}
+
+/// Indexes are a cache: a segment that has none is scanned.
+pub(super) struct Indexes<D: Disk> {
+    disk: Arc<D>,
+    state: Mutex<State<D>>,
+}
+
+struct State<D: Disk> {
+    files: BTreeMap<IndexId, (FileName, KeyFile<D>)>,
+    in_memory: BTreeMap<IndexId, Arc<MemoryIndex>>,
+    /// The remaining updates until a failed index is tried again.
+    postponed: BTreeMap<IndexId, u32>,
+    /// The files that were needed when the directory was last cleaned. `None` before the first time.
+    cleaned_for: Option<BTreeSet<FileName>>,
+}
+
+fn name_of(sealed: &SealedSegment, definition: &IndexDefinition) -> FileName {
+    index_file_name(sealed.segment, sealed.stamp(definition.id()))
+}
+
+impl<D: Disk> Indexes<D> {
+    pub(super) fn new(disk: Arc<D>) -> Self {
+        let (files, in_memory, postponed) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Indexes { disk, state: Mutex::new(State { files, in_memory, postponed, cleaned_for: None }) }
+    }
+
+    /// Adds the keys of one segment that have `term` and are in the range of `query`. If the segment has no index yet,
+    /// adds all its keys in that range.
+    pub(super) fn add_candidates(
+        &self,
+        merge: &mut Merge<D>,
+        source: &IndexSource<'_, D>,
+        segment: Segment<'_>,
+        query: &KeyQuery,
+        (definition, term): (&IndexDefinition, Term),
+    ) -> Result<(), KeyFileError> {
+        let start = [term.as_bytes(), query.start()].concat();
+        if let Some(file) = self.file((segment.number(), definition.id())) {
+            if file.may_contain_term(term) {
+                merge.add_cursor(NewestCursor::of_term(file.iter_from(&start), term))?;
+            }
+            return Ok(());
+        }
+        let Some(index) = self.current_in_memory(source, segment, definition) else {
+            return source.lister.add_keys(merge, source.snapshot, segment, query);
+        };
+        let open = index.run().open().iter().filter_map(|entry| NewestEntry::of_term(entry, segment.number(), term));
+        merge.add_entries(open.filter(|entry| query.covers(&entry.key)));
+        index.run().closed_from(&start).try_for_each(|cursor| merge.add_cursor(NewestCursor::of_term(cursor, term)))
+    }
+
+    /// Returns an index file, if it has been built.
+    pub(super) fn file(&self, id: IndexId) -> Option<KeyFile<D>> {
+        self.lock().files.get(&id).map(|(_, file)| file.clone())
+    }
+
+    /// Deletes the index file that caused `error`, if any, so that the next update rebuilds it.
+    pub(super) fn discard_corrupt(&self, definition_id: u64, error: &KeyFileError) {
+        let mut state = self.lock();
+        state.files.retain(|id, (name, _)| {
+            let is_corrupt = match error {
+                KeyFileError::Disk(error) => error.is_corruption() && error.file.ends_with(&name.0),
+                KeyFileError::Corrupt { segment, .. } | KeyFileError::UnknownFormat { segment, .. } => {
+                    *id == (*segment, definition_id)
+                }
+            };
+            // If the file cannot be deleted, the next lookup fails on it again, scans instead, and retries this.
+            !(is_corrupt && remove_if_exists(&*self.disk, name).is_ok())
+        });
+    }
+
+    /// Deletes obsolete indexes, indexes the new records of unsealed segments, opens existing files, and writes at most
+    /// one missing file.
+    pub(super) fn update(
+        &self,
+        source: &IndexSource<'_, D>,
+        definitions: &[IndexDefinition],
+        reserve_bytes: u64,
+    ) -> IndexStatus {
+        let mut status = IndexStatus::default();
+        if let Err(error) = self.remove_obsolete(source.snapshot, definitions) {
+            status.errors.push(format!("cannot delete obsolete index files: {error}"));
+        }
+        self.open_files(source.snapshot, definitions);
+        // Start with the newest segment, whose index is in memory and only needs to be written.
+        let segments: Vec<Segment<'_>> = source.snapshot.segments().collect();
+        for segment in segments.into_iter().rev() {
+            for definition in definitions {
+                let id = (segment.number(), definition.id());
+                let updated = match segment {
+                    _ if self.lock().postponed.contains_key(&id) => Ok(()),
+                    Segment::Unsealed(_) => self.catch_up(source, segment, definition).map(drop),
+                    Segment::Sealed(sealed) => self.write_file(source, sealed, definition, reserve_bytes, &mut status),
+                };
+                if let Err(error) = updated {
+                    status.errors.push(format!("cannot index segment {:08x}: {error}", segment.number()));
+                    let mut state = self.lock();
+                    state.in_memory.remove(&id);
+                    state.postponed.insert(id, RETRY_AFTER_UPDATES);
+                }
+            }
+        }
+        let IndexStatus { missing_files, file_bytes, .. } = self.status(source.snapshot, definitions);
+        IndexStatus { missing_files, file_bytes, ..status }
+    }
+
+    /// Counts the open and the missing files.
+    pub(super) fn status(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> IndexStatus {
+        let (state, mut status) = (self.lock(), IndexStatus::default());
+        for id in definitions.iter().map(IndexDefinition::id) {
+            for sealed in snapshot.sealed.iter() {
+                match state.files.get(&(sealed.segment, id)) {
+                    Some((_, file)) => status.file_bytes += file.summary().bytes,
+                    None => status.missing_files += 1,
+                }
+            }
+        }
+        status
+    }
+
+    /// Opens the files that an earlier process has written.
+    fn open_files(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) {
+        for sealed in snapshot.sealed.iter() {
+            for definition in definitions {
+                if !self.lock().files.contains_key(&(sealed.segment, definition.id())) {
+                    // A file that is missing or corrupt is written again.
+                    let _ = self.open_file(snapshot, sealed, definition);
+                }
+            }
+        }
+    }
+
+    fn open_file(
+        &self,
+        snapshot: &KeySnapshot,
+        sealed: &SealedSegment,
+        definition: &IndexDefinition,
+    ) -> Result<(), KeyFileError> {
+        let (stamp, segment_key) = (sealed.stamp(definition.id()), snapshot.key_of(Segment::Sealed(sealed)));
+        let file = KeyFile::open_index(self.disk.clone(), sealed.segment, stamp, segment_key)?;
+        let (id, mut state) = ((sealed.segment, definition.id()), self.lock());
+        state.files.insert(id, (name_of(sealed, definition), file));
+        state.in_memory.remove(&id);
+        Ok(())
+    }
+
+    /// Writes a segment's index file if it is missing, unless this update has already written a file.
+    fn write_file(
+        &self,
+        source: &IndexSource<'_, D>,
+        sealed: &SealedSegment,
+        definition: &IndexDefinition,
+        reserve_bytes: u64,
+        status: &mut IndexStatus,
+    ) -> Result<(), IndexError> {
+        if status.written_files > 0 || self.lock().files.contains_key(&(sealed.segment, definition.id())) {
+            return Ok(());
+        }
+        // An index file is about as large as the key file.
+        if self.disk.free_space()?.0 < reserve_bytes.saturating_add(sealed.key_file.bytes) {
+            return Err(IndexError::NoSpace);
+        }
+        let index = self.catch_up(source, Segment::Sealed(sealed), definition)?;
+        write_key_file(&*self.disk, &index.run().clone().into_index(sealed.stamp(definition.id())))?;
+        status.written_files += 1;
+        Ok(self.open_file(source.snapshot, sealed, definition)?)
+    }
+
+    /// Returns an in-memory index that covers the segment, if that takes little work. A sealed segment has one only
+    /// until its file is written.
+    fn current_in_memory(
+        &self,
+        source: &IndexSource<'_, D>,
+        segment: Segment<'_>,
+        definition: &IndexDefinition,
+    ) -> Option<Arc<MemoryIndex>> {
+        let id = (segment.number(), definition.id());
+        let state = self.lock();
+        let backlog = match (state.in_memory.get(&id), segment) {
+            (Some(index), _) => index.backlog(segment),
+            (None, Segment::Unsealed(_)) if !state.postponed.contains_key(&id) => segment.entries(),
+            (None, _) => return None,
+        };
+        drop(state);
+        // After an error the segment is scanned. The next update meets the same error and reports it.
+        (backlog <= MAX_LOOKUP_BACKLOG).then(|| self.catch_up(source, segment, definition).ok())?
+    }
+
+    /// Extends the in-memory index to the whole segment. Works on a copy, so that lookups do not wait.
+    fn catch_up(
+        &self,
+        source: &IndexSource<'_, D>,
+        segment: Segment<'_>,
+        definition: &IndexDefinition,
+    ) -> Result<Arc<MemoryIndex>, IndexError> {
+        let id = (segment.number(), definition.id());
+        let known = self.lock().in_memory.get(&id).cloned();
+        let known = known.unwrap_or_else(|| Arc::new(MemoryIndex::new(source.snapshot, segment)));
+        if known.backlog(segment) == 0 {
+            return Ok(known);
+        }
+        let index = Arc::new(known.extended(source, segment, definition)?);
+        let mut state = self.lock();
+        let is_newest = state.in_memory.get(&id).is_none_or(|other| other.entries() < index.entries());
+        if is_newest && !state.files.contains_key(&id) {
+            state.in_memory.insert(id, Arc::clone(&index));
+        }
+        Ok(index)
+    }
+
+    /// Discards the indexes of compacted segments and of removed definitions, and counts down the postponed ones.
+    fn remove_obsolete(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> Result<(), DiskError> {
+        let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+        for definition in definitions {
+            ids.extend(snapshot.segments().map(|segment| (segment.number(), definition.id())));
+            names.extend(snapshot.sealed.iter().map(|sealed| name_of(sealed, definition)));
+        }
+        let mut state = self.lock();
+        state.files.retain(|_, (name, _)| names.contains(name));
+        state.in_memory.retain(|id, _| ids.contains(id));
+        state.postponed.retain(|_, updates| {
+            *updates -= 1;
+            *updates > 0
+        });
+        if state.cleaned_for.as_ref() == Some(&names) {
+            return Ok(());
+        }
+        drop(state);
+        let mut obsolete = self.disk.list()?.into_iter().filter(|name| is_index_file(name) && !names.contains(name));
+        obsolete.try_for_each(|name| remove_if_exists(&*self.disk, &name))?;
+        self.lock().cleaned_for = Some(names);
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<D>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,166 @@
+//! Builds pages of keys, caching open key files between requests.
+
+use super::page::Merge;
+use super::snapshot::Segment;
+use super::{KeyPage, KeyQuery, KeySnapshot};
+use crate::format::sealed::SealedSegment;
+use crate::key_file::{Descriptor, KeyFile, KeyFileError, NewestCursor, NewestEntry};
+use crate::merged::{KEYS_FAMILY, MergedFiles, Sources};
+use crate::{Disk, DiskErrorKind};
+use dunlin_model::filter::PatternError;
+use dunlin_model::ring::PartitionId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Maximum number of key files kept open, which covers 8 GiB of 64 MiB segments. The others are reopened for each block
+/// read (about 5 µs).
+pub const MAX_OPEN_KEY_FILES: usize = 128;
+
+/// Lists keys from any thread. Use one per store, because it caches key files.
+pub struct KeyLister<D: Disk> {
+    disk: Arc<D>,
+    open: Mutex<BTreeMap<u32, Open<D>>>,
+    max_open_files: usize,
+    pub(super) merged: MergedFiles<D>,
+}
+
+/// A cached key file.
+struct Open<D: Disk> {
+    generation: u64,
+    descriptor: Descriptor,
+    file: KeyFile<D>,
+}
+
+/// An error from listing keys. It must never be treated as an empty page.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ListError {
+    /// Compaction has deleted a segment of the snapshot. Retry with a new snapshot.
+    #[error("the key snapshot refers to a segment that compaction has deleted")]
+    Stale,
+    /// A key file is corrupt or unreadable. A scrub or the next recovery rebuilds it.
+    #[error("{0}")]
+    Unreadable(String),
+    /// The query's filter does not compile.
+    #[error(transparent)]
+    Filter(#[from] PatternError),
+}
+
+impl<D: Disk> KeyLister<D> {
+    /// Creates a lister for the store on `disk`.
+    pub fn new(disk: Arc<D>) -> Self {
+        KeyLister { disk, open: Mutex::default(), max_open_files: MAX_OPEN_KEY_FILES, merged: MergedFiles::new() }
+    }
+
+    /// Keeps at most `count` key files open, or [`MAX_OPEN_KEY_FILES`] if that is fewer.
+    pub fn with_max_open_files(self, count: usize) -> Self {
+        KeyLister { max_open_files: count.min(MAX_OPEN_KEY_FILES), ..self }
+    }
+
+    /// Returns the keys in `snapshot` that are in the range of `query` and belong to a `wanted` partition. The
+    /// query's filter is ignored; [`KeyFinder`](super::KeyFinder) applies it.
+    pub fn page(
+        &self,
+        snapshot: &KeySnapshot,
+        query: &KeyQuery,
+        wanted: &dyn Fn(PartitionId) -> bool,
+    ) -> Result<KeyPage, ListError> {
+        let selected = |entry: &NewestEntry| Ok(wanted(entry.partition) && snapshot.keeps(entry));
+        let page = self.read(snapshot, query, |mut merge| merge.page(query, selected, || false));
+        page.map_err(|error| self.failed(error))
+    }
+
+    /// Passes the keys of all segments in the range of `query` to `read`. Starts over if a merged file fails.
+    pub(super) fn read<T>(
+        &self,
+        snapshot: &KeySnapshot,
+        query: &KeyQuery,
+        read: impl Fn(Merge<D>) -> Result<T, KeyFileError>,
+    ) -> Result<T, KeyFileError> {
+        self.evict_unused(snapshot);
+        self.merged.read(KEYS_FAMILY, &snapshot.sealed, |sources| read(self.merge(snapshot, sources, query)?))
+    }
+
+    /// Returns the keys of `sources` and of the unsealed segments in the range of `query`.
+    pub(super) fn merge(
+        &self,
+        snapshot: &KeySnapshot,
+        sources: &Sources<D>,
+        query: &KeyQuery,
+    ) -> Result<Merge<D>, KeyFileError> {
+        let mut merge = Merge::new();
+        sources.merged_from(query.start()).try_for_each(|cursor| merge.add_cursor(NewestCursor::new(cursor)))?;
+        for segment in snapshot.with_unsealed(&sources.unmerged) {
+            self.add_keys(&mut merge, snapshot, segment, query)?;
+        }
+        Ok(merge)
+    }
+
+    /// Adds the keys of one segment in the range of `query`.
+    pub(super) fn add_keys(
+        &self,
+        merge: &mut Merge<D>,
+        snapshot: &KeySnapshot,
+        segment: Segment<'_>,
+        query: &KeyQuery,
+    ) -> Result<(), KeyFileError> {
+        match segment {
+            Segment::Sealed(sealed) => {
+                merge.add_cursor(NewestCursor::new(self.key_file(snapshot, sealed)?.iter_from(query.start())))
+            }
+            Segment::Unsealed(run) => {
+                let open = run.open().iter().filter(|entry| query.covers(&entry.key));
+                merge.add_entries(open.map(|entry| NewestEntry::of(entry, run.segment())));
+                run.closed_from(query.start()).try_for_each(|cursor| merge.add_cursor(NewestCursor::new(cursor)))
+            }
+        }
+    }
+
+    /// Converts an error from reading key files.
+    pub(super) fn failed(&self, error: KeyFileError) -> ListError {
+        match error {
+            KeyFileError::Disk(error) if error.kind == DiskErrorKind::NotFound => ListError::Stale,
+            error => {
+                // The failed file may be rebuilt, and the error does not always identify it, so clear the whole cache.
+                self.lock().clear();
+                ListError::Unreadable(error.to_string())
+            }
+        }
+    }
+
+    /// Opens a sealed segment's key file, or takes it from the cache, and checks it against the manifest.
+    pub(super) fn key_file(&self, snapshot: &KeySnapshot, sealed: &SealedSegment) -> Result<KeyFile<D>, KeyFileError> {
+        let known = self
+            .lock()
+            .get(&sealed.segment)
+            .filter(|open| open.generation == sealed.generation)
+            .map(|open| open.file.clone());
+        // Ignore the cached file if it has been rebuilt with different contents.
+        if let Some(file) = known.filter(|file| sealed.key_file == file.summary().into()) {
+            return Ok(file);
+        }
+        let kept = self.lock().values().filter(|open| open.descriptor == Descriptor::Kept).count();
+        let descriptor = if kept < self.max_open_files { Descriptor::Kept } else { Descriptor::PerRead };
+        let (segment, generation) = (sealed.segment, sealed.generation);
+        // Open without holding the lock, so that other listings continue.
+        let segment_key = snapshot.codec.keys().segment_key(sealed.data_key);
+        let file = KeyFile::open_as(self.disk.clone(), segment, generation, segment_key, descriptor)?;
+        if sealed.key_file != file.summary().into() {
+            return Err(KeyFileError::Corrupt { segment, reason: "does not match the manifest" });
+        }
+        self.lock().insert(segment, Open { generation, descriptor, file: file.clone() });
+        Ok(file)
+    }
+
+    /// Closes the key files of compacted and merged segments. Keeps segments with higher numbers than the snapshot's,
+    /// which belong to a newer snapshot.
+    pub(super) fn evict_unused(&self, snapshot: &KeySnapshot) {
+        let sources = self.merged.sources(KEYS_FAMILY, &snapshot.sealed);
+        let listed = |segment: &u32| sources.unmerged.binary_search_by_key(segment, |sealed| sealed.segment).is_ok();
+        let highest = snapshot.sealed.last().map_or(0, |sealed| sealed.segment);
+        self.lock().retain(|segment, _| *segment > highest || listed(segment));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Open<D>>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
