@@ -103,7 +103,9 @@ fn crash(seed: u64, states: u64) -> ExitCode {
     let begun = std::time::Instant::now();
     let (checked, violation) = enumerate(seed, states);
     println!("{checked}");
-    let (states, scripts, seconds) = (checked.total(), checked.scripts, begun.elapsed().as_secs_f64());
+    let states = checked.total();
+    let scripts = checked.scripts;
+    let seconds = begun.elapsed().as_secs_f64();
     let bad = u64::from(violation.is_some());
     println!("{states} distinct states of {scripts} scripts, {bad} failed, {seconds:.1} s, from seed {seed}");
     if let Some(violation) = &violation {
@@ -126,7 +128,8 @@ fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
         let begun = std::time::Instant::now();
         let (flips, violation) = flip(seed, shutdown, encryption, coverage);
         let bad = u64::from(violation.is_some());
-        let (bits, seconds) = (flips.bits(), begun.elapsed().as_secs_f64());
+        let bits = flips.bits();
+        let seconds = begun.elapsed().as_secs_f64();
         println!("{flips}\n{shutdown:?}, {encryption:?}: {bits} flips, {bad} failed, {seconds:.1} s");
         if let Some(violation) = violation {
             println!("{violation}");

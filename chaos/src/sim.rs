@@ -149,7 +149,8 @@ impl SimCommand {
         let (done, reports) = sync_channel(0);
         thread::scope(|scope| {
             for _ in 0..self.jobs {
-                let (done, next) = (done.clone(), &next);
+                let done = done.clone();
+                let next = &next;
                 scope.spawn(
                     move || while next().is_some_and(|seed| done.send(self.run_seed(seed, scenario)).is_ok()) {},
                 );
@@ -240,7 +241,8 @@ fn in_order<I: Iterator<Item = u64>>(
 impl Summary {
     fn new() -> Self {
         let start = Instant::now();
-        let (counters, missing) = (Counters::default(), Vec::new());
+        let counters = Counters::default();
+        let missing = Vec::new();
         Self { start, runs: 0, failed: 0, successes: 0, traces: 0, counters, missing }
     }
 
@@ -292,6 +294,7 @@ fn parse_count(text: &str) -> Result<usize, String> {
 fn parse_range(text: &str) -> Result<(u64, u64), String> {
     let (first, last) = text.split_once("..").ok_or("expected an inclusive range of the form FIRST..LAST")?;
     let number = |text: &str| text.trim_start_matches('=').parse::<u64>().map_err(|error| format!("{text}: {error}"));
-    let (first, last) = (number(first)?, number(last)?);
+    let first = number(first)?;
+    let last = number(last)?;
     if first > last { Err(format!("{first} is greater than {last}")) } else { Ok((first, last)) }
 }

@@ -65,7 +65,8 @@ pub fn measure<'a>(
             seed: plan.load.seed,
         };
         let version = env!("CARGO_PKG_VERSION").into();
-        let (stages, peer_stages) = (run.into_reports(), peer.map(Run::into_reports).unwrap_or_default());
+        let stages = run.into_reports();
+        let peer_stages = peer.map(Run::into_reports).unwrap_or_default();
         Ok(Report { format: FORMAT, version, command, machine: Machine::current(), load, stages, peer_stages })
     })
 }

@@ -43,7 +43,8 @@ async fn update(bar: ProgressBar, state: Rc<StageState>, began: Instant) {
     loop {
         ticks.tick().await;
         let second = state.stats.borrow_mut().second();
-        let (p50, p99) = (milliseconds(second.p50_us), milliseconds(second.p99_us));
+        let p50 = milliseconds(second.p50_us);
+        let p99 = milliseconds(second.p99_us);
         let line = format!("{:>9}/s   p50 {p50:>8}   p99 {p99:>8}   failed {}", second.done, second.failed);
         if bar.is_hidden() {
             eprintln!("{:<16} {:>4} s {line}", state.stage.name, began.elapsed().as_secs());

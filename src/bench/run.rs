@@ -105,7 +105,8 @@ impl Run {
     fn start(&mut self, state: &Rc<StageState>, scheduler: &Rc<Scheduler>) -> Vec<JoinHandle<Connection>> {
         let connections = self.connections.drain(..);
         let run = |connection: Connection| {
-            let (state, scheduler) = (Rc::clone(state), Rc::clone(scheduler));
+            let state = Rc::clone(state);
+            let scheduler = Rc::clone(scheduler);
             spawn_local(async move { connection.run(&state, &scheduler).await })
         };
         connections.map(run).collect()

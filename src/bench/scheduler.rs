@@ -78,7 +78,9 @@ impl Scheduler {
     /// Releases open-loop requests as they become due, until all are released. Returns at once for a closed loop.
     pub(super) async fn release_on_schedule(&self) -> io::Result<()> {
         let Pace::Open { per_second } = self.pace else { return Ok(()) };
-        let (mut timer, count, mut released) = (FineTimer::new()?, self.count(per_second), 0);
+        let mut timer = FineTimer::new()?;
+        let count = self.count(per_second);
+        let mut released = 0;
         loop {
             let now = Instant::now();
             // The first request is due immediately.

@@ -258,7 +258,8 @@ fn authority(directory: &Path) -> Result<Authority> {
 }
 
 fn authority_of(directory: &Path, cluster: ClusterId) -> Result<Authority> {
-    let (certificate, key) = (read(&directory.join(AUTHORITY_FILE))?, read(&directory.join(AUTHORITY_KEY_FILE))?);
+    let certificate = read(&directory.join(AUTHORITY_FILE))?;
+    let key = read(&directory.join(AUTHORITY_KEY_FILE))?;
     Ok(Authority::from_pem(cluster, &certificate, &key)?)
 }
 

@@ -86,7 +86,8 @@ struct Shared {
 
 impl Default for RetryPolicy {
     fn default() -> Self {
-        let (attempt_timeout, retry_for) = (Duration::from_secs(3), Duration::from_secs(10));
+        let attempt_timeout = Duration::from_secs(3);
+        let retry_for = Duration::from_secs(10);
         RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::default() }
     }
 }
@@ -173,7 +174,8 @@ impl Cluster {
         mut progress: impl FnMut(u64),
     ) -> Result<u64, RequestError> {
         if prefix.is_empty() {
-            let (code, detail) = ("parameter_invalid".into(), "an empty prefix would delete all keys".into());
+            let code = "parameter_invalid".into();
+            let detail = "an empty prefix would delete all keys".into();
             return Err(RequestError::Refused(Problem { status: StatusCode::BAD_REQUEST, code, detail }));
         }
         let add = |request: Request, (name, value): &(&str, &str)| request.query(name, value);
@@ -185,7 +187,8 @@ impl Cluster {
         let attempt_timeout = self.retry.attempt_timeout.saturating_mul(DELETE_BATCH_TIMEOUTS);
         let retry_for = self.retry.retry_for.saturating_mul(DELETE_BATCH_TIMEOUTS);
         let cluster = self.with_retry_policy(RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::Retry });
-        let (mut deleted, mut cursor) = (0, Some(String::new()));
+        let mut deleted = 0;
+        let mut cursor = Some(String::new());
         while let Some(position) = cursor {
             let Page { items, next, .. } = cluster.send(list.clone().query("cursor", &position)).await?.parse()?;
             for items in items.chunks(DELETE_BATCH_KEYS) {
@@ -205,7 +208,8 @@ impl Cluster {
         if items.is_empty() {
             return Ok(());
         }
-        let (started, mut pending) = (Instant::now(), Vec::from_iter(items.iter().copied().map(delete_if_present)));
+        let started = Instant::now();
+        let mut pending = Vec::from_iter(items.iter().copied().map(delete_if_present));
         loop {
             let BatchResults { results } = self.send(batch.clone().json(&json!({"ops": pending}))).await?.parse()?;
             if results.len() != pending.len() {
@@ -419,7 +423,8 @@ impl Shared {
         let map = self.map.load_full();
         map.probe_failed_nodes();
         if map.is_stale() && !self.is_refreshing.swap(true, Ordering::AcqRel) {
-            let (shared, before) = (Arc::clone(self), Arc::clone(&map));
+            let shared = Arc::clone(self);
+            let before = Arc::clone(&map);
             tokio::spawn(async move {
                 // If the refresh fails, the old map stays in use and a later request tries again.
                 if let Ok(map) = ClusterMap::discover(&shared.seeds, Some(&before)).await {

@@ -77,7 +77,8 @@ impl ClusterMap {
         };
         let mut candidate: Vec<Node> = seeds.iter().map(seed).collect();
         candidate.extend(before.iter().flat_map(|map| &map.nodes).filter(|node| !seeds.contains(&node.url)).cloned());
-        let (mut nodes, mut members) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut members = Vec::new();
         let pages = pages(&candidate, seed_client).await?;
         if before.is_some() && pages.iter().all(Option::is_none) {
             let url = seeds.first().cloned().unwrap_or_default();
@@ -200,7 +201,8 @@ impl ClusterMap {
             if probe_at.load(Ordering::Relaxed) <= now
                 && probe_at.swap(now + PROBE_INTERVAL_MS, Ordering::Relaxed) <= now
             {
-                let (map, probe) = (Arc::clone(self), Request::raw(Method::GET, "/readyz").at(node));
+                let map = Arc::clone(self);
+                let probe = Request::raw(Method::GET, "/readyz").at(node);
                 tokio::spawn(async move {
                     let response = map.client.send_within(probe, DISCOVERY_TIMEOUT).await;
                     if response.is_ok_and(|response| !response.status.is_server_error()) {
@@ -223,7 +225,8 @@ impl ClusterMap {
 impl Node {
     fn described_by(self, page: &ClusterStatus) -> Node {
         let zone = page.members.iter().find(|member| member.id == page.node.id).map(|member| member.zone.clone());
-        let (name, id) = (page.node.name.clone(), Some(page.node.id));
+        let name = page.node.name.clone();
+        let id = Some(page.node.id);
         Node { name, id, zone, local_quorum_default: page.local_quorum_default, ..self }
     }
 

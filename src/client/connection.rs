@@ -426,7 +426,8 @@ impl Client {
     /// Waits for as long as a request with a body of `bytes` may take, and returns that time.
     async fn until_stalled(&self, base: &str, timeout: Duration, bytes: u64) -> Duration {
         let at_rate = |rate| timeout.saturating_add(Duration::from_secs(bytes / rate));
-        let (started, period) = (Instant::now(), at_rate(BODY_BYTES_PER_SECOND));
+        let started = Instant::now();
+        let period = at_rate(BODY_BYTES_PER_SECOND);
         let probe = || Box::pin(within(base, timeout, self.round_trip(base, Request::raw(Method::GET, "/readyz"))));
         sleep(period).await;
         let mut waited = period;
@@ -454,7 +455,8 @@ impl Client {
         *sent.uri_mut() = uri;
         *sent.headers_mut() = headers;
         self.connections.request(sent).await.map_err(|error| {
-            let (url, reason) = (base.to_owned(), cause(&error));
+            let url = base.to_owned();
+            let reason = cause(&error);
             if error.is_connect() {
                 ClientError::Unreachable { url, reason }
             } else {

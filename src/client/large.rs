@@ -91,7 +91,8 @@ impl Upload {
     /// Creates an upload for `key`. Requires write access to the key.
     pub async fn begin(cluster: &Cluster, key: &[u8], options: &UploadOptions) -> Result<Upload, RequestError> {
         let UploadOptions { content_type, metadata, headers, ttl } = options.clone();
-        let (key_b64, ttl) = (Some(STANDARD.encode(key)), ttl.map(Into::into));
+        let key_b64 = Some(STANDARD.encode(key));
+        let ttl = ttl.map(Into::into);
         let body = UploadRequest { key: None, key_b64, content_type, ttl, metadata, headers };
         let unnamed = Upload::resume(cluster, "");
         let response = unnamed.cluster.send(Request::raw(Method::POST, "/uploads").json(&body)).await?;

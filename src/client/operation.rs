@@ -62,7 +62,8 @@ pub(super) fn delete(key: &[u8]) -> BatchOperation {
 
 /// Deletes all values of a listed key. Because of its condition, every setting of `blind_writes` allows it.
 pub(super) fn delete_if_present(item: &Item) -> BatchOperation {
-    let (key, key_b64) = (item.key.clone(), item.key_b64.clone());
+    let key = item.key.clone();
+    let key_b64 = item.key_b64.clone();
     BatchOperation::Delete { key, key_b64, context: None, if_match: Some("*".into()), if_none_match: None }
 }
 

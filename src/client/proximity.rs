@@ -16,7 +16,8 @@ const MIN_SAMPLES: usize = 2;
 
 /// Returns the lowest round-trip time of a node, starting from the lowest of earlier measurements.
 pub(super) async fn measure(client: &Client, node: usize, mut lowest: Duration, timeout: Duration) -> Duration {
-    let (started, mut samples) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut samples = 0;
     while lowest > TOLERANCE && (samples < MIN_SAMPLES || started.elapsed() < SAMPLING_TIME) {
         let sent_at = Instant::now();
         if client.send_within(Request::raw(Method::GET, "/livez").at(node), timeout).await.is_err() {

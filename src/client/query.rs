@@ -162,7 +162,8 @@ impl Query {
         &self,
         send: impl Fn(Request) -> F,
     ) -> Result<Vec<Found>, RequestError> {
-        let (mut found, mut next) = (Vec::new(), Some(self.clone()));
+        let mut found = Vec::new();
+        let mut next = Some(self.clone());
         while let Some(query) = next {
             let page = query.page(&send(query.request()).await?)?;
             found.extend(page.items);
@@ -194,7 +195,8 @@ impl FromStr for Condition {
 
     fn from_str(text: &str) -> Result<Condition, ConditionError> {
         let (field, operator, operand) = split_at_operator(text).ok_or(ConditionError::NoOperator)?;
-        let (field, operand) = (field.trim(), operand.trim());
+        let field = field.trim();
+        let operand = operand.trim();
         let field = (!field.is_empty()).then(|| Pointer::try_from(field.to_owned())).transpose()?;
         let is_text = operator != Operator::Exists
             && (field.is_none() || matches!(operator, Operator::StartsWith | Operator::Matches));

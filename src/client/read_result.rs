@@ -54,14 +54,16 @@ impl ReadResult {
             StatusCode::NOT_FOUND => Ok(ReadResult { siblings: Vec::new(), omitted: Vec::new(), context }),
             StatusCode::CONFLICT => {
                 let conflict: Siblings = response.parse()?;
-                let (mut siblings, mut omitted) = (Vec::new(), Vec::new());
+                let mut siblings = Vec::new();
+                let mut omitted = Vec::new();
                 for sibling in conflict.siblings {
                     if sibling.value_b64.is_none() {
                         omitted.push(OmittedSibling { id: sibling.id, size: sibling.size });
                         continue;
                     }
                     let value = sibling.value_bytes().ok_or(InvalidResponse::Field("value_b64"))?.into();
-                    let (content_type, metadata) = (sibling.content_type, sibling.metadata.unwrap_or_default());
+                    let content_type = sibling.content_type;
+                    let metadata = sibling.metadata.unwrap_or_default();
                     let headers = sibling.headers.unwrap_or_default();
                     siblings.push(Sibling { value, content_type, metadata, headers, expires_at: sibling.expires_at });
                 }

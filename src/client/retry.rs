@@ -119,7 +119,8 @@ fn transport_error(error: &ClientError) -> RequestError {
             RequestError::OutcomeUnknown(error.to_string())
         }
         ClientError::Url(_) | ClientError::Security(_) | ClientError::Request(_) => {
-            let (status, code) = (StatusCode::BAD_REQUEST, String::new());
+            let status = StatusCode::BAD_REQUEST;
+            let code = String::new();
             RequestError::Refused(Problem { status, code, detail: error.to_string() })
         }
     }

@@ -67,7 +67,9 @@ impl AuditLog {
     /// Logs an admin request, whether or not it succeeded.
     pub(super) fn log_admin(&self, entry: &AuditEntry<'_>) {
         let AuditEntry { caller, peer, method, status, change, .. } = entry;
-        let (caller, path, status) = (caller.name(), entry.redacted_path(), status.as_u16());
+        let caller = caller.name();
+        let path = entry.redacted_path();
+        let status = status.as_u16();
         let change = change.map(|Change(change)| tracing::field::display(change));
         tracing::info!(target: "dunlin::audit", caller, address = %peer, %method, path = &*path, status, change, "admin");
     }
@@ -79,7 +81,9 @@ impl AuditLog {
             return;
         }
         let AuditEntry { caller, peer, method, status, .. } = entry;
-        let (caller, status, suppressed) = (caller.name(), status.as_u16(), self.suppressed.swap(0, Ordering::Relaxed));
+        let caller = caller.name();
+        let status = status.as_u16();
+        let suppressed = self.suppressed.swap(0, Ordering::Relaxed);
         let mut path: String = entry.redacted_path().chars().take(MAX_PATH_CHARACTERS).collect();
         if self.durability == Durability::Memory
             && !path.starts_with("/admin/")

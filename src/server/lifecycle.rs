@@ -67,7 +67,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let settings = fit_settings(settings);
     OpenFiles::raise().report(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
-    let (boot_id, certificates) = (rand::random::<u64>(), CertificateWatcher::new(&settings.tls));
+    let boot_id = rand::random::<u64>();
+    let certificates = CertificateWatcher::new(&settings.tls);
     let tls = initial_tls(&settings, &identity)?;
     let disk = open_disk(&settings).inspect(|disk| unknown_files::report(disk))?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
@@ -81,10 +82,13 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
     let view = initial_view(&identity, &layouts);
     let (snapshots, cluster) = watch::channel(initial_snapshot(&view, &identity, NodeSettings::load(&settings)?));
-    let (transport, metrics, (control, inbox)) = (Arc::new(transport), Arc::new(Metrics::new()), control_channel());
+    let transport = Arc::new(transport);
+    let metrics = Arc::new(Metrics::new());
+    let (control, inbox) = control_channel();
     write_admin_token(&settings, &admin)?;
     let http_tls = HttpTls::from_settings(&settings.tls)?;
-    let (clock, lifecycle) = (ClusterClock::new(clock), watch::Sender::new(Lifecycle::Running));
+    let clock = ClusterClock::new(clock);
+    let lifecycle = watch::Sender::new(Lifecycle::Running);
     let context = ControlContext {
         clock: clock.clone(),
         links: transport.connected(),
@@ -176,7 +180,9 @@ fn start_admission(
         authenticator: Arc::clone(&context.authenticator),
         own_key: watch::Sender::new(tls.certificate().and_then(key_hash)),
     });
-    let (admission, settings, clock) = (tls.admission().clone(), Arc::new(settings.clone()), context.clock.clone());
+    let admission = tls.admission().clone();
+    let settings = Arc::new(settings.clone());
+    let clock = context.clock.clone();
     AdmissionTask { service: Arc::clone(&service), admission, secrets: secrets.clone(), settings, clock }.start();
     Ok((service, secrets))
 }
@@ -304,7 +310,8 @@ async fn serve_until(
         dunlin_http::serve(http, api(), state, senders, stopping).await;
         drop(serving);
     });
-    let (leaving, peers) = (lifecycle.clone(), Arc::clone(&transport));
+    let leaving = lifecycle.clone();
+    let peers = Arc::clone(&transport);
     let mut driven = first.run(Box::pin(async move {
         let threads = threads.served().await;
         leaving.send_replace(Lifecycle::Leaving);
@@ -359,7 +366,8 @@ enum Requested {
 }
 
 fn load_tls(settings: &Settings, node: NodeId, expected: ClusterId) -> Result<TlsFiles, ServeError> {
-    let (tls, name) = (&settings.tls, &settings.node.name);
+    let tls = &settings.tls;
+    let name = &settings.node.name;
     let files = match tls.authority_key.as_ref().filter(|_| tls.self_issued) {
         Some(key) => Authority::load(expected, &tls.ca, key).and_then(|ca| TlsFiles::self_issued(&ca, node)),
         None => TlsFiles::load(&tls.ca, &tls.certificate, &tls.key),
@@ -413,7 +421,8 @@ async fn renew_certificates(
     let current = watch::Sender::new(tls.clone());
     let renew = || {
         let tls = load_tls(&settings, node, cluster)?.with_admission(tls.admission().clone());
-        let (expiries, key) = (tls.expiries(), tls.certificate().and_then(key_hash));
+        let expiries = tls.expiries();
+        let key = tls.certificate().and_then(key_hash);
         let is_refused = tls.certificate().is_some_and(|certificate| tls.admission().check(certificate).is_err());
         if is_refused && key != *admission.own_key.borrow() {
             return Err(ServeError::Refused(

@@ -60,7 +60,8 @@ impl ShardThreads {
                 serving: serving.clone(),
                 failed: failed.clone(),
             };
-            let (state, name) = (Arc::clone(state), format!("shard-{}", driver.shard()));
+            let state = Arc::clone(state);
+            let name = format!("shard-{}", driver.shard());
             let thread = std::thread::Builder::new().name(name);
             thread
                 .spawn(move || run(driver, connections, state, signals))

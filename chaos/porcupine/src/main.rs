@@ -66,7 +66,8 @@ fn check(history: &str) -> Result<String, Box<dyn Error>> {
     for line in history.lines() {
         let op: Transaction = serde_json::from_str(line)?;
         // An operation that never returns can be ordered last, which is the same as having no effect.
-        let (call_time, return_time) = (op.start_us, op.end_us.unwrap_or(i64::MAX));
+        let call_time = op.start_us;
+        let return_time = op.end_us.unwrap_or(i64::MAX);
         let operations = groups.entry(op.group.clone()).or_default();
         operations.push(Operation { client_id: None, call_time, return_time, op, metadata: None });
     }

@@ -64,7 +64,8 @@ struct Search<'a> {
 pub fn check_serializable(history: &StrongHistory) -> Option<Violation> {
     let search = Search::new(history);
     let mut stack = vec![State { skipped: Vec::new(), next: 0, keys: BTreeMap::new() }];
-    let (mut seen, mut furthest) = (BTreeSet::new(), stack[0].clone());
+    let mut seen = BTreeSet::new();
+    let mut furthest = stack[0].clone();
     while let Some(state) = stack.pop() {
         let ordered = |state: &State| state.next - state.skipped.len();
         if ordered(&state) == search.required.len() {
@@ -107,7 +108,8 @@ fn latest_effect_times(transactions: &[ObservedTransaction]) -> Vec<Option<Time>
 impl<'a> Search<'a> {
     /// The puts of a transaction that may not have taken effect can be ignored, because nothing depends on them.
     fn new(history: &'a StrongHistory) -> Self {
-        let (mut required, mut unknown_deletes) = (Vec::new(), Vec::new());
+        let mut required = Vec::new();
+        let mut unknown_deletes = Vec::new();
         for (transaction, end) in history.transactions.iter().zip(latest_effect_times(&history.transactions)) {
             match end {
                 Some(end) => required.push((transaction, end)),
@@ -125,7 +127,8 @@ impl<'a> Search<'a> {
 
     /// Returns the transactions that may come next: those that started before any unordered one had ended.
     fn candidates(&self, state: &State) -> Vec<usize> {
-        let (mut first_end, mut candidates) = (Time::NEVER, Vec::new());
+        let mut first_end = Time::NEVER;
+        let mut candidates = Vec::new();
         for index in state.skipped.iter().copied().chain(state.next..self.required.len()) {
             let (transaction, end) = self.required[index];
             if transaction.start > first_end {
@@ -140,7 +143,8 @@ impl<'a> Search<'a> {
 
     /// Returns the state after a transaction, or `None` if the transaction contradicts `state`.
     fn apply(&self, state: &State, index: usize) -> Option<State> {
-        let ((transaction, end), mut next) = (self.required[index], state.clone());
+        let (transaction, end) = self.required[index];
+        let mut next = state.clone();
         for (key, expected) in &transaction.reads {
             let current = next.keys.entry(*key).or_default();
             if let Some(value) = current.value.take_if(|_| expected.is_none())
@@ -155,7 +159,8 @@ impl<'a> Search<'a> {
         for (key, value, revision) in &transaction.writes {
             let current = next.keys.entry(*key).or_default();
             revision.is_none_or(|revision| revision > current.revision).then_some(())?;
-            (current.value, current.revision) = (*value, revision.unwrap_or(current.revision));
+            current.value = *value;
+            current.revision = revision.unwrap_or(current.revision);
         }
         next.skipped.extend(next.next..index);
         next.skipped.retain(|other| *other != index);

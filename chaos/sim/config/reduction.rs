@@ -122,8 +122,10 @@ impl Part {
             Part::NetworkFaults => (config.network, config.bandwidth) = (NetworkFaults::NONE, None),
             Part::Progress => config.checks_progress = false,
             Part::LayoutChanges => {
-                (config.layout_changes, config.deaths) = (None, false);
-                (config.initial_nodes, config.max_replicas) = (config.nodes, config.replicas);
+                config.layout_changes = None;
+                config.deaths = false;
+                config.initial_nodes = config.nodes;
+                config.max_replicas = config.replicas;
             }
             Part::Deaths => config.deaths = false,
             Part::ReplicaGroups => config.replica_groups = false,

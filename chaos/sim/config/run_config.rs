@@ -333,7 +333,8 @@ impl RunConfig {
     fn draw_racing(&mut self, random: &mut Random) {
         self.racing = self.is_fault_free() && random.chance(0.5);
         if self.racing {
-            (self.clients, self.think_time) = (self.clients.max(5), Duration::from_millis(2));
+            self.clients = self.clients.max(5);
+            self.think_time = Duration::from_millis(2);
         }
     }
 
@@ -447,7 +448,8 @@ impl RunConfig {
             self.actor_gc = pick(random, &[ActorGcMode::OnRequest, ActorGcMode::Automatic]);
         } else if self.hint_bytes == shipped.hint_bytes && random.chance(0.5) {
             self.actor_gc = shipped.actor_gc;
-            (self.page_objects, self.recent_dots) = (shipped.page_objects, shipped.recent_dots);
+            self.page_objects = shipped.page_objects;
+            self.recent_dots = shipped.recent_dots;
         } else {
             self.actor_gc = pick(random, &[ActorGcMode::Never, ActorGcMode::OnRequest]);
         }
@@ -480,8 +482,10 @@ impl RunConfig {
         self.faults.retain(|fault| !matches!(fault, PowerCut | DiskLoss | SyncError | Corruption | ReadErrors));
         self.faults.insert(Fault::Crash);
         // A restarted node bootstraps, which needs more than a quorum of the nodes.
-        (self.durability, self.survivors) = (Durability::Memory, Survivors::All);
-        (self.scrub, self.deaths) = (None, false);
+        self.durability = Durability::Memory;
+        self.survivors = Survivors::All;
+        self.scrub = None;
+        self.deaths = false;
     }
 
     /// Enables static shards in a third of the runs that have more nodes than replicas.

@@ -158,7 +158,8 @@ fn check(disk: &Arc<SimDisk>, history: &History) -> Result<(), String> {
 
 /// Checks that the merged files that have survived a crash do not change a listing.
 fn check_merged_files(disk: &Arc<SimDisk>, store: &Opened<SimDisk>) -> Result<(), String> {
-    let (finder, snapshot) = (KeyFinder::new(disk.clone(), store.reader.clone()), store.log.key_snapshot());
+    let finder = KeyFinder::new(disk.clone(), store.reader.clone());
+    let snapshot = store.log.key_snapshot();
     let query = KeyQuery { limit: usize::MAX, ..KeyQuery::default() };
     let search = Search { query: &query, wanted: &|_| true, indexes: &[], is_due: &|| false };
     let expected = finder.page(&snapshot, search);

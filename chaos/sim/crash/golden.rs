@@ -78,7 +78,8 @@ pub fn formats(files: &BTreeMap<String, Vec<u8>>) -> BTreeSet<(String, u32)> {
 
 /// Describes the recovery outcome and every partition, key and hint, one per line.
 fn describe(opened: &Opened<SimDisk>) -> String {
-    let (model, recovered) = (Model::read(opened), &opened.recovered);
+    let model = Model::read(opened);
+    let recovered = &opened.recovered;
     let found: Vec<_> = recovered.findings.iter().map(|finding| finding.kind).collect();
     let mut text = format!("actor {}, {:?}, found {found:?}\n", recovered.actor, recovered.outcome);
     for (id, partition) in &model.partitions {

@@ -76,7 +76,8 @@ impl StoreHarness {
                 slots.insert((*id, key), PreviousEntry { location: Some(location), entry_hash });
             }
         }
-        let (stage, jobs) = (Stage::Idle, JobRunner::new(JobSchedule::Immediate));
+        let stage = Stage::Idle;
+        let jobs = JobRunner::new(JobSchedule::Immediate);
         let finder = KeyFinder::new(disk.clone(), store.reader.clone());
         Ok(StoreHarness { store, finder, tables, slots, stage, jobs, seed: 0, lowest_live_share: 0.9, retired: 0 })
     }

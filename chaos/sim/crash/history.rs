@@ -124,9 +124,11 @@ impl History {
 
     /// Restarts the history from a recovered state that has passed the check.
     pub(super) fn restart_from(&mut self, opened: &Opened<SimDisk>, model: Model) {
-        (self.base, self.actor) = (model, opened.recovered.actor.0);
+        self.base = model;
+        self.actor = opened.recovered.actor.0;
         self.submitted.clear();
-        (self.acknowledged, self.reset_expectation) = (0, ResetExpectation::None);
+        self.acknowledged = 0;
+        self.reset_expectation = ResetExpectation::None;
     }
 
     /// Checks that the recovered state equals an allowed prefix of the history.
@@ -157,7 +159,8 @@ impl History {
         }) {
             return Ok(());
         }
-        let (lowest, highest) = (self.lowest(interruption), self.submitted.len());
+        let lowest = self.lowest(interruption);
+        let highest = self.submitted.len();
         Err(format!(
             "state recovered as {:?} matches no prefix of {lowest}..={highest} records: {model:#?}\nfull \
              history: {:#?}\n{:?}",

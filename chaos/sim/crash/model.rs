@@ -228,13 +228,15 @@ impl Model {
 
     /// Like [`Model::read`], but returns the locations of unreadable objects instead of panicking.
     pub fn read_lossy(store: &Opened<SimDisk>) -> (Model, Vec<RecordLocation>) {
-        let (mut model, mut unreadable) = (Model::default(), Vec::new());
+        let mut model = Model::default();
+        let mut unreadable = Vec::new();
         model.bootstrapping_by_default = !store.recovered.complete_by_default;
         for (id, table) in &store.recovered.tables {
             let partition = model.partitions.entry(*id).or_default();
             partition.clock = table.clock.dots().collect();
             partition.bootstrapping = !table.complete;
-            let (mut hash, mut corrupt) = (0, 0);
+            let mut hash = 0;
+            let mut corrupt = 0;
             for (_, location) in table.index.from(0) {
                 let Ok(record) = store.reader.read(location) else {
                     unreadable.push(location);

@@ -51,7 +51,8 @@ pub(super) fn play(seed: u64, calls: u64) -> Result<Cut, String> {
     let mut random = Random::from_seed(seed);
     let history = History::new(&mut random);
     let disk = Arc::new(SimDisk::default());
-    let (step, interruption) = ("open: first", Interruption::Process);
+    let step = "open: first";
+    let interruption = Interruption::Process;
     let mut runner = ScriptRunner { disk, history, random, left: calls, step, interruption, last: None };
     match runner.play() {
         Err(Stop::Violation(what)) => Err(what),
@@ -118,7 +119,8 @@ impl ScriptRunner {
         let model = Model::read(&harness.store);
         self.history.check(&harness.store, &model, self.interruption).map_err(Stop::Violation)?;
         self.history.restart_from(&harness.store, model);
-        (self.last, self.interruption) = (None, Interruption::Process);
+        self.last = None;
+        self.interruption = Interruption::Process;
         Ok(harness)
     }
 

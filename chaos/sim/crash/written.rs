@@ -96,7 +96,8 @@ impl WrittenStore {
     pub fn new(random: &mut Random, shutdown: ShutdownKind, encryption: EncryptionMode) -> WrittenStore {
         let disk = Arc::new(SimDisk::default());
         let mut harness = StoreHarness::open(&disk, encryption.options(model::ACTOR)).unwrap();
-        let (mut records, mut counters) = (Vec::new(), [0u64; 2]);
+        let mut records = Vec::new();
+        let mut counters = [0u64; 2];
         // Closing the log seals one more segment.
         let sealed = if shutdown == ShutdownKind::Close { SEALED - 1 } else { SEALED };
         let mut behind = 0;

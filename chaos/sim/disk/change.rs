@@ -49,7 +49,8 @@ impl DataChange {
         match (self, outcome) {
             (DataChange::Bytes(offset, new), CrashOutcome::Torn(seed)) => {
                 let mut random = Random::from_seed(seed);
-                let (mut at, end) = (*offset, offset + new.len());
+                let mut at = *offset;
+                let end = offset + new.len();
                 while at < end {
                     let stop = ((at / SECTOR_BYTES + 1) * SECTOR_BYTES).min(end);
                     let piece = new.get(at - offset..stop - offset).unwrap_or_default();

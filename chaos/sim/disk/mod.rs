@@ -169,14 +169,16 @@ impl SimDisk {
     /// Replaces the directory with an empty one.
     pub fn wipe(&self) {
         let mut state = self.lock_state();
-        let (epoch, capacity) = (state.epoch + 1, state.capacity);
+        let epoch = state.epoch + 1;
+        let capacity = state.capacity;
         *state = State { capacity, epoch, ..State::default() };
     }
 
     /// Cuts the power after `calls` more modifying calls. All later modifying calls fail and have no effect.
     pub fn cut_power_after(&self, calls: u64) {
         let mut state = self.lock_state();
-        (state.faults.calls_until_power_loss, state.faults.interrupted_call) = (Some(calls), None);
+        state.faults.calls_until_power_loss = Some(calls);
+        state.faults.interrupted_call = None;
     }
 
     /// Returns the number of modifying calls that will still succeed, if a power loss is scheduled.

@@ -45,7 +45,8 @@ pub(super) fn maybe_kill_node(world: &mut World) {
 
 /// Returns whether earlier dead nodes have left all layouts, enough nodes remain, and all of them are healthy.
 fn may_lose_node(world: &mut World) -> bool {
-    let (nodes, living) = (&world.nodes, world.nodes.living());
+    let nodes = &world.nodes;
+    let living = world.nodes.living();
     let dead: Vec<NodeId> = nodes.iter().filter(|node| node.death().is_some()).map(SimNode::id).collect();
     let dead_have_left = nodes.views().all(|(_, view)| dead.iter().all(|id| !view.layouts.members().contains(id)));
     dead_have_left
@@ -83,7 +84,8 @@ pub(super) fn handle_dead_nodes(world: &mut World, at: usize, layouts: &LiveLayo
 
 /// Declares a member dead or, if no layout change is possible, restarts it with the same id and an empty disk.
 fn remove_or_replace(world: &mut World, at: usize, layouts: &LiveLayouts, dead: usize) {
-    let (nodes, id) = (&world.nodes, world.nodes[dead].id());
+    let nodes = &world.nodes;
+    let id = world.nodes[dead].id();
     if has_living_majority(nodes, layouts.newest()) {
         if world.cx.stream(Stream::Layout).chance(DECLARATIONS) {
             declare_dead(world, at, layouts.newest(), id);
@@ -124,7 +126,8 @@ fn declare_dead(world: &mut World, at: usize, newest: &Layout, dead: NodeId) {
 
 /// Returns whether the dead node has the newest layout, and no layout on its disk or a living node's disk contains it.
 fn is_forgotten(nodes: &Nodes, dead: usize) -> bool {
-    let (id, newest) = (nodes[dead].id(), nodes[dead].metadata.layouts().newest().version);
+    let id = nodes[dead].id();
+    let newest = nodes[dead].metadata.layouts().newest().version;
     let mut layouts = nodes.living().into_iter().chain([dead]).flat_map(|n| nodes[n].metadata.layouts().versions());
     layouts.all(|layout| layout.version <= newest && layout.node(id).is_none())
 }

@@ -94,7 +94,8 @@ pub(super) fn may_lose_disk(world: &mut World, target: usize) -> bool {
 /// A dead node stays a voter until it has left the layouts. A corrupt record that the scrubber has found to be obsolete
 /// can still cost its node the votes at a later restart. So does a failed sync that the log has not noticed yet.
 pub(super) fn may_lose_votes(world: &World, target: usize) -> bool {
-    let (nodes, config) = (&world.nodes, world.cx.config());
+    let nodes = &world.nodes;
+    let config = world.cx.config();
     let is_member = |node: &SimNode| nodes.views().any(|(_, view)| view.layouts.members().contains(&node.id()));
     let is_at_risk =
         |node: &SimNode| if node.death().is_some() { is_member(node) } else { node.storage.was_corrupted() };

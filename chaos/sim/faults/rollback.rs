@@ -41,7 +41,8 @@ pub(super) fn step(world: &mut World, random: &mut Random) {
 /// Takes a snapshot if the node is running and its disk is intact.
 fn take_snapshot(world: &mut World, node: usize) {
     let node = &mut world.nodes[node];
-    let (machine, is_intact) = (node.storage.machine(), !node.storage.was_corrupted());
+    let machine = node.storage.machine();
+    let is_intact = !node.storage.was_corrupted();
     let has_faults = node.arming() == Arming::Armed || machine.faults().calls_until_power_loss.is_some();
     if is_intact && !has_faults && node.take_snapshot() {
         world.cx.count("rollback: snapshot taken");

@@ -40,7 +40,8 @@ impl StrongOperator {
     /// Proposes the next layout at `node` if its newest layout lacks the namespace or a recovery.
     pub(crate) fn inspect(&mut self, world: &mut World, node: usize) {
         let Some(layouts) = world.nodes[node].view().map(|view| Arc::clone(&view.layouts)) else { return };
-        let (newest, restores) = (layouts.newest(), world.clients.cluster_restores());
+        let newest = layouts.newest();
+        let restores = world.clients.cluster_restores();
         let is_needless = world.cx.phase() == Phase::Safety
             && layouts.versions.len() == 1
             && !world.cx.config().is_fault_free()
@@ -52,7 +53,8 @@ impl StrongOperator {
             self.settled_starts = starts;
         }
         // An in-memory cluster must recover without an operator, unless one of two voters restarts during a layout change.
-        let (config, now) = (world.cx.config(), world.cx.now());
+        let config = world.cx.config();
+        let now = world.cx.now();
         let is_in_memory = config.durability == Durability::Memory;
         let is_stalled = is_in_memory
             && newest.copies() == 2

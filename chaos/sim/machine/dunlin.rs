@@ -136,7 +136,8 @@ impl DunlinMachine {
 
     /// Removes a file, unless it holds the data keys or recovery could not distinguish the loss from a torn write.
     fn lose_file(&self, name: &str) -> bool {
-        let (lost, known) = (Arc::new(self.disk.snapshot()), last_record(&self.disk));
+        let lost = Arc::new(self.disk.snapshot());
+        let known = last_record(&self.disk);
         lost.lose_file(name);
         let noticed = name != "keys" && last_record(&lost) >= known;
         if noticed {
@@ -278,7 +279,8 @@ impl Machine for DunlinMachine {
         if random.clone().fork().fork().chance(SHARE_OF_LOST_FILES) {
             return self.lose_file(name);
         }
-        let (known, before) = (last_record(&self.disk), self.disk.contents(name).unwrap_or_default());
+        let known = last_record(&self.disk);
+        let before = self.disk.contents(name).unwrap_or_default();
         let corrupted = self.corrupt_file(name, random);
         // Recovery cannot distinguish corruption of the last acknowledged batch from a torn write, and truncates the
         // log (docs/internals/corruption.md). The store makes no guarantee for this case, so undo the fault.
@@ -471,8 +473,10 @@ impl Process for DunlinProcess {
         if self.random.chance(share) {
             return None;
         }
-        let (snapshot, wanted) = (self.log.key_snapshot(), |partition| partitions.contains(&partition));
-        let (mut indexes, mut is_slow) = (Vec::new(), false);
+        let snapshot = self.log.key_snapshot();
+        let wanted = |partition| partitions.contains(&partition);
+        let mut indexes = Vec::new();
+        let mut is_slow = false;
         // Queries meet indexes that are absent, partly built, complete or just removed.
         if query.filter.is_some() {
             let whole_value = Pointer::try_from(String::new()).expect("the empty pointer is valid");

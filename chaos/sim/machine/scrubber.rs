@@ -84,7 +84,8 @@ impl<D: Disk> Scrubber<D> {
                 None => JobStep::Progress("scrub: waiting for compaction"),
             },
             None => {
-                (self.cursor, self.rounds) = (0, self.rounds + 1);
+                self.cursor = 0;
+                self.rounds = self.rounds + 1;
                 JobStep::Finished("scrub: round completed")
             }
         }

@@ -54,7 +54,8 @@ impl NodeClock {
     }
 
     pub(crate) fn set_skew(&mut self, skew_ms: i64) {
-        (self.skew_ms, self.was_wrong) = (skew_ms, true);
+        self.skew_ms = skew_ms;
+        self.was_wrong = true;
     }
 
     pub(crate) fn jump(&mut self, by_ms: i64) {
@@ -73,7 +74,8 @@ impl NodeClock {
 
     /// Makes the wall clock jump back and forth by `by_ms`.
     pub(crate) fn strobe(&mut self, by_ms: i64) {
-        (self.mode, self.was_wrong) = (Mode::Strobing { by_ms }, true);
+        self.mode = Mode::Strobing { by_ms };
+        self.was_wrong = true;
     }
 
     /// Ends freezing and strobing. The skew remains.

@@ -140,7 +140,9 @@ impl Metadata {
     }
 
     pub(super) fn take_snapshot(&mut self, log: u64) {
-        let (layouts, policies, runs) = (self.layouts.clone(), self.policies.clone(), self.runs.clone());
+        let layouts = self.layouts.clone();
+        let policies = self.policies.clone();
+        let runs = self.runs.clone();
         self.snapshot = Some(Snapshot { layouts, policies, runs, log });
     }
 
@@ -159,8 +161,10 @@ impl Metadata {
     }
 
     fn replace(&mut self, layouts: LayoutState, policies: Policies) {
-        (self.runs, self.must_detect_rollback) = (RunHistory::default(), false);
-        (self.layouts, self.policies) = (layouts, policies);
+        self.runs = RunHistory::default();
+        self.must_detect_rollback = false;
+        self.layouts = layouts;
+        self.policies = policies;
         self.rolled_back = true;
         // An acknowledged policy that had not reached another node is lost with the disk.
         self.acknowledged_policies.clear();

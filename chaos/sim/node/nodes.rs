@@ -137,17 +137,20 @@ impl Nodes {
     }
 
     fn control(&mut self, cx: &mut Context, node: usize, process: &dyn Process) -> Control {
-        let (Actor(actor), actor_gc) = (process.actor(), cx.config().actor_gc);
+        let Actor(actor) = process.actor();
+        let actor_gc = cx.config().actor_gc;
         let mut runs = self[node].metadata.runs().clone().start_run(self[node].boot(), process.last_sequence());
         if process.rotation_reason() == Some(RotationReason::MachineRestart) && actor_gc != ActorGcMode::Never {
             runs = runs.assume_lost_records();
         }
         self[node].metadata.set_runs(runs.clone());
-        let (id, wall) = (self[node].id(), self[node].clock.read(cx.now()).wall);
+        let id = self[node].id();
+        let wall = self[node].clock.read(cx.now()).wall;
         let first_incarnation = self[node].metadata.next_incarnation(wall);
         let config = DetectorConfig { first_incarnation, ..DetectorConfig::default() };
         let newest = self[node].metadata.layouts().newest();
-        let (layout_version, layout_hash) = (newest.version, newest.hash());
+        let layout_version = newest.version;
+        let layout_hash = newest.hash();
         let cluster_versions = self[node].versions().supported;
         let identity =
             Identity { cluster_versions, layout_version, layout_hash, actor, ..identity_of(&self.all, node) };

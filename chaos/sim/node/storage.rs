@@ -55,7 +55,8 @@ impl Storage {
         self.clear_faults();
         self.machine.clear_pending_faults();
         self.machine.limit_space(None);
-        (self.slow_until, self.is_stalled) = (Time(0), false);
+        self.slow_until = Time(0);
+        self.is_stalled = false;
     }
 
     /// Makes all operations hang until [`Self::heal`].
@@ -73,7 +74,8 @@ impl Storage {
     }
 
     pub(crate) fn slow_down(&mut self, until: Time, max_extra_latency: Duration) {
-        (self.slow_until, self.max_extra_latency) = (until, max_extra_latency);
+        self.slow_until = until;
+        self.max_extra_latency = max_extra_latency;
     }
 
     pub(super) fn is_slow(&self, now: Time) -> bool {

@@ -13,7 +13,8 @@ pub struct WriteSet(Vec<u64>);
 impl WriteSet {
     /// Adds a write. Returns whether it was new.
     pub fn insert(&mut self, write: WriteId) -> bool {
-        let (word, bit) = (write.0 as usize / 64, 1 << (write.0 % 64));
+        let word = write.0 as usize / 64;
+        let bit = 1 << (write.0 % 64);
         if self.0.len() <= word {
             self.0.resize(word + 1, 0);
         }
@@ -43,7 +44,8 @@ impl WriteSet {
     /// Returns the writes in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = WriteId> + '_ {
         self.0.iter().enumerate().flat_map(|(at, word)| {
-            let (base, mut word) = (at as u32 * 64, *word);
+            let base = at as u32 * 64;
+            let mut word = *word;
             std::iter::from_fn(move || {
                 let bit = (word != 0).then(|| word.trailing_zeros())?;
                 word &= word - 1;

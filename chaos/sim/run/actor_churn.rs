@@ -158,7 +158,8 @@ fn clocks(nodes: &Nodes) -> Vec<DotSet> {
 }
 
 pub(super) fn largest_clock(nodes: &Nodes) -> ClockSize {
-    let (secret, key) = (TokenSecret::new([1; 32]), Key::new("k").expect("the key is valid"));
+    let secret = TokenSecret::new([1; 32]);
+    let key = Key::new("k").expect("the key is valid");
     let size = |clock: DotSet| ClockSize {
         entries: clock.iter().count(),
         token_bytes: Token { context: clock, live_hash: 0 }.sign(&secret, &key, &DotSet::EMPTY).len(),

@@ -20,7 +20,8 @@ pub(super) fn check(world: &mut World) -> Vec<Violation> {
     let missing = world.nodes.missing();
     let present = world.nodes.iter().map(SimNode::id).filter(|id| !missing.contains(id)).collect();
     let hints: Vec<usize> = world.nodes.iter_mut().map(|node| node.hints(&present)).collect();
-    let (nodes, config) = (&world.nodes, world.cx.config());
+    let nodes = &world.nodes;
+    let config = world.cx.config();
     let layout = nodes.newest_layout();
     let partitions: Vec<_> = layout.partitioning.all().map(|partition| replicas(nodes, &layout, partition)).collect();
     // A node that leaves can take the only copy of an unacknowledged write with it.

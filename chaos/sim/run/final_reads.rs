@@ -109,7 +109,8 @@ fn await_expiry(simulation: &mut Simulation) -> Option<WallTime> {
 /// Fails the run if the core itself has reported an inconsistency.
 fn check_alarms(world: &mut World) {
     let mut count = |event: NodeEvent| world.cx.counters().get(&format!("{event:?}"));
-    let (mismatches, stale_counters) = (count(NodeEvent::DataHashesDiffer), count(NodeEvent::CounterBehind));
+    let mismatches = count(NodeEvent::DataHashesDiffer);
+    let stale_counters = count(NodeEvent::CounterBehind);
     if mismatches > 0 && world.nodes.disk_losses() == 0 {
         let detail = format!("replicas had equal clocks but different data {mismatches} times, and no disk was lost");
         world.cx.fail(Property::DataHash, detail);
@@ -151,7 +152,8 @@ fn write(simulation: &mut Simulation, key: usize, node: usize) -> Option<Outcome
 /// Checks that every living node reads every strong key, that a transaction commits, and that the whole history of the
 /// strong keys is strictly serializable.
 pub(super) fn check_strong_keys(simulation: &mut Simulation) {
-    let (living, keys) = (simulation.world.nodes.living(), simulation.world.clients.strong_keys());
+    let living = simulation.world.nodes.living();
+    let keys = simulation.world.clients.strong_keys();
     let reads = living.iter().flat_map(|node| keys.clone().map(|key| (*node, Some(key))));
     for (node, key) in reads.chain(living.first().map(|node| (*node, None))) {
         let World { cx, nodes, clients, .. } = &mut simulation.world;

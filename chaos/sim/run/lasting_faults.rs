@@ -78,7 +78,9 @@ pub(super) fn full_disks(simulation: &mut Simulation) {
         )
     };
     let value: Bytes = (0..FILLER_BYTES).map(|_| simulation.world.cx.random().u64() as u8).collect();
-    let (content, mut fillers, mut refusals) = (NewContent { value, ..NewContent::default() }, 0, 0);
+    let content = NewContent { value, ..NewContent::default() };
+    let mut fillers = 0;
+    let mut refusals = 0;
     while refusals < REFUSALS && fillers < MAX_FILLERS {
         let outcome = call(simulation, &nodes, write(fillers, Some(content.clone())));
         refusals += usize::from(outcome == Some(Outcome::Failed(Failure::DiskFull)));
@@ -109,7 +111,8 @@ pub(super) fn full_disks(simulation: &mut Simulation) {
 /// Cuts off at least half of the nodes, and forces a layout without them. Checks that the others serve requests and
 /// keep their data, and that the lost nodes exit when they return.
 pub(super) fn lost_majority(simulation: &mut Simulation) {
-    let (layout, mut lost) = (simulation.world.nodes.newest_layout(), simulation.world.nodes.living());
+    let layout = simulation.world.nodes.newest_layout();
+    let mut lost = simulation.world.nodes.living();
     let kept = key("kept");
     let put = Operation::Write { content: Some(NewContent::default()), seen: None, condition: Condition::Always };
     let options = Options { w: Quorum::All, sloppiness: Sloppiness::Strict, ..Options::default() };

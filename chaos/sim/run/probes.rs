@@ -35,7 +35,8 @@ const MAX_WAIT: Duration = Duration::from_secs(4);
 pub(super) fn check_progress(simulation: &mut Simulation, nodes: &[usize], situation: &str) {
     let mut prefixes = vec![PROBE_PREFIX.to_owned()];
     prefixes.extend(simulation.world.cx.config().strong.map(|_| format!("{STRONG_PREFIX}{PROBE_PREFIX}")));
-    let (end, mut rounds) = (simulation.now() + PROGRESS_TIMEOUT, 0);
+    let end = simulation.now() + PROGRESS_TIMEOUT;
+    let mut rounds = 0;
     while rounds < ROUNDS && !simulation.has_failed() {
         let mut outcomes = prefixes.iter().flat_map(|prefix| round(prefix)).map(|probe| call(simulation, nodes, probe));
         match outcomes.find(|outcome| matches!(outcome, None | Some(Outcome::Failed(_)))) {

@@ -133,7 +133,8 @@ fn request_each_key(simulation: &mut Simulation, first_client: usize, write: Opt
         });
         simulation.run_for(REQUEST_INTERVAL);
     }
-    let (mut cost, sent) = (Cost::default(), simulation.world.transport.take_sent());
+    let mut cost = Cost::default();
+    let sent = simulation.world.transport.take_sent();
     for (messages, bytes) in REQUEST_KINDS.iter().filter_map(|kind| sent.get(kind)) {
         cost.add(*messages, *bytes, KEYS as f64);
     }

@@ -60,8 +60,9 @@ pub(crate) struct Simulation {
 
 impl Simulation {
     pub(crate) fn new(config: RunConfig, random: Random, build: Build<'_>, verbosity: Verbosity) -> Self {
-        let (layouts, policies, actor_gc) =
-            (LayoutOperator::new(&config), PolicyOperator::new(&config), ActorGcOperator::new(&config));
+        let layouts = LayoutOperator::new(&config);
+        let policies = PolicyOperator::new(&config);
+        let actor_gc = ActorGcOperator::new(&config);
         let strong = StrongOperator::new(&config);
         let mut world = World::new(config, random, build, verbosity);
         Self { faults: FaultScheduler::new(&mut world.cx), world, layouts, policies, actor_gc, strong }
@@ -228,7 +229,8 @@ impl Simulation {
 
     /// Injects one kind of lasting fault into the converged cluster, without the operators and the other clients.
     fn check_lasting_fault(&mut self) {
-        (self.layouts, self.strong) = (None, None);
+        self.layouts = None;
+        self.strong = None;
         self.world.clients.stop_chunked();
         let config = self.world.cx.config().clone();
         match self.world.cx.random().below(3) {
@@ -244,7 +246,8 @@ impl Simulation {
 
     /// Returns whether the safety phase has left no bootstrap or layout change, which would need all nodes.
     fn any_majority_can_serve(&self) -> bool {
-        let (config, nodes) = (self.world.cx.config(), &self.world.nodes);
+        let config = self.world.cx.config();
+        let nodes = &self.world.nodes;
         let has_lost_data = nodes.disk_losses() > 0 || config.durability != Durability::Fsync;
         !has_lost_data
             && config.layout_changes.is_none()

@@ -158,7 +158,8 @@ impl<'a> Runner<'a> {
         if !self.simulation.world.nodes[node].is_running() {
             return Err(format!("node {} is down", letter(node)));
         }
-        let (key, next) = (self.key_index(key), self.clients.len());
+        let key = self.key_index(key);
+        let next = self.clients.len();
         let client = *self.clients.entry(client).or_insert(next);
         let kind = match action {
             Action::Read(_) | Action::StrictRead(_) => None,
@@ -188,7 +189,8 @@ impl<'a> Runner<'a> {
 
     /// Sends the command that `build` creates to `node`, and runs until the response arrives or is overdue.
     fn call(&mut self, node: usize, build: impl FnOnce(&mut Workload, u64, Time) -> Command) -> Option<Outcome> {
-        let (mut until, world) = (self.simulation.now(), &mut self.simulation.world);
+        let mut until = self.simulation.now();
+        let world = &mut self.simulation.world;
         let request = world.clients.send_scripted(&mut world.cx, &world.nodes[node], |workload, request, now| {
             let command = build(workload, request, now);
             until = now + Duration::from_millis(command.options.timeout_ms) + RESPONSE_MARGIN;
@@ -226,7 +228,8 @@ impl<'a> Runner<'a> {
     /// Adds, removes or replaces a node. A node that is down when it is replaced is declared dead.
     fn change_layout(&mut self, joins: Option<usize>, leaves: Option<usize>) -> Result<(), String> {
         let world = &mut self.simulation.world;
-        let (newest, leaving) = (world.nodes.newest_layout(), leaves.map(|node| world.nodes[node].id()));
+        let newest = world.nodes.newest_layout();
+        let leaving = leaves.map(|node| world.nodes[node].id());
         let mut nodes: Vec<LayoutNode> = newest.nodes.iter().filter(|node| Some(node.id) != leaving).cloned().collect();
         nodes.extend(joins.map(|node| world.nodes.full_layout().nodes[node].clone()));
         let mut next = newest.change(nodes, newest.replicas).map_err(|error| error.to_string())?;

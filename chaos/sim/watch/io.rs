@@ -41,7 +41,8 @@ impl Mailbox {
     /// these requests fails.
     pub(super) async fn read_store(&self, prefix: Bytes) -> Option<BTreeMap<Key, DotSet>> {
         let options = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
-        let (mut store, mut next) = (BTreeMap::new(), Some(Bytes::new()));
+        let mut store = BTreeMap::new();
+        let mut next = Some(Bytes::new());
         while let Some(from) = next {
             let query = KeyQuery {
                 tenant: Default::default(),

@@ -94,7 +94,8 @@ impl Watchers {
         let Some((node, mut watch)) = watcher.idle.take().or_else(connect) else {
             return Self::schedule_connection(cx, index);
         };
-        let (mailbox, is_comparing) = (Mailbox::default(), self.is_comparing);
+        let mailbox = Mailbox::default();
+        let is_comparing = self.is_comparing;
         let io = mailbox.clone();
         let future = Box::pin(async move {
             let events = watch.next(&io, WAIT_MS).await;
@@ -159,7 +160,8 @@ impl Watchers {
     }
 
     fn finish_call(&mut self, cx: &mut Context, nodes: &Nodes, (index, node): (usize, usize), result: CallResult) {
-        let (watcher, (watch, events, store)) = (&mut self.all[index], result);
+        let watcher = &mut self.all[index];
+        let (watch, events, store) = result;
         watcher.call = None;
         let Ok(events) = events else {
             cx.count("watch: failed");
@@ -178,7 +180,8 @@ impl Watchers {
                 cx.fail(Property::Watch, detail);
             }
         }
-        (watcher.cursor, watcher.store) = (watch.cursor().map(|cursor| cursor.encode(b"")), store);
+        watcher.cursor = watch.cursor().map(|cursor| cursor.encode(b""));
+        watcher.store = store;
         if watcher.has_converged() {
             return;
         }

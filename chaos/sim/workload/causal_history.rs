@@ -131,7 +131,8 @@ impl CausalHistory {
         let mut superseded = self.sent.get(&key).cloned().unwrap_or_default();
         let plain = self.contexts.get(&key).into_iter().flatten();
         superseded.extend(plain.map(|(write, context)| {
-            let (live, context) = (context.clone(), context.clone());
+            let live = context.clone();
+            let context = context.clone();
             (*write, Superseded { live, context })
         }));
         Lineage { dots, superseded }

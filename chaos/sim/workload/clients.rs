@@ -152,7 +152,8 @@ impl Clients {
     /// Returns the clients of chunked values, if the run has any.
     pub(crate) fn chunked(&mut self) -> Option<&mut ChunkedClients> {
         // Chunks are acknowledged by a majority, and a restore takes its backups at different times.
-        let (losses, restores) = (self.oracle().disk_losses(), self.cluster_restores);
+        let losses = self.oracle().disk_losses();
+        let restores = self.cluster_restores;
         self.chunked.as_mut().map(|chunked| chunked.with_losses(if restores > 0 { usize::MAX } else { losses }))
     }
 

@@ -225,7 +225,9 @@ impl Workload {
     fn pending_request(&self, client: usize, key: usize, options: &Options, begun: Time) -> PendingRequest {
         let count = |quorum| size(&self.config, self.replicas, quorum);
         let strict = options.sloppiness == Sloppiness::Strict;
-        let (copies, reads, quorums) = (count(options.w), count(options.r), [options.w, options.r]);
+        let copies = count(options.w);
+        let reads = count(options.r);
+        let quorums = [options.w, options.r];
         let fenced = self.fenced.values().copied().max().unwrap_or(0);
         PendingRequest { client, key, write: None, copies, reads, quorums, zone: None, strict, begun, fenced }
     }
@@ -273,7 +275,8 @@ impl Workload {
         let id = self.oracle.begin(write);
         pending.write = Some(id);
         if let Some(token) = token {
-            let (live, context) = (token.live.clone(), token.context.clone());
+            let live = token.live.clone();
+            let context = token.context.clone();
             self.causal.sent(pending.key, id, Superseded { live, context });
         }
         (kind == WriteKind::Put).then(|| self.content(id, ttl_ms))
@@ -478,7 +481,9 @@ impl Workload {
             violations.extend(check_siblings(&self.oracle, &observed));
         }
         let state = &result.state;
-        let (context, live, live_hash) = (state.context.clone(), state.live_dots(), state.live_hash());
+        let context = state.context.clone();
+        let live = state.live_dots();
+        let live_hash = state.live_hash();
         self.remember(pending, Token { context, live, live_hash, known });
         violations
     }

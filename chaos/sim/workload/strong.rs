@@ -176,7 +176,8 @@ impl StrongClients {
             keys.truncate(self.random.between(1, 3) as usize + 1);
             return self.one_shot(keys);
         }
-        let (is_exclusive, steps_left) = (self.random.chance(0.25), self.random.between(2, 7));
+        let is_exclusive = self.random.chance(0.25);
+        let steps_left = self.random.between(2, 7);
         let levels = vec![BTreeMap::new()];
         let transaction = Interactive { is_exclusive, steps_left, levels, ..Interactive::default() };
         let writers = if self.random.chance(0.5) { OtherWriters::Wait } else { OtherWriters::Fail };
@@ -194,7 +195,8 @@ impl StrongClients {
     }
 
     fn write(&mut self, key: usize, is_conditional: bool) -> (Job, ClientRequest) {
-        let ((value, content), latest) = (self.keys.new_value(&mut self.random), self.keys.latest(key));
+        let (value, content) = self.keys.new_value(&mut self.random);
+        let latest = self.keys.latest(key);
         let condition = match latest {
             _ if !is_conditional => Condition::Always,
             Some((_, revision)) => Condition::LiveHashIn(vec![hash_of(revision)]),
@@ -254,7 +256,8 @@ impl StrongClients {
                 )
             }
         };
-        (transaction.last, transaction.steps_left) = (sent, transaction.steps_left.saturating_sub(1));
+        transaction.last = sent;
+        transaction.steps_left = transaction.steps_left.saturating_sub(1);
         let id = transaction.id.expect("only a transaction that has begun continues");
         strong(StrongOperation::Continue(InteractiveRequest { id, user: Some(String::new()), operation }))
     }
@@ -372,7 +375,8 @@ impl StrongClients {
         let mut writes = transaction.levels.pop()?;
         match (transaction.last, outcome) {
             (Sent::Start, Outcome::Strong(StrongOutcome::Begun(id))) => {
-                (transaction.id, transaction.begun_at) = (Some(*id), observed.end?);
+                transaction.id = Some(*id);
+                transaction.begun_at = observed.end?;
                 transaction.requested_at = observed.start;
             }
             (Sent::Get(key), _) => {

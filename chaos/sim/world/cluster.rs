@@ -176,7 +176,8 @@ impl World {
 
     /// Handles an event of the process with the given boot number, unless that process has exited.
     pub(crate) fn handle(&mut self, node: usize, boot: u64, event: ProcessEvent) {
-        let (target, now) = (&mut self.nodes[node], self.cx.now());
+        let target = &mut self.nodes[node];
+        let now = self.cx.now();
         let is_current = target.boot() == boot;
         let Some(driver) = target.driver_mut().filter(|_| is_current) else { return };
         match event {
@@ -246,7 +247,8 @@ impl World {
     /// Delivers a message to the failure detector of node `to`.
     pub(crate) fn deliver_gossip(&mut self, to: usize, from: usize, gossip: Gossip) {
         let peer = &self.nodes.full_layout().nodes[from];
-        let (sender, from) = (peer.id, peer.membership_address.clone());
+        let sender = peer.id;
+        let from = peer.membership_address.clone();
         let input = match gossip {
             Gossip::Datagram(bytes) => DetectorInput::Datagram { sender, from, bytes },
             Gossip::FullSync(bytes) => DetectorInput::FullSync { sender, from, bytes },
@@ -257,7 +259,8 @@ impl World {
     /// Notifies `node` of changes in its connections or, with a scripted failure detector, in its view.
     pub(crate) fn detect(&mut self, node: usize) {
         versions::handshake(self, node);
-        let (nodes, now) = (&self.nodes, self.cx.now());
+        let nodes = &self.nodes;
+        let now = self.cx.now();
         if self.cx.config().detection == Detection::Real {
             let peers =
                 (0..nodes.len()).filter(|peer| *peer != node && self.transport.is_connected(nodes, node, *peer));
@@ -292,7 +295,8 @@ impl World {
     /// Passes an input to the core and executes its effects, including reads that complete immediately.
     fn feed(&mut self, node: usize, input: Input) {
         let mut inputs = VecDeque::from([input]);
-        let (mut effects, id) = (Vec::new(), self.nodes[node].id());
+        let mut effects = Vec::new();
+        let id = self.nodes[node].id();
         self.clients.oracle_mut().set_clock_spread(self.time_monitor.observe(&mut self.cx, &self.nodes, node));
         while let Some(input) = inputs.pop_front() {
             self.clients.observe_input(self.cx.now(), id, &input);
@@ -312,7 +316,8 @@ impl World {
     }
 
     fn execute(&mut self, node: usize, effect: Effect, inputs: &mut VecDeque<Input>) {
-        let (target, cx) = (&mut self.nodes[node], &mut self.cx);
+        let target = &mut self.nodes[node];
+        let cx = &mut self.cx;
         match effect {
             Effect::Send { to, message } => {
                 if let Message::Replicate(ReplicateRequest { request, state, dots, .. }) = &message {

@@ -126,7 +126,8 @@ impl Network {
         let shape = self.random.below(5);
         let mut order: Vec<usize> = (0..nodes).collect();
         self.random.shuffle(&mut order);
-        let (first, half) = (order[0], nodes / 2);
+        let first = order[0];
+        let half = nodes / 2;
         let left: BTreeSet<usize> = order[..half.max(1)].iter().copied().collect();
         let sides = |a: usize, b: usize| left.contains(&a) != left.contains(&b);
         let everyone = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b))).filter(|(a, b)| a != b);

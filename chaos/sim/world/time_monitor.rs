@@ -20,10 +20,12 @@ impl TimeMonitor {
     /// Checks the time at which `node` is about to handle an input. Returns by how much the errors so far can shorten
     /// a TTL.
     pub(super) fn observe(&mut self, cx: &mut Context, nodes: &Nodes, node: usize) -> Duration {
-        let (now, view) = (nodes[node].cluster_time(cx.now()), nodes[node].view());
+        let now = nodes[node].cluster_time(cx.now());
+        let view = nodes[node].view();
         let error = now.wall.0 as i64 - NodeClock::default().read(cx.now()).wall.0 as i64;
         if view.is_none_or(|view| !view.time.is_measuring) {
-            (self.lowest, self.highest) = (self.lowest.min(error), self.highest.max(error));
+            self.lowest = self.lowest.min(error);
+            self.highest = self.highest.max(error);
         }
         if error.unsigned_abs() > MAX_ERROR_MS && view.is_some_and(|view| view.time.is_confirmed(now.time)) {
             let config = cx.config();

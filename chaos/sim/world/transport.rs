@@ -61,7 +61,8 @@ impl Transport {
     }
 
     pub(super) fn send(&mut self, cx: &mut Context, nodes: &Nodes, from: usize, to: &[NodeId], message: Message) {
-        let (kind, content) = (kind_of(&message), fingerprint(&message));
+        let kind = kind_of(&message);
+        let content = fingerprint(&message);
         let packet = match Packet::pack(message, cx.config().encoding, nodes[from].versions().written()) {
             Ok(packet) => packet,
             Err(detail) => return cx.fail(Property::WireEncoding, detail),

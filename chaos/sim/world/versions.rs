@@ -19,8 +19,8 @@ const OPERATOR_STEPS: f64 = 0.1;
 pub(super) fn install_binary(world: &mut World, node: usize) {
     let is_old =
         world.cx.config().mixed_versions && world.cx.phase() == Phase::Safety && world.cx.random().chance(OLD_STARTS);
-    let (before, mut binary) =
-        (world.nodes[node].versions(), if is_old { OLD_BINARY } else { VersionRange::SUPPORTED });
+    let before = world.nodes[node].versions();
+    let mut binary = if is_old { OLD_BINARY } else { VersionRange::SUPPORTED };
     if let Err(error) = binary.check(before.current) {
         check_refusal(world, node, error);
         binary = VersionRange::SUPPORTED;
@@ -33,7 +33,8 @@ pub(super) fn install_binary(world: &mut World, node: usize) {
 
 /// Stops a node whose binary its layouts or a connected peer refuse, as the runtime does.
 pub(super) fn handshake(world: &mut World, node: usize) {
-    let (nodes, own) = (&world.nodes, world.nodes[node].versions());
+    let nodes = &world.nodes;
+    let own = world.nodes[node].versions();
     let Some(view) = nodes[node].view().filter(|_| own.supported != VersionRange::SUPPORTED) else { return };
     let mut peers = (0..nodes.len()).filter(|peer| world.transport.is_connected(nodes, node, *peer));
     let checked = view.layouts.check_binary(own.supported);

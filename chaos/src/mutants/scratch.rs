@@ -24,7 +24,8 @@ impl Scratch {
         let mut git = Command::new("git");
         git.current_dir(ROOT).args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
         for file in String::from_utf8_lossy(&git.stderr(Stdio::inherit()).output()?.stdout).split('\0') {
-            let (from, to) = (Path::new(ROOT).join(file), scratch.0.join(file));
+            let from = Path::new(ROOT).join(file);
+            let to = scratch.0.join(file);
             if let Some(directory) = to.parent().filter(|_| from.is_file()) {
                 fs::create_dir_all(directory)?;
                 // Unlike `fs::copy` on macOS, this renews the modification time, so cargo cannot reuse a patched build.
@@ -61,7 +62,8 @@ impl Scratch {
         let mut command = self.cargo("test");
         command.arg("--package").args(package).args(["--", "--exact", test]);
         let output = command.env("DUNLIN_EXHAUSTIVE", "1").env_remove("RUST_TEST_NOCAPTURE").output()?;
-        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         let status = format!("test {test} ... {result}\n");
         match [&status, message].into_iter().find(|text| !stdout.contains(text)) {
             Some(text) => Err(io::Error::other(format!("{test} did not print {text:?}:\n{stderr}{stdout}"))),

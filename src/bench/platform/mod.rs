@@ -47,7 +47,8 @@ mod linux {
     /// Returns `None` if the process has exited or cannot be inspected.
     pub(crate) fn usage(pid: u32) -> Option<Usage> {
         let process = Process::new(pid.cast_signed()).ok()?;
-        let (stat, status) = (process.stat().ok()?, process.status().ok()?);
+        let stat = process.stat().ok()?;
+        let status = process.status().ok()?;
         let cpu_seconds = (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64;
         Some(Usage { cpu_seconds, anonymous_bytes: status.rssanon.or(status.vmrss)? << 10 })
     }

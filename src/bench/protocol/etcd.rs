@@ -71,7 +71,8 @@ async fn call(socket: &mut Socket, method: &str, message: &[u8]) -> Result<Vec<u
     if PREFIX_BYTES + message.len() > MAX_FRAME_BYTES {
         return Err(RequestError::Unsupported);
     }
-    let (stream, out) = (socket.next_stream_id(), socket.output());
+    let stream = socket.next_stream_id();
+    let out = socket.output();
     if stream == 1 {
         out.extend(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         // Setting 4 is the initial window of each stream.
@@ -125,7 +126,8 @@ fn integer(number: u8, varint: &[u8]) -> Vec<u8> {
 
 /// Encodes a field that holds bytes or a message.
 fn bytes(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
-    let (mut out, mut length) = (vec![number << 3 | 2], value.as_ref().len());
+    let mut out = vec![number << 3 | 2];
+    let mut length = value.as_ref().len();
     while length >= 0x80 {
         out.push(length as u8 | 0x80);
         length >>= 7;

@@ -50,7 +50,8 @@ fn encode(request: Request<'_>) -> Option<(&'static str, String)> {
             let exists = compares.iter().map(|key| format!(r#"{{{},"result":"GREATER","version":0}}"#, field(key)));
             let reads = reads.iter().map(|key| format!(r#"{{"request_range":{{{}}}}}"#, field(key)));
             let writes = writes.iter().map(|(key, value)| format!(r#"{{"request_put":{}}}"#, put(key, value)));
-            let (compare, success) = (Vec::from_iter(exists).join(","), Vec::from_iter(reads.chain(writes)).join(","));
+            let compare = Vec::from_iter(exists).join(",");
+            let success = Vec::from_iter(reads.chain(writes)).join(",");
             Some(("txn", format!(r#"{{"compare":[{compare}],"success":[{success}]}}"#)))
         }
         _ => None,

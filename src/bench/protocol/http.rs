@@ -82,7 +82,8 @@ fn parse(input: &[u8]) -> Result<Option<Head>, RequestError> {
         } else if header.name.eq_ignore_ascii_case("dunlin-node") {
             head.is_from_dunlin = true;
         } else if header.name.eq_ignore_ascii_case("transfer-encoding") {
-            (head.is_chunked, length) = (true, Some(0));
+            head.is_chunked = true;
+            length = Some(0);
         } else if header.name.eq_ignore_ascii_case("connection") {
             head.closes = header.value.eq_ignore_ascii_case(b"close");
         }

@@ -34,7 +34,8 @@ pub fn text(now: &Report, then: &Report) -> String {
         text.push_str("note: the baseline was measured on a different machine\n");
     }
     if now.load.watched_nodes != then.load.watched_nodes {
-        let (now, then) = (now.load.watched_nodes, then.load.watched_nodes);
+        let now = now.load.watched_nodes;
+        let then = then.load.watched_nodes;
         let _ = writeln!(text, "note: server cpu covers {now} nodes in this run and {then} in the baseline");
     }
     text

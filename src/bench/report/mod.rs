@@ -126,7 +126,9 @@ impl StageReport {
         elapsed: Duration,
         usage: StageUsage,
     ) -> StageReport {
-        let (all, done, seconds) = (stats.all(), stats.done(), elapsed.as_secs_f64());
+        let all = stats.all();
+        let done = stats.done();
+        let seconds = elapsed.as_secs_f64();
         let each = |seconds: f64| seconds * 1e6 / done.max(1) as f64;
         let operations =
             stats.operations.iter().map(|(operation, latencies)| (operation.name().into(), Percentiles::of(latencies)));

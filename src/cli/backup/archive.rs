@@ -166,7 +166,8 @@ impl<R: Read> ArchiveReader<R> {
         if length > MAX_PAYLOAD_BYTES {
             return Err(ArchiveError::Corrupt(index).into());
         }
-        let ([is_last], mut payload) = (read_array(&mut self.input)?, vec![0; length]);
+        let [is_last] = read_array(&mut self.input)?;
+        let mut payload = vec![0; length];
         read_exact(&mut self.input, &mut payload)?;
         if read_array(&mut self.input)? != self.header.checksum(index, is_last, &payload) {
             return Err(ArchiveError::Corrupt(index).into());

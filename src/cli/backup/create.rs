@@ -39,7 +39,8 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     let mut archive = ArchiveWriter::new(file, key, cluster)?;
     archive.write_line(&serde_json::to_string(&manifest)?)?;
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    let (mut keys, mut incomplete) = (0, 0);
+    let mut keys = 0;
+    let mut incomplete = 0;
     let mut write_line = |line: &Value| {
         if let Some(Value::Array(siblings)) = line.get("siblings") {
             keys += 1;

@@ -99,7 +99,8 @@ impl Manifest {
             return Err(io::Error::other(format!("the backup has only the keys with the prefix \"{own}\"")));
         };
         self.namespaces.retain(|namespace| intersection(namespace.prefix.as_bytes(), prefix.as_bytes()).is_some());
-        (self.credentials, self.prefix) = (StoredCredentials::default(), Some(prefix));
+        self.credentials = StoredCredentials::default();
+        self.prefix = Some(prefix);
         Ok(())
     }
 

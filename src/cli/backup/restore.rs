@@ -59,12 +59,15 @@ impl VerifiedBackup {
             return Err(io::Error::other("the backup must be a regular file, because it is read twice"));
         }
         let archive = ArchiveReader::new(&file, encryption_keys)?;
-        let (mut id, mut lines, mut keys) = (archive.id(), archive.split(b'\n'), 0);
+        let mut id = archive.id();
+        let mut lines = archive.split(b'\n');
+        let mut keys = 0;
         let mut manifest: Manifest = serde_json::from_slice(&lines.next().transpose()?.unwrap_or_default())?;
         manifest.limit_to(prefix)?;
         // An interrupted restore must not allow a restore of other keys without --force.
         id.extend(manifest.prefix.iter().map(|prefix| format!("-{:.16}", blake3::hash(prefix.as_bytes()).to_hex())));
-        let (mut incomplete, mut line_count) = (Vec::new(), 0);
+        let mut incomplete = Vec::new();
+        let mut line_count = 0;
         for line in lines {
             line_count += 1;
             let line =
@@ -170,7 +173,8 @@ async fn keep_outer_namespaces(
     present: &[Namespace],
 ) -> Result<()> {
     for namespace in std::mem::take(restored) {
-        let (own, exists) = (&namespace.prefix, present.iter().any(|other| other.prefix == namespace.prefix));
+        let own = &namespace.prefix;
+        let exists = present.iter().any(|other| other.prefix == namespace.prefix);
         if own.as_bytes().starts_with(prefix) || !(exists || has_keys(session, own.as_bytes()).await?) {
             restored.push(namespace);
         } else if namespace.is_strong() && !present.iter().any(|other| other.is_strong() && other.contains(prefix)) {

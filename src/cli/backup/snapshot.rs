@@ -76,7 +76,8 @@ impl Source<'_> {
         let mut prefixes = std::slice::from_ref(&self.prefix);
         for _ in 0..MAX_COPIES {
             // The feed starts first, so that it reports every write that the listing misses.
-            let (mut feed, mut spool) = (ChangeFeed::start(self).await?, Spool::new(directory)?);
+            let mut feed = ChangeFeed::start(self).await?;
+            let mut spool = Spool::new(directory)?;
             let mut route = |line: &Value| {
                 if key_bytes(line).is_some_and(|key| self.is_strong(&key)) {
                     spool.write(line)

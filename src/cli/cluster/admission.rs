@@ -68,7 +68,8 @@ fn change(admin: &AdminArgs, method: Method, collection: &str, name: &str, resul
 fn ticket_table(list: &Tickets) -> String {
     let mut rows = vec![["ID", "ISSUER", "NODE", "CREATOR", "EXPIRES"].map(String::from).to_vec()];
     for ticket in &list.tickets {
-        let (node, expiry) = (ticket.name.clone().unwrap_or_else(|| "any".into()), ticket.expires_at.to_string());
+        let node = ticket.name.clone().unwrap_or_else(|| "any".into());
+        let expiry = ticket.expires_at.to_string();
         rows.push(vec![ticket.id.clone(), ticket.issuer.clone(), node, ticket.creator.clone(), expiry]);
     }
     columns(&rows)

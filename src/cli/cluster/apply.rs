@@ -168,7 +168,8 @@ impl Apply {
         if adds_all && !has_changed && !report.layout.groups.is_empty() {
             eprintln!("this cluster has static shards, so new nodes are added only by --sharding FILE");
         }
-        let (version, replicas) = (report.layout.version, report.layout.copies());
+        let version = report.layout.version;
+        let replicas = report.layout.copies();
         let mut nodes: Vec<&str> = report.layout.nodes.iter().map(|node| node.name.as_str()).collect();
         nodes.sort_unstable();
         let prefix = if has_changed { "" } else { "nothing to apply; " };
@@ -294,7 +295,9 @@ impl Apply {
     /// Applies the change, after any earlier change that prevents it has finished. Returns the new layout version.
     fn commit(&self, started: Instant) -> Result<u64> {
         self.change.confirm_plan()?;
-        let (path, mut first_attempt, mut announced) = (&self.path(), Instant::now(), String::new());
+        let path = &self.path();
+        let mut first_attempt = Instant::now();
+        let mut announced = String::new();
         loop {
             let response = self.change.admin.send(Method::POST, path, Some(String::new()))?;
             let may_retry =
@@ -371,7 +374,8 @@ impl ChangeArgs {
 
     /// Fetches the layout report, retrying while the node restarts.
     fn report(&self) -> Result<LayoutReport> {
-        let (path, first_attempt) = ("/admin/layout", Instant::now());
+        let path = "/admin/layout";
+        let first_attempt = Instant::now();
         loop {
             let response = self.admin.send(Method::GET, path, None);
             let is_final = response.as_ref().is_ok_and(|response| response.status != StatusCode::SERVICE_UNAVAILABLE);

@@ -191,7 +191,8 @@ impl Init {
     /// Returns the nodes of `--nodes`.
     fn listed_nodes(&self) -> Result<Vec<PlannedNode>> {
         if self.nodes.len() < self.replicas as usize {
-            let (nodes, replicas) = (self.nodes.len(), self.replicas);
+            let nodes = self.nodes.len();
+            let replicas = self.replicas;
             bail!("{nodes} nodes cannot hold {replicas} replicas; add nodes or lower --replicas");
         }
         let mut nodes = Vec::new();

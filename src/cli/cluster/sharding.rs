@@ -120,7 +120,8 @@ impl ShardingFile {
 
 impl Parser<'_> {
     fn shard(&mut self, shard: &ShardSyntax, first: Option<&Shard>) -> Result<Shard> {
-        let (name, index) = (shard.name.get_ref().clone(), *shard.idx.get_ref());
+        let name = shard.name.get_ref().clone();
+        let index = *shard.idx.get_ref();
         ReplicaGroup::check_name(&name).map_err(|error| self.error(shard.name.span().start, error))?;
         self.check_unique(shard.name.span().start, format!("name {name:?}"))?;
         self.check_unique(shard.idx.span().start, format!("idx {index}"))?;

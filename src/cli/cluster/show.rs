@@ -79,8 +79,10 @@ fn status_table(status: &ClusterStatus) -> String {
         ]);
     }
     let mut out = columns(&rows);
-    let (node, layout) = (&status.node.name, status.layout_version);
-    let (partitions, replicas) = (status.partitions, status.replicas);
+    let node = &status.node.name;
+    let layout = status.layout_version;
+    let partitions = status.partitions;
+    let replicas = status.replicas;
     let ready = if status.ready { "ready" } else { "not ready" };
     let _ =
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
@@ -138,7 +140,8 @@ fn versions(status: &ClusterStatus) -> String {
 
 /// Formats the problems that any node reports.
 fn problems(status: &ClusterStatus, reports: &NodeReports) -> String {
-    let (mut out, mut unavailable) = (String::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let mut out = String::new();
+    let mut unavailable = BTreeMap::<_, BTreeSet<_>>::new();
     for NodeReport { name, reasons, full, unavailable: entries, .. } in &reports.nodes {
         if !reasons.is_empty() && *name != status.node.name {
             let _ = writeln!(out, "{name} is not ready: {}", reasons.join("; "));

@@ -81,7 +81,8 @@ pub(super) fn plan_table(plan: &ChangePlan) -> String {
     let _ = writeln!(out, "replicas per partition: {} (configured: {})", arrow(plan.copies), arrow(plan.replicas));
     let _ = writeln!(out, "minimum zones per partition: {}", arrow(plan.spread));
     if plan.copies.after < plan.replicas.after {
-        let (nodes, wanted) = (counted(plan.copies.after, "node"), plan.replicas.after);
+        let nodes = counted(plan.copies.after, "node");
+        let wanted = plan.replicas.after;
         let _ = writeln!(out, "WARNING: {nodes} cannot hold {wanted} replicas");
     }
     if !plan.blocked_by.is_empty() {
@@ -184,7 +185,9 @@ fn losses(plan: &ChangePlan) -> String {
         String::new()
     } else {
         let FailureImpact { before, during, after } = &plan.unavailable;
-        let (before, during, after) = (harm(before), harm(during), harm(after));
+        let before = harm(before);
+        let during = harm(during);
+        let after = harm(after);
         format!(
             "partitions affected without a further failure: now {before}; during the change {during}; after it \
          {after}\n"

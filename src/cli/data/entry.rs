@@ -149,7 +149,8 @@ pub(super) fn versions_of(item: &Item) -> Vec<api::Sibling> {
     let Item {
         value, value_b64, truncated, size, content_type, modified, expires_at, metadata, headers, versions, ..
     } = item.clone();
-    let (id, node) = (String::new(), None);
+    let id = String::new();
+    let node = None;
     let own = api::Sibling {
         id,
         value,

@@ -128,7 +128,8 @@ impl<'a> Exporter<'a> {
         item: &Item,
         has_written_parts: &mut bool,
     ) -> Result<Option<Vec<Value>>, ExportError> {
-        let (mut siblings, mut is_incomplete) = (Vec::new(), false);
+        let mut siblings = Vec::new();
+        let mut is_incomplete = false;
         for (position, version) in versions_of(item).iter().enumerate() {
             let mut encoded = encode_version(version);
             if !encoded.contains_key("value_b64") {
@@ -182,7 +183,8 @@ impl<'a> Exporter<'a> {
                 Ok(None) => return Ok(LargeValue::Written),
                 Err(error) => return classify(&error),
             }
-            let (end, length) = (download.position().offset, part.len() as u64);
+            let end = download.position().offset;
+            let length = part.len() as u64;
             if length >= Upload::part_size(size) || end == size {
                 (self.write_line)(&line(end - length, &part))?;
                 part.clear();

@@ -62,7 +62,9 @@ impl Sender<'_> {
     pub(super) async fn send_stream(&self, first: Vec<u8>, input: &mut dyn Read) -> Result<Response, TransferError> {
         let upload = Upload::begin(self.cluster, self.key, &self.options).await?;
         let send = async {
-            let (progress, mut part, mut number) = (progress_bar(None), first, 0);
+            let progress = progress_bar(None);
+            let mut part = first;
+            let mut number = 0;
             while !part.is_empty() {
                 number += 1;
                 progress.inc(part.len() as u64);
@@ -147,7 +149,8 @@ impl Sender<'_> {
 
 /// Sends the parts of `file` that are not among the `stored` ones.
 async fn send_parts(upload: &Upload, file: &File, size: u64, stored: &BTreeMap<u32, u64>) -> Result<(), TransferError> {
-    let (part_size, progress) = (Upload::part_size(size), progress_bar(Some(size)));
+    let part_size = Upload::part_size(size);
+    let progress = progress_bar(Some(size));
     let send = async |(offset, number): (u64, u32)| {
         let length = part_size.min(size - offset);
         if stored.get(&number) != Some(&length) {

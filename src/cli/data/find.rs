@@ -71,7 +71,8 @@ pub(super) async fn find(args: &FindArgs, mut output: Output<'_>) -> io::Result<
     };
     let query = args.query.query(b"");
     let (query, format) = if args.json { (query.with_values(), ItemFormat::Json) } else { (query, ItemFormat::Key) };
-    let (mut next, mut left) = (Some(query), args.limit.unwrap_or(usize::MAX));
+    let mut next = Some(query);
+    let mut left = args.limit.unwrap_or(usize::MAX);
     while let Some(query) = next.filter(|_| left > 0) {
         let query = query.page_size(left.min(MAX_PAGE_KEYS));
         let response = session.fetch(session.with_timeout(query.request())).await;
@@ -81,7 +82,8 @@ pub(super) async fn find(args: &FindArgs, mut output: Output<'_>) -> io::Result<
         };
         items.iter().try_for_each(|item| print_item(&mut output, item, format))?;
         output.stdout.flush()?;
-        (next, left) = (cursor.map(|cursor| query.resume(&cursor)), left.saturating_sub(items.len()));
+        next = cursor.map(|cursor| query.resume(&cursor));
+        left = left.saturating_sub(items.len());
     }
     Ok(Exit::Done)
 }

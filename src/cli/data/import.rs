@@ -92,7 +92,8 @@ pub(crate) async fn import_lines(
     lines: impl Iterator<Item = io::Result<Vec<u8>>>,
     stderr: &mut dyn Write,
 ) -> io::Result<Summary> {
-    let (writes, keys_in_flight) = (JoinSet::new(), BTreeSet::new());
+    let writes = JoinSet::new();
+    let keys_in_flight = BTreeSet::new();
     let mut importer =
         Importer { writes, keys_in_flight, parts: None, summary: Summary::default(), problems: 0, stderr };
     for (number, line) in (1..).zip(lines) {

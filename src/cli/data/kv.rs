@@ -259,7 +259,8 @@ pub async fn get(args: &GetArgs, destination: Destination, output: Output<'_>) -
 }
 
 async fn print_on_terminal(response: &Response, mut body: ResponseBody, output: Output<'_>) -> io::Result<Exit> {
-    let (too_long, mut value) = (terminal::summary_by_length(response), Vec::new());
+    let too_long = terminal::summary_by_length(response);
+    let mut value = Vec::new();
     while too_long.is_none()
         && let Some(bytes) = next_bytes(&mut body).await?
     {

@@ -54,7 +54,8 @@ impl<'a> Pages<'a> {
 
     /// Returns the next page of at most `limit` items, or `None` after the last page. A page may be empty.
     pub(crate) async fn next(&mut self, limit: usize) -> Result<Option<Vec<Item>>> {
-        let (request, limit) = (self.request.clone(), limit.min(MAX_PAGE_KEYS));
+        let request = self.request.clone();
+        let limit = limit.min(MAX_PAGE_KEYS);
         let request = match &self.cursor {
             Cursor::Start(start) => request.query_bytes("start", start),
             Cursor::Next(cursor) => request.query("cursor", cursor),

@@ -15,7 +15,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) async fn count(session: &Session, prefix: &[u8], parameters: &[(&str, &str)]) -> Result<u64> {
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let quorum = Vec::from_iter(parameters.iter().copied().filter(|(name, _)| matches!(*name, "r" | "sloppy")));
-    let (mut pages, mut count) = (Pages::new(session, &RangeArgs::starting_with(prefix), &quorum), 0);
+    let mut pages = Pages::new(session, &RangeArgs::starting_with(prefix), &quorum);
+    let mut count = 0;
     while let Some(items) = pages.next(usize::MAX).await? {
         count += items.len() as u64;
         progress.set_message(format!("found {}", keys(count)));
@@ -33,7 +34,8 @@ pub(super) fn confirm(prefix: &[u8], count: u64) -> Result<()> {
 
 /// Deletes the keys, of which there are about `count`, and shows the progress. Returns their number.
 pub(super) async fn delete(cluster: &Cluster, prefix: &[u8], parameters: &[(&str, &str)], count: u64) -> Result<u64> {
-    let (bar, mut next_line_at) = (ProgressBar::new(count).with_finish(ProgressFinish::AndClear), Instant::now());
+    let bar = ProgressBar::new(count).with_finish(ProgressFinish::AndClear);
+    let mut next_line_at = Instant::now();
     let show = |deleted| {
         bar.set_position(deleted);
         if bar.is_hidden() && deleted < count && Instant::now() >= next_line_at {

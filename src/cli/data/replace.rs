@@ -47,7 +47,8 @@ struct KeyWriter<'a> {
 
 /// Makes the unexpired values of `entry` the only values of its key. Each must be inline or have an upload.
 pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced, ReplaceError> {
-    let (key, now) = (entry.key.as_slice(), SystemTime::now());
+    let key = entry.key.as_slice();
+    let now = SystemTime::now();
     let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.expires_at.is_none_or(|at| at > now)).collect();
     // An upload can be completed only once, so another round would remove its value.
     let max_rounds = if live.iter().all(|one| inline(one).is_some()) { MAX_ROUNDS } else { 1 };

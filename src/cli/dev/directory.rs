@@ -127,7 +127,9 @@ impl DevDirectory {
     /// Like [`Self::prepare`], with the shards of `file`. The nodes use the file's addresses unless there is an
     /// `http_port`.
     pub(super) fn prepare_shards(&mut self, file: &ShardingFile, http_port: Option<u16>) -> Result<Vec<DevNode>> {
-        let (directory, found, count) = (self.directory.display(), self.stopped_nodes()?, file.nodes().count());
+        let directory = self.directory.display();
+        let found = self.stopped_nodes()?;
+        let count = file.nodes().count();
         if found > 0 && found != count {
             bail!("{directory} already holds a cluster of {found} nodes, but --sharding lists {count}");
         }
@@ -165,7 +167,8 @@ impl DevDirectory {
 
     /// Returns the number of nodes in the directory. Fails if one of them is running.
     fn stopped_nodes(&self) -> Result<usize> {
-        let (directory, found) = (self.directory.display(), self.found());
+        let directory = self.directory.display();
+        let found = self.found();
         if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
             bail!("the cluster in {directory} is already running; stop it, or choose another directory");
         }
@@ -215,7 +218,8 @@ impl DevDirectory {
 
 /// Leaves out the nodes that were removed from the cluster, because they would exit. Nodes report unreadable files.
 fn without_revoked(mut nodes: Vec<DevNode>) -> Vec<DevNode> {
-    let (data, mut policies) = (|node: &DevNode| node.directory.join(DATA_DIRECTORY), Policies::default());
+    let data = |node: &DevNode| node.directory.join(DATA_DIRECTORY);
+    let mut policies = Policies::default();
     nodes.iter().flat_map(|node| load_policies(&data(node))).for_each(|saved| policies.merge(&saved.policies));
     let revoked = PeerRules::of(&policies).revoked;
     nodes.retain(|node| !matches!(load_node_id(&data(node)), Ok(Some((id, _))) if revoked.contains_key(&id)));
@@ -285,7 +289,8 @@ fn consecutive_addresses(count: usize, first: u16) -> Result<Vec<SocketAddr>> {
 /// Returns the addresses in `file`, which must be loopback addresses.
 fn local_addresses(file: &ShardingFile) -> Result<Vec<SocketAddr>> {
     let addresses = file.nodes().map(|node| {
-        let (address, position) = (&node.address, &node.position);
+        let address = &node.address;
+        let position = &node.position;
         let local = SocketAddr::new(address.ip().unwrap_or(Ipv4Addr::LOCALHOST.into()), address.port());
         address.is_loopback().then_some(local).ok_or_else(|| {
             anyhow!("{position}: {address} is not a loopback address; pass --http-port to run these shards locally")

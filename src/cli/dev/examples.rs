@@ -5,8 +5,12 @@ use super::directory::DevNode;
 /// Returns example commands that use this cluster's addresses.
 pub(super) fn try_next(nodes: &[DevNode]) -> String {
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return String::new() };
-    let (one, other, count) = (first.url(), last.url(), nodes.len());
-    let (name, directory, file) = (&last.name, last.directory.display(), last.file());
+    let one = first.url();
+    let other = last.url();
+    let count = nodes.len();
+    let name = &last.name;
+    let directory = last.directory.display();
+    let file = last.file();
     let file = file.display();
     // Use the full path, because a binary started by `cargo run` is not on the PATH.
     let dunlin = std::env::current_exe().map_or_else(|_| "dunlin".into(), |path| path.display().to_string());

@@ -130,7 +130,8 @@ impl Exited {
 
     /// Describes an exit after startup, including the command that restarts the node.
     pub(super) fn with_restart_command(&self) -> String {
-        let (name, status) = (&self.name, &self.status);
+        let name = &self.name;
+        let status = &self.status;
         format!("{name} exited ({status}); restart it with: dunlin serve --config {}", self.file.display())
     }
 }

@@ -51,8 +51,8 @@ async fn is_ready(client: &Client, index: usize, node: &DevNode) -> Result<()> {
     }
     let response = get(client, index, node, "/cluster").await?;
     let view: ClusterStatus = response.parse().map_err(|error| anyhow!("/cluster: {error}"))?;
-    let (alive, nodes) =
-        (view.members.iter().filter(|member| member.state == MemberState::Alive).count(), client.nodes());
+    let alive = view.members.iter().filter(|member| member.state == MemberState::Alive).count();
+    let nodes = client.nodes();
     if alive == nodes { Ok(()) } else { Err(anyhow!("only {alive} of {nodes} members are alive")) }
 }
 

@@ -24,7 +24,8 @@ pub(super) fn as_json(inspection: &Inspection) -> Value {
         OpenOutcome::NewActor { reason } => ("rotated", Some(reason)),
     };
     let contents = inspection.contents.as_ref().map(|contents| {
-        let (partitions, not_understood) = (contents.partitions.len(), contents.undecodable);
+        let partitions = contents.partitions.len();
+        let not_understood = contents.undecodable;
         json!({"partitions": partitions, "kinds": contents.kinds, "undecodable": not_understood})
     });
     json!({

@@ -82,15 +82,20 @@ impl fmt::Display for Report {
             }
             None => writeln!(f, "the manifest is missing or unreadable")?,
         }
-        let (durable, last, lost) = (inspection.durable.0, inspection.last.0, inspection.lost);
+        let durable = inspection.durable.0;
+        let last = inspection.last.0;
+        let lost = inspection.lost;
         writeln!(f, "records 1 to {last}, durable through {durable}, {lost} lost to corruption")?;
         if !inspection.sealed.is_empty() {
-            let (segments, through) = (inspection.sealed.len(), inspection.sealed_through.0);
+            let segments = inspection.sealed.len();
+            let through = inspection.sealed_through.0;
             writeln!(f, "manifest: {segments} sealed segments cover the records through {through}")?;
         }
         for sealed in &inspection.sealed {
             let InspectedSealed { segment, records, bytes, entries, key_file_bytes, data_key, .. } = sealed;
-            let (sequences, garbage, under) = (range(sealed.sequences), garbage(sealed), data_key_note(*data_key));
+            let sequences = range(sealed.sequences);
+            let garbage = garbage(sealed);
+            let under = data_key_note(*data_key);
             writeln!(
                 f,
                 "segment {segment:08x}: sealed, {sequences}, {bytes} bytes in {records} frames{garbage}; key file: \
@@ -98,7 +103,8 @@ impl fmt::Display for Report {
             )?;
         }
         for InspectedSegment { segment, frames, bytes, sequences, data_key } in &inspection.segments {
-            let (sequences, under) = (range(*sequences), data_key_note(*data_key));
+            let sequences = range(*sequences);
+            let under = data_key_note(*data_key);
             writeln!(f, "segment {segment:08x}: {sequences}, {bytes} bytes in {frames} frames{under}")?;
         }
         write_locked(f, inspection)?;

@@ -108,7 +108,8 @@ impl Nodes {
         let find_first = || async { first_responding(&self.client).await.map(AtomicUsize::new) };
         let current = self.current.get_or_try_init(find_first).await?;
         let first = current.load(Ordering::Relaxed);
-        let (mut node, mut rejection) = (first, None);
+        let mut node = first;
+        let mut rejection = None;
         loop {
             let skipped = || {
                 Err(ClientError::Unreachable {

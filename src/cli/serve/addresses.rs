@@ -36,7 +36,8 @@ impl PortClaim {
     ///
     /// In a cluster on one machine, `node3` tries the third ports first, even if it joins before `node2`.
     pub(super) fn choose(sources: &mut Sources, name: &str, peer_ip: IpAddr, used: &[String]) -> Result<Option<Self>> {
-        let (has_http, has_peer) = (sources.is_set("node.http_address"), sources.is_set("node.peer_address"));
+        let has_http = sources.is_set("node.http_address");
+        let has_peer = sources.is_set("node.peer_address");
         if has_http && has_peer {
             return Ok(None);
         }

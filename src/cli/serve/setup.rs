@@ -126,7 +126,8 @@ impl Setup {
     }
 
     async fn join(&mut self, candidate: &Candidate) -> Result<()> {
-        let (mut settings, issuer) = (self.settings()?, candidate.issuer_address());
+        let mut settings = self.settings()?;
+        let issuer = candidate.issuer_address();
         if !self.sources.is_set("node.peer_address") {
             let ip = local_ip_toward(issuer).map_err(|error| {
                 anyhow!("cannot join through {issuer}: the node cannot be reached from here: {error}")

@@ -117,7 +117,8 @@ async fn send_deadlines(lock: &Lock, mut pipe: pipe::Sender) -> io::Result<()> {
     let mut deadline = lock.deadline();
     deadline.mark_changed();
     while deadline.changed().await.is_ok() {
-        let (now_ms, remaining) = (monotonic_ms(), deadline.borrow().saturating_duration_since(Instant::now()));
+        let now_ms = monotonic_ms();
+        let remaining = deadline.borrow().saturating_duration_since(Instant::now());
         pipe.write_u64(now_ms + remaining.as_millis() as u64).await?;
     }
     Ok(())

@@ -35,7 +35,8 @@ impl ProcessTree {
     }
 
     fn members(&self) -> Vec<Pid> {
-        let (mut others, mut members) = (platform().process_table(), Vec::new());
+        let mut others = platform().process_table();
+        let mut members = Vec::new();
         let mut parents = vec![std::process::id().cast_signed()];
         let group = self.group.map(|group| group.as_raw_nonzero().get());
         while let Some(parent) = parents.pop() {

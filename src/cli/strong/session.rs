@@ -157,7 +157,8 @@ impl Session {
     }
 
     async fn list(&self, prefix: &str) -> Result<String, CommandError> {
-        let (mut keys, mut cursor) = (String::new(), Some(String::new()));
+        let mut keys = String::new();
+        let mut cursor = Some(String::new());
         while let Some(next) = cursor {
             let response =
                 self.send(Request::raw(Method::GET, "/kv").query("prefix", prefix).query("cursor", &next)).await?;

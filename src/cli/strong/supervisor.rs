@@ -42,7 +42,8 @@ impl Supervisor {
 
     async fn supervise(&self) -> io::Result<ExitCode> {
         platform().adopt_orphans()?;
-        let (mut signals, mut exits) = (Signals::new()?, signal(SignalKind::child())?);
+        let mut signals = Signals::new()?;
+        let mut exits = signal(SignalKind::child())?;
         let mut deadlines = pipe::OpenOptions::new().open_receiver(&self.deadlines)?;
         let mut deadline = deadlines.read_u64().await?;
         if deadline <= monotonic_ms() {
@@ -55,7 +56,8 @@ impl Supervisor {
                 deadline = later;
             }
         };
-        let (mut status, mut has_sent_term) = (None, false);
+        let mut status = None;
+        let mut has_sent_term = false;
         let exited = async {
             while status.is_none() {
                 exits.recv().await;
@@ -98,7 +100,8 @@ impl Supervisor {
 ///
 /// Call it after spawning the child, so that the child still ignores SIGHUP under `nohup`.
 pub(super) async fn forward_signals(signals: &mut Signals, mut forward: impl FnMut(Signal)) -> io::Result<()> {
-    let (mut hangup, mut quit) = (signal(SignalKind::hangup())?, signal(SignalKind::quit())?);
+    let mut hangup = signal(SignalKind::hangup())?;
+    let mut quit = signal(SignalKind::quit())?;
     loop {
         forward(tokio::select! {
             () = signals.next() => Signal::TERM,

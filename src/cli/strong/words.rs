@@ -7,7 +7,8 @@ use serde::de::IgnoredAny;
 /// A word that starts with a quote or `--` is unquoted as in a Unix shell. Any other word is taken as typed, and can contain
 /// spaces if it is a JSON object or array. `#` begins a comment at the start of the line, and as a word of its own.
 pub(super) fn split(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
+    let mut words = Vec::new();
+    let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {
         let has_quoting = rest.starts_with(['\'', '"']) || rest.starts_with("--");
         let (word, after) =
@@ -30,7 +31,8 @@ fn literal_length(text: &str) -> usize {
 
 /// Returns the number of bytes before the first space that is neither quoted nor escaped.
 fn quoted_length(text: &str) -> usize {
-    let (mut bytes, mut quote) = (text.bytes().enumerate(), None);
+    let mut bytes = text.bytes().enumerate();
+    let mut quote = None;
     while let Some((offset, byte)) = bytes.next() {
         match (quote, byte) {
             (None | Some(b'"'), b'\\') => _ = bytes.next(),

@@ -40,7 +40,8 @@ pub(super) struct Lease {
 impl Lease {
     pub(super) fn new(cluster: Cluster, key: &[u8], ttl: Duration) -> Lease {
         let interval = (ttl / RENEWALS_PER_TTL).max(MIN_INTERVAL);
-        let (holder, duration) = (format!("{:032x}", rand::random::<u128>()), ttl.max(FAILOVER_TIME + 2 * interval));
+        let holder = format!("{:032x}", rand::random::<u128>());
+        let duration = ttl.max(FAILOVER_TIME + 2 * interval);
         Lease { cluster, key: key.into(), holder, duration, interval }
     }
 
@@ -69,7 +70,9 @@ impl Lease {
     /// Renews the lease until it is lost, and publishes each new deadline. An attempt does not wait for earlier ones,
     /// because their nodes may hang.
     pub(super) async fn keep(self, revision: u64, mut start: Instant, deadline: watch::Sender<Instant>) {
-        let (mut attempts, mut turn, mut retry_at) = (FuturesUnordered::new(), 0, start);
+        let mut attempts = FuturesUnordered::new();
+        let mut turn = 0;
+        let mut retry_at = start;
         loop {
             tokio::select! {
                 biased;

@@ -46,7 +46,8 @@ impl Lock {
     ) -> Result<Lock, E> {
         // All requests of a lock are safe to repeat.
         let cluster = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..cluster.retry_policy() });
-        let (lease, mut waiter) = (Lease::new(cluster.clone(), key, ttl), Waiter::new(&cluster, key));
+        let lease = Lease::new(cluster.clone(), key, ttl);
+        let mut waiter = Waiter::new(&cluster, key);
         let result = tokio::select! {
             lock = Self::take_in_turn(lease, &mut waiter) => lock.map_err(E::from),
             error = cancelled => Err(error),

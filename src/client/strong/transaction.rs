@@ -120,7 +120,8 @@ impl Transaction {
         let (begun, coordinator) =
             beginning.send_and_prefer(Request::raw(Method::POST, "/transactions").json(&settings)).await?;
         let Begun { id, .. } = begun.parse()?;
-        let (cluster, coordinator) = (cluster.with_retry_policy(policy), coordinator.with_retry_policy(policy));
+        let cluster = cluster.with_retry_policy(policy);
+        let coordinator = coordinator.with_retry_policy(policy);
         let marker_prefix = options.marker_prefix.clone();
         Ok(Transaction {
             cluster,
@@ -146,7 +147,9 @@ impl Transaction {
         options: &TransactionOptions,
         mut body: impl AsyncFnMut(&Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let (started, mut backoff, reads) = (Instant::now(), MIN_BACKOFF, ReadKeys::default());
+        let started = Instant::now();
+        let mut backoff = MIN_BACKOFF;
+        let reads = ReadKeys::default();
         loop {
             let error = match Transaction::begin_with_prefetch(cluster, options, reads.clone()).await {
                 Ok(mut transaction) => {
@@ -247,7 +250,8 @@ impl Transaction {
         if self.failure.get().is_some() {
             return Err(self.give_up().await);
         }
-        let (started, mut unknown) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut unknown = None;
         loop {
             let nodes = if unknown.is_none() { &self.coordinator } else { &self.cluster };
             let result = nodes.send(self.step("commit")).await;

@@ -89,7 +89,8 @@ fn actors_of(layout: &Layout, members: &MemberTable) -> Option<Vec<Actor>> {
 
 /// Returns whether a new round can complete, and would achieve more than the last one still can.
 fn is_round_useful(view: &View, actors: &[Actor]) -> bool {
-    let (layouts, newest) = (&view.layouts, view.layouts.newest());
+    let layouts = &view.layouts;
+    let newest = view.layouts.newest();
     let is_kept =
         |(before, now): (&u64, &Actor)| [Actor(*before), Actor(*before).successor(newest.epoch)].contains(now);
     let is_uninterrupted = !newest.actors.is_empty() && newest.actors.iter().zip(actors).all(is_kept);

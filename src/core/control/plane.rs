@@ -280,8 +280,9 @@ impl Control {
     /// Handles one input and all expired timers, and appends the resulting effects.
     pub fn handle(&mut self, uncorrected: Now, input: ControlInput, effects: &mut Vec<ControlEffect>) {
         let now = self.view.time.correct(uncorrected);
-        let (mut to_detector, mut to_layouts, mut to_policies) =
-            (DetectorInput::Tick, LayoutInput::Tick, PolicyInput::Tick);
+        let mut to_detector = DetectorInput::Tick;
+        let mut to_layouts = LayoutInput::Tick;
+        let mut to_policies = PolicyInput::Tick;
         let mut to_runs = RunInput::Tick;
         match input {
             ControlInput::Detector(input) => to_detector = input,
@@ -289,7 +290,8 @@ impl Control {
             ControlInput::Runs(input @ RunInput::Report { from, .. })
                 if self.view.layouts.newest().fenced.contains(&from) =>
             {
-                (to_layouts, to_runs) = (LayoutInput::Fenced(from), input);
+                to_layouts = LayoutInput::Fenced(from);
+                to_runs = input;
             }
             ControlInput::Runs(input) => to_runs = input,
             ControlInput::Removed(removal) => self.runs.on_removal(removal, self.policies.policies()),
@@ -382,13 +384,15 @@ impl Control {
         if full != self.view.full {
             self.publish_view(View { full, ..(*self.view).clone() }, effects);
         }
-        let (store_check, checked_by) = (self.runs.check(), self.runs.checked_by());
+        let store_check = self.runs.check();
+        let checked_by = self.runs.checked_by();
         if self.peers().eq(self.view.peers.iter().map(|(node, state)| (*node, *state)))
             && (store_check, checked_by) == (self.view.store_check, &self.view.checked_by)
         {
             return;
         }
-        let (peers, checked_by) = (self.peers().collect::<BTreeMap<NodeId, PeerState>>(), checked_by.clone());
+        let peers = self.peers().collect::<BTreeMap<NodeId, PeerState>>();
+        let checked_by = checked_by.clone();
         let up = |(node, state): (&NodeId, &PeerState)| matches!(state, PeerState::Up { .. }).then_some(*node);
         let up: BTreeSet<NodeId> = peers.iter().filter_map(up).collect();
         self.publish_view(View { peers, store_check, checked_by, ..(*self.view).clone() }, effects);

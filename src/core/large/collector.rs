@@ -110,7 +110,9 @@ impl<S: ObjectStore> Collector<S> {
 
     /// Examines each upload for which this node is responsible. Fails if the uploads cannot be listed.
     pub async fn pass(&mut self) -> Result<Pass, UploadError> {
-        let (mut pass, mut after, mut found) = (Pass::default(), None, Vec::new());
+        let mut pass = Pass::default();
+        let mut after = None;
+        let mut found = Vec::new();
         let mut waiting = BTreeMap::new();
         loop {
             let page = objects::list(&self.store, Keyspace::Uploads.prefix(&[]), after, PAGE_KEYS).await?;
@@ -159,7 +161,8 @@ impl<S: ObjectStore> Collector<S> {
     }
 
     async fn visit(&self, id: UploadId, entries: &[Entry]) -> Result<Progress, UploadError> {
-        let (store, waiting) = (&self.store, self.waiting.get(&id).copied());
+        let store = &self.store;
+        let waiting = self.waiting.get(&id).copied();
         let Some(duty) = store.collection_duty(&Entry::Open.key(id)) else { return Ok(Progress::Nothing) };
         let in_grace = waiting.filter(|waiting| store.now().time < waiting.until);
         if let Some(waiting) = in_grace.filter(|_| !duty.needs_space) {
@@ -265,7 +268,8 @@ pub(super) async fn close(store: &impl ObjectStore, id: UploadId, quorum: Quorum
 }
 
 async fn delete_unused(store: &impl ObjectStore, id: UploadId, usage: &Usage) -> Result<u64, UploadError> {
-    let (mut deleted, mut after) = (0, None);
+    let mut deleted = 0;
+    let mut after = None;
     loop {
         let mut page = objects::list(store, upload_prefix(id), after, PAGE_KEYS).await?;
         page.keys.retain(|key| Entry::parse(key).is_some_and(|(_, entry)| !usage.keeps(entry)));

@@ -39,13 +39,16 @@ impl Iterator for ChunkRanges {
 
     fn next(&mut self) -> Option<ChunkRange> {
         while !self.remaining.is_empty() {
-            let (part, offset) = (self.list.parts.get(self.part)?, self.remaining.start - self.part_start);
+            let part = self.list.parts.get(self.part)?;
+            let offset = self.remaining.start - self.part_start;
             if offset >= part.size {
-                (self.part, self.part_start) = (self.part + 1, self.part_start + part.size);
+                self.part = self.part + 1;
+                self.part_start = self.part_start + part.size;
                 continue;
             }
             let chunk_bytes = u64::from(self.list.chunk_bytes.get());
-            let (index, start) = (offset / chunk_bytes, offset % chunk_bytes);
+            let index = offset / chunk_bytes;
+            let start = offset % chunk_bytes;
             let size = (part.size - index * chunk_bytes).min(chunk_bytes);
             let length = (size - start).min(self.remaining.end - self.remaining.start);
             self.remaining.start += length;

@@ -95,7 +95,8 @@ impl<S: ObjectStore> Upload<S> {
 
     /// Returns the parts by number.
     pub async fn parts(&self) -> Result<BTreeMap<u16, Part>, UploadError> {
-        let (mut parts, mut after) = (BTreeMap::new(), None);
+        let mut parts = BTreeMap::new();
+        let mut after = None;
         loop {
             let page = objects::list(&self.store, parts_prefix(self.id), after, MAX_PAGE_KEYS).await?;
             for keys in page.keys.chunks(READ_CONCURRENCY) {
@@ -142,7 +143,8 @@ impl<S: ObjectStore> Upload<S> {
         if size > u64::from(chunks.chunk_bytes.get()) {
             return Ok(NewContent { chunks: Some(Box::new(chunks)), ..attributes });
         }
-        let (mut value, mut ranges) = (Vec::new(), ChunkRanges::new(chunks, 0..size));
+        let mut value = Vec::new();
+        let mut ranges = ChunkRanges::new(chunks, 0..size);
         loop {
             let reads: Vec<_> = ranges.by_ref().take(READ_CONCURRENCY).map(|at| at.read(self.store.clone())).collect();
             if reads.is_empty() {

@@ -54,8 +54,11 @@ impl<S: ObjectStore> PartWriter<S> {
     /// than the chunk size of the upload. `guard` is dropped when the write has ended.
     pub async fn write(&mut self, chunk: Bytes, guard: impl Send + 'static) -> Result<(), UploadError> {
         let key = Entry::Chunk { part: self.part.id, index: self.next_index }.key(self.upload);
-        (self.part.size, self.next_index) = (self.part.size + chunk.len() as u64, self.next_index + 1);
-        let (store, quorum, chunk) = (self.store.clone(), self.quorum, content(chunk));
+        self.part.size = self.part.size + chunk.len() as u64;
+        self.next_index = self.next_index + 1;
+        let store = self.store.clone();
+        let quorum = self.quorum;
+        let chunk = content(chunk);
         self.in_flight.push(Box::pin(async move {
             // The key is new, so only a retry has a version to supersede.
             let command = move |attempt: u32| {
@@ -95,8 +98,11 @@ impl<S: ObjectStore> PartWriter<S> {
 
     /// Returns the task that deletes the chunks of a part that was not finished. No version can refer to them.
     pub fn abandon(&mut self) -> Option<BoxFuture<'static, Result<(), UploadError>>> {
-        let (store, in_flight) = (self.store.clone(), std::mem::take(&mut self.in_flight));
-        let (upload, part, chunks) = (self.upload, self.part.id, self.next_index);
+        let store = self.store.clone();
+        let in_flight = std::mem::take(&mut self.in_flight);
+        let upload = self.upload;
+        let part = self.part.id;
+        let chunks = self.next_index;
         (!self.is_finished).then_some(Box::pin(async move {
             in_flight.count().await;
             let keys: Vec<_> = (0..chunks).map(|index| Entry::Chunk { part, index }.key(upload)).collect();

@@ -207,9 +207,11 @@ impl Components {
     /// Merges the records of a valid message and then responds to it.
     fn receive(&mut self, cx: &mut Context<'_>, channel: Channel, from: String, message: &Message) {
         let Message { header, body } = message;
-        let (me, sender) = (self.gossip.states().me(), header.sender);
+        let me = self.gossip.states().me();
+        let sender = header.sender;
         let was_in_contact = self.gossip.is_in_contact(sender);
-        let (incarnation, members) = (self.gossip.roster().own().incarnation, self.gossip.roster().members().len());
+        let incarnation = self.gossip.roster().own().incarnation;
+        let members = self.gossip.roster().members().len();
         if let Body::Records(records) = body {
             self.merge(cx, channel, sender, records);
         }
@@ -253,7 +255,8 @@ impl Components {
 
     fn respond(&mut self, cx: &mut Context<'_>, header: &Header, from: String) {
         let Self { gossip, prober, .. } = self;
-        let (sender, sequence) = (header.sender, header.sequence);
+        let sender = header.sender;
+        let sequence = header.sequence;
         match header.kind {
             MessageKind::Ping => gossip.send(cx, from, Some(sender), MessageKind::Ack, sequence),
             MessageKind::Ack => prober.on_ack(cx, gossip, sender, sequence),

@@ -416,7 +416,8 @@ impl Shard {
         self.strong.on_view_change(cx, &previous);
         let peers: BTreeSet<NodeId> = previous.peers.keys().chain(cx.view.peers.keys()).copied().collect();
         for peer in peers {
-            let (before, after) = (previous.boot_id_of(peer), cx.view.boot_id_of(peer));
+            let before = previous.boot_id_of(peer);
+            let after = cx.view.boot_id_of(peer);
             if before == after {
                 continue;
             }
@@ -515,7 +516,8 @@ impl Shard {
     /// Returns the current actor and its successor, if the actor is in the wrong GC epoch. A node that may have missed
     /// an epoch needs a provisional actor. That one is never collected, so it is replaced as soon as possible.
     pub(super) fn actor_replacement(&self) -> Option<(Actor, Actor)> {
-        let (actor, view) = (self.cx.me.actor, &self.cx.view);
+        let actor = self.cx.me.actor;
+        let view = &self.cx.view;
         let epoch = if view.may_have_missed_epochs() { MAX_EPOCH } else { view.layouts.newest().epoch };
         let outdated = actor.epoch() < epoch || (actor.is_provisional() && self.actor_gc.knows_current_epoch());
         (outdated && !self.store.awaits_rotation()).then(|| (actor, actor.successor(epoch)))

@@ -82,10 +82,8 @@ impl ListingTally {
         let mut requests: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         let mut new: Vec<(u64, NodeId)> = Vec::new();
         for (partition, row) in self.rows() {
-            let (have, late) = (
-                count(row, ReplicaStatus::Requested) + count(row, ReplicaStatus::Responded),
-                count(row, ReplicaStatus::Late),
-            );
+            let have = count(row, ReplicaStatus::Requested) + count(row, ReplicaStatus::Responded);
+            let late = count(row, ReplicaStatus::Late);
             let required = self.required_in(row);
             if have >= required {
                 continue;

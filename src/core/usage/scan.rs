@@ -87,7 +87,8 @@ fn bounds(prefix: &[u8], max_bytes: usize) -> (Vec<u8>, Vec<u8>) {
 }
 
 fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &NewestEntry) {
-    let (partition, bytes) = (entry.partition, entry.key.as_bytes().len() as u64 + entry.content_bytes);
+    let partition = entry.partition;
+    let bytes = entry.key.as_bytes().len() as u64 + entry.content_bytes;
     let Some((id, kind)) = Entry::parse(&entry.key) else {
         *totals.bytes.entry(partition).or_default() += bytes;
         return;

@@ -135,7 +135,8 @@ impl NodeIdentity {
 
 /// Checks that this binary supports the cluster version of the node's layouts, without changing a file.
 pub fn check_cluster_version(settings: &Settings) -> Result<(), ServeError> {
-    let (directory, supported) = (&settings.node.data_dir, VersionRange::SUPPORTED);
+    let directory = &settings.node.data_dir;
+    let supported = VersionRange::SUPPORTED;
     // A node that creates or joins a cluster has no layout yet. `NodeIdentity::load` reports the other errors.
     let Ok((initial, first)) = layout(settings, directory) else { return Ok(()) };
     let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
@@ -211,7 +212,8 @@ fn no_first_layout(directory: &Path, path: &Path, error: &std::io::Error) -> Ser
     if error.kind() != ErrorKind::NotFound {
         return ServeError::from_io(path, error);
     }
-    let (directory, path) = (directory.display(), path.display());
+    let directory = directory.display();
+    let path = path.display();
     ServeError::Refused(format!(
         "{directory} is empty and there is no initial layout at {path} (cluster.layout_file). To create a \
          cluster, run `dunlin cluster init`. To join one, run `dunlin cluster invite` there, then `dunlin serve \
@@ -228,7 +230,8 @@ fn has_store(directory: &Path) -> Result<bool, ServeError> {
 /// Explains why the only node of an initial layout cannot start without its data. It would report existing keys as
 /// absent, and accept writes that any nodes added since would never receive.
 fn lost_only_replica(settings: &Settings, directory: &Path) -> ServeError {
-    let (directory, name) = (directory.display(), &settings.node.name);
+    let directory = directory.display();
+    let name = &settings.node.name;
     ServeError::Refused(format!(
         "{directory} has no data, but {name:?} belongs to an existing cluster whose initial layout has no other \
          node to copy data from. Restore the directory or a backup of it. If the cluster now has other nodes, \
@@ -347,7 +350,8 @@ pub fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), S
 
 /// Like [`write_durably`], but returns the operating system's error.
 pub(super) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
-    let (path, scratch) = (directory.join(name), directory.join(format!("{name}.new")));
+    let path = directory.join(name);
+    let scratch = directory.join(format!("{name}.new"));
     let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&scratch)?;
     file.write_all(bytes)?;
     file.sync_all()?;

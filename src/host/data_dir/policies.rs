@@ -92,7 +92,8 @@ impl PolicyWriter {
     pub async fn save_with_retry(self, policies: Arc<Policies>) -> Result<PolicyInput, ServeError> {
         let mut throttle = LogThrottle::default();
         loop {
-            let (writer, policies) = (self.clone(), Arc::clone(&policies));
+            let writer = self.clone();
+            let policies = Arc::clone(&policies);
             let saved = tokio::task::spawn_blocking(move || writer.save(&policies)).await;
             let Err(error) = saved.map_err(|error| ServeError::Failed(error.to_string()))? else {
                 return Ok(PolicyInput::Persisted);
@@ -117,7 +118,8 @@ impl PolicyWriter {
     /// Must be called when `policies` take effect. If a full disk has kept them from being saved, retries in the
     /// background.
     pub fn on_published(&self, policies: Arc<Policies>) {
-        let (writer, number) = (self.clone(), self.published.fetch_add(1, Ordering::Relaxed) + 1);
+        let writer = self.clone();
+        let number = self.published.fetch_add(1, Ordering::Relaxed) + 1;
         if !self.is_full.load(Ordering::Relaxed) {
             return;
         }

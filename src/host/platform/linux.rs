@@ -46,7 +46,8 @@ impl Platform for Linux {
 
     fn process(&self, pid: u32) -> Option<ProcessInfo> {
         let process = Process::new(pid.cast_signed()).ok()?;
-        let (stat, status) = (process.stat().ok()?, process.status().ok()?);
+        let stat = process.stat().ok()?;
+        let status = process.status().ok()?;
         Some(ProcessInfo {
             command: process.cmdline().ok()?.join(" "),
             is_stopped: stat.state == 'T',

@@ -8,7 +8,8 @@ static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Sleeps until the next multiple of `period`.
 pub fn next_tick(period: Duration) -> Sleep {
-    let (first, now) = (*ORIGIN, Instant::now());
+    let first = *ORIGIN;
+    let now = Instant::now();
     tokio::time::sleep_until(now + until_next_multiple(period, now - first))
 }
 

@@ -73,7 +73,8 @@ impl OpenFiles {
     pub fn report(self, settings: &Settings) {
         let show = |limit: Option<u64>| limit.map_or_else(|| "unlimited".into(), |limit| limit.to_string());
         tracing::info!(soft = show(self.soft), hard = show(self.hard), "open file limit");
-        let (connections, configured) = (self.budget(settings).connections, u64::from(settings.limits.max_connections));
+        let connections = self.budget(settings).connections;
+        let configured = u64::from(settings.limits.max_connections);
         if (connections as u64) < configured {
             let wanted =
                 configured + STORAGE_FILES + BASE_FILES + SHARD_FILES * settings.node.shards.per_node(1) as u64;

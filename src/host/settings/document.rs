@@ -52,7 +52,9 @@ pub fn reference_page() -> String {
         page.push_str(&format!("\n## [{section}]\n\n{}\n\n", about.trim()));
         page.push_str("| Setting | Default | Allowed values | Description |\n|---|---|---|---|\n");
         for spec in of_section(section) {
-            let (key, default, doc) = (spec.key, spec.default_literal(), spec.doc.trim());
+            let key = spec.key;
+            let default = spec.default_literal();
+            let doc = spec.doc.trim();
             let row = format!("| `{key}` | `{default}` | {} | {doc} {} |\n", spec.allowed(), spec.change);
             page.push_str(&row);
         }

@@ -250,7 +250,9 @@ impl TlsFiles {
         authorities.iter().try_for_each(|root| roots.add(root.clone()))?;
         let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
         let key = Arc::new(PrivateKeyDer::from_pem_slice(key.as_bytes())?);
-        let (roots, anonymous, admission) = (Arc::new(roots), AnonymousPolicy::Refused, PeerAdmission::default());
+        let roots = Arc::new(roots);
+        let anonymous = AnonymousPolicy::Refused;
+        let admission = PeerAdmission::default();
         let tls = Self { roots, authorities, chain, key, anonymous, admission };
         tls.client(b"")?;
         tls.server(b"")?;
@@ -337,7 +339,8 @@ impl TlsFiles {
     /// optional and the code that accepts the connection must check it.
     pub fn server(&self, protocol: &[u8]) -> Result<Arc<QuicServerConfig>, CertificateError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider());
-        let (mut protocols, mut chain) = (vec![protocol.to_vec()], self.chain.clone());
+        let mut protocols = vec![protocol.to_vec()];
+        let mut chain = self.chain.clone();
         let verifier = match self.anonymous {
             AnonymousPolicy::Refused => verifier.build()?,
             AnonymousPolicy::AllowedFor(protocol) => {

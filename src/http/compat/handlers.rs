@@ -149,8 +149,10 @@ async fn compat_delete_pair(request: ApiRequest) -> Result<Response, Problem> {
     responses((status = 200, description = "The part or the value was stored", body = CompatResponse)),
 )]
 async fn compat_add_value(request: ApiRequest) -> Result<Response, Problem> {
-    let (input, state) = (Input::from_body(&request, Role::Write).await?, &request.state);
-    let (key, part) = (input.key()?, input.value()?);
+    let input = Input::from_body(&request, Role::Write).await?;
+    let state = &request.state;
+    let key = input.key()?;
+    let part = input.value()?;
     let put = state.service.prepare_put(&input.caller, write_request(&key, None))?;
     if input.is_last_part {
         state.large.finish_appended(put, &input.upload_name(), attributes(&part)?, part).await.result?;
@@ -183,7 +185,9 @@ async fn compat_clear_key(request: ApiRequest) -> Result<Response, Problem> {
 }
 
 async fn get(request: &ApiRequest, input: &Input, shape: Shape) -> Result<Response, Problem> {
-    let (key, options, preconditions) = (input.key()?, RequestOptions::default(), Preconditions::default());
+    let key = input.key()?;
+    let options = RequestOptions::default();
+    let preconditions = Preconditions::default();
     let newest = GetRequest { key, options, preconditions, selection: Selection::Newest };
     let read = request.state.service.get(&input.caller, newest).await.result?;
     let content = &read.selected().first().ok_or_else(not_found)?.content;
@@ -195,7 +199,9 @@ async fn get(request: &ApiRequest, input: &Input, shape: Shape) -> Result<Respon
 }
 
 async fn put(request: &ApiRequest, input: &Input, if_match: Option<EntityTags>) -> Result<Response, Problem> {
-    let (key, value, state) = (input.key()?, input.value()?, &request.state);
+    let key = input.key()?;
+    let value = input.value()?;
+    let state = &request.state;
     let attributes = attributes(&value)?;
     let prepared = state.service.prepare_put(&input.caller, write_request(&key, if_match))?;
     match state.large.put(prepared, attributes, value).await.result {

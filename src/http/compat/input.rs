@@ -50,7 +50,8 @@ pub(super) struct Input {
 impl Input {
     /// Parses the query string.
     pub(super) fn from_query(request: &ApiRequest, endpoint: &Endpoint) -> Result<Self, Problem> {
-        let (mut key, mut value) = (None, None);
+        let mut key = None;
+        let mut value = None;
         endpoint.visit_query(request.head.uri.query(), |name, decoded| {
             if name == "key" {
                 key = Some(decoded)
@@ -67,7 +68,8 @@ impl Input {
         let body = request.read_body(MAX_BATCH_BYTES).await?;
         let CompatRequest { key, value, finish_value, user } = serde_json::from_slice(&body.value)
             .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
-        let (service, mut caller) = (&request.state.service, request.caller.clone());
+        let service = &request.state.service;
+        let mut caller = request.caller.clone();
         let has_users = !service.authenticator().is_open() && !service.authenticator().rules().users.is_empty();
         if let Some(user) = user.as_ref().filter(|_| has_users) {
             let basic = Some((user.user_id.as_str(), user.password_hash.as_bytes()));
@@ -78,7 +80,8 @@ impl Input {
         if !caller.has_role(role) {
             caller.authorize(role, b"")?;
         }
-        let (key, value) = (key.map(String::into_bytes), value.map(Bytes::from));
+        let key = key.map(String::into_bytes);
+        let value = value.map(Bytes::from);
         let user = user.map(|user| user.user_id).unwrap_or_default();
         Ok(Input { caller, key, value, user, is_last_part: finish_value, _body: Some(body) })
     }

@@ -65,8 +65,11 @@ pub(super) async fn compat_unlock(request: ApiRequest) -> Result<Response, Probl
 }
 
 async fn change(request: &ApiRequest, action: Action) -> Result<Response, Problem> {
-    let (service, caller, options) = (&request.state.service, &request.caller, RequestOptions::default());
-    let (key, body) = (strong_key(request)?, request.read_body(MAX_HOLDER_BYTES).await?);
+    let service = &request.state.service;
+    let caller = &request.caller;
+    let options = RequestOptions::default();
+    let key = strong_key(request)?;
+    let body = request.read_body(MAX_HOLDER_BYTES).await?;
     let LockHolder { id } = serde_json::from_slice(&body.value)
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
     for _ in 0..MAX_ATTEMPTS {

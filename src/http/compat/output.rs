@@ -77,7 +77,8 @@ pub(super) async fn large_value(
     let mut start = CompatResponse { content_encoding: encoding_of(content), ..key_body(key) };
     let mut pending = Vec::new();
     let Ok(first) = take_text(&mut pending, &reader.next().await.transpose()?.unwrap_or_default()) else {
-        (start.size, start.truncated) = (Some(content.size()), Some(true));
+        start.size = Some(content.size());
+        start.truncated = Some(true);
         return Ok(respond(&start));
     };
     let (open, separator, end) = if shape == Shape::Array { ("[\"", "\",\"", "\"]}") } else { ("\"", "", "\"}") };

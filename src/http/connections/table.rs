@@ -90,7 +90,8 @@ impl ConnectionTable {
     pub(crate) fn shed(&self) -> usize {
         let mut candidates = self.snapshot();
         let wanted = candidates.len().div_ceil(SHED_RATIO);
-        let (tenants, half) = (per_tenant(&candidates, |_| 1), candidates.len() / 2);
+        let tenants = per_tenant(&candidates, |_| 1);
+        let half = candidates.len() / 2;
         // A connection that was shed during a request is already closing, unless its client has stalled since.
         candidates.retain(|(activity, _)| !activity.is_shed || activity.is_waiting_for_client());
         sort_for_shedding(&mut candidates, Instant::now());
@@ -151,7 +152,8 @@ impl ConnectionTable {
 impl Entry {
     fn shed(&self, eviction: Option<Eviction>) {
         let mut activity = lock(&self.activity);
-        (activity.is_shed, activity.eviction) = (true, activity.eviction.or(eviction));
+        activity.is_shed = true;
+        activity.eviction = activity.eviction.or(eviction);
         self.shed.notify_one();
         self.interrupt.notify_waiters();
     }
@@ -181,7 +183,8 @@ impl Connection {
 
     pub(super) fn set_caller(&self, caller: &Caller) {
         let mut activity = self.activity();
-        (activity.caller, activity.tenant) = (caller.clone(), caller.tenant());
+        activity.caller = caller.clone();
+        activity.tenant = caller.tenant();
     }
 
     pub(crate) fn stage(&self) -> Stage {
@@ -202,7 +205,8 @@ impl Connection {
     /// Records that the headers of a request have arrived.
     pub(crate) fn on_request(&self) {
         let mut activity = self.activity();
-        (activity.stage, activity.since) = (Stage::Processing, Instant::now());
+        activity.stage = Stage::Processing;
+        activity.since = Instant::now();
         activity.caller = Caller::Unauthenticated;
     }
 
@@ -245,7 +249,8 @@ impl Connection {
         activity.blocked_since = None;
         self.table.release(&mut activity);
         if activity.stage == Stage::Flushing {
-            (activity.stage, activity.since) = (Stage::AwaitingRequest, Instant::now());
+            activity.stage = Stage::AwaitingRequest;
+            activity.since = Instant::now();
         }
     }
 

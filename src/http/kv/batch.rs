@@ -44,7 +44,8 @@ impl ValueBudget<'_> {
     /// Reserves `bytes` until the budget is dropped. Fails with 503 if this batch or all batches together are too large.
     fn reserve(&self, bytes: usize) -> Result<(), Problem> {
         let (used, permits) = &mut *self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let (total, max) = (*used + bytes, MAX_BATCH_VALUE_BYTES);
+        let total = *used + bytes;
+        let max = MAX_BATCH_VALUE_BYTES;
         if total > max {
             let detail = format!("the values in this batch response exceed {max} bytes; read this key separately");
             return Err(Problem::new(Code::Overloaded, detail).retryable().limit(max));
@@ -86,7 +87,8 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
             Problem::new(Code::RequestMalformed, format!("a batch may have at most {max} operations")).limit(max)
         );
     }
-    let (mut operations, mut slots) = (Vec::new(), Vec::new());
+    let mut operations = Vec::new();
+    let mut slots = Vec::new();
     for (index, operation) in batch.ops.into_iter().enumerate() {
         let (key, parsed) = parse(operation, options).map_err(|reason| malformed(&format!("ops[{index}] {reason}")))?;
         slots.push((key, parsed.map(|operation| operations.push(operation)).err()));

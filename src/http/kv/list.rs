@@ -71,7 +71,8 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     let is_ndjson = accept.prefers(NDJSON, "application/json") || !accept.allows("application/json");
     let ListQuery { mut request, limit, field_paths } = query;
     request.options = headers::in_transaction(request.options, &head.headers)?;
-    let (prefix, is_query) = (request.prefix.clone(), request.filter.is_some() || head.method == Method::POST);
+    let prefix = request.prefix.clone();
+    let is_query = request.filter.is_some() || head.method == Method::POST;
     let mut listing = state.service.list(&caller, request)?;
     let first = match listing.next_page(limit.unwrap_or(if is_ndjson { CHUNK_ITEMS } else { DEFAULT_LIMIT })).await {
         Err(ServiceError::InvalidPattern(error)) => {

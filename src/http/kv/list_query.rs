@@ -47,7 +47,8 @@ pub(super) struct ListQuery {
 impl ListQuery {
     /// Parses a query string. Unknown, repeated and malformed parameters are errors.
     pub(super) fn parse(query: Option<&str>) -> Result<ListQuery, Problem> {
-        let (mut parsed, mut cursor) = (ListQuery::default(), Vec::new());
+        let mut parsed = ListQuery::default();
+        let mut cursor = Vec::new();
         LIST.visit_query(query, |name, bytes| parsed.set(name, bytes, &mut cursor))?;
         parsed.resume(&cursor)
     }
@@ -62,7 +63,8 @@ impl ListQuery {
         {
             return Err(invalid_at(name, format!("cannot be combined with {name}_b64")));
         }
-        let (mut parsed, mut cursor) = (ListQuery::default(), Vec::new());
+        let mut parsed = ListQuery::default();
+        let mut cursor = Vec::new();
         parsed.request.options = options;
         let conditions = fields.remove("where").as_ref().map(Conditions::parse).transpose()?.unwrap_or_default();
         if !conditions.parsed.is_empty() {

@@ -76,7 +76,8 @@ pub(super) async fn begin_transaction(request: ApiRequest) -> Result<Response, P
     (status = 200, description = "The caller's open transactions", body = OpenTransactions),
 ))]
 pub(super) async fn list_transactions(request: ApiRequest) -> Result<Response, Problem> {
-    let (open, status) = (transactions(&request)?.list().await?, request.state.service.core().status());
+    let open = transactions(&request)?.list().await?;
+    let status = request.state.service.core().status();
     let info = |OpenTransaction { id, user, depth, keys, bytes, exclusive, expires_at, .. }| {
         let (exclusive, exclusive_b64) = exclusive.map(|prefix| text_or_base64(prefix.as_bytes())).unwrap_or_default();
         let (id, node, expires_at) = (id.to_string(), status.name_of(id.node), Timestamp(expires_at));

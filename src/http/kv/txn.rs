@@ -46,7 +46,8 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
         return Err(Problem::new(Code::TransactionTooLarge, detail).limit(max));
     }
     let comparisons = txn.comparisons.into_iter().enumerate().map(comparison).collect::<Result<_, _>>()?;
-    let ((then_keys, then), (else_keys, otherwise)) = (branch("then", txn.then)?, branch("else", txn.otherwise)?);
+    let (then_keys, then) = branch("then", txn.then)?;
+    let (else_keys, otherwise) = branch("else", txn.otherwise)?;
     let transactions = Transactions::new(service, &request.caller, &options);
     let mut response = match transactions.execute(TransactionRequest { comparisons, then, otherwise }).await {
         Ok(executed) => render(if executed.succeeded { then_keys } else { else_keys }, executed, service),

@@ -189,7 +189,8 @@ async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key
 )]
 pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem> {
     let name = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>());
-    let (key, mut body) = (path::decode_key(&name)?, request.body.lock().await);
+    let key = path::decode_key(&name)?;
+    let mut body = request.body.lock().await;
     let mut response = put_value(&request.state, &request.caller, &request.head, key, &POST, &mut body).await?;
     // After a 504 the client needs the key to find out whether the write was applied.
     if response.status().is_success() || response.status() == StatusCode::GATEWAY_TIMEOUT {

@@ -121,7 +121,8 @@ impl PartialBodies {
     /// Evicts the tenant's longest-stalled bodies that together hold at least `bytes`. If all of them hold less, evicts
     /// none and returns false.
     fn reclaim(&mut self, bytes: usize) -> bool {
-        let (mut reclaimed, mut chosen) = (0, Vec::new());
+        let mut reclaimed = 0;
+        let mut chosen = Vec::new();
         for (arrival, part) in self.by_arrival.range(own_arrivals()) {
             if reclaimed >= bytes {
                 break;

@@ -89,7 +89,8 @@ impl Problem {
     /// Adds the conflicting values of a key.
     pub(crate) fn siblings(self, siblings: Siblings) -> Problem {
         let Siblings { key, key_b64, context, siblings, truncated } = siblings;
-        let (context, siblings) = (Some(context), Some(siblings));
+        let context = Some(context);
+        let siblings = Some(siblings);
         Problem {
             code: self.code,
             details: Box::new(ProblemDetails { key, key_b64, context, siblings, truncated, ..*self.details }),

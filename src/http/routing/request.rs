@@ -71,7 +71,9 @@ impl<S: Sync> FromRequestParts<S> for ApiRequest {
 
 /// Counts the commas and opening brackets outside strings.
 fn count_elements(json: &[u8]) -> usize {
-    let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
+    let mut bytes = json.iter();
+    let mut is_in_string = false;
+    let mut count = 0;
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

@@ -69,7 +69,8 @@ impl Signature {
 impl Api {
     /// Builds the router. Panics if two routes have the same method and path.
     pub fn new(routes: Vec<Route>) -> Api {
-        let (mut router, mut permissions) = (Router::new(), Vec::new());
+        let mut router = Router::new();
+        let mut permissions = Vec::new();
         let templates: Vec<String> = routes.iter().map(|route| route.path.clone()).collect();
         for route in routes {
             permissions.extend(route.methods().map(|method| (method, route.path.clone(), route.endpoint.role)));

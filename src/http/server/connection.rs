@@ -159,7 +159,8 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
                 .max_buf_size(BUFFER_BYTES)
                 .serve_connection(TokioIo::new(TrackedStream::new(&mut stream, connection)), service)
         );
-        let (mut is_stopping, mut is_shed) = (false, false);
+        let mut is_stopping = false;
+        let mut is_shed = false;
         let grace = loop {
             tokio::select! {
                 // A request that has just arrived is served before the connection is shed.

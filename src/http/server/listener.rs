@@ -189,7 +189,8 @@ async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
             access.sweep_expired_tokens().await;
         }
     };
-    let (service, authenticator) = (&state.service, state.service.authenticator());
+    let service = &state.service;
+    let authenticator = state.service.authenticator();
     let end_requests = async {
         loop {
             next_tick(ACCESS_CHECK_INTERVAL).await;
@@ -259,7 +260,8 @@ struct Connections {
 
 impl Connections {
     fn new(api: &'static Api, state: Arc<HttpState>) -> Connections {
-        let (wakes, mut waking) = (WakeQueue::new(), JoinSet::new());
+        let wakes = WakeQueue::new();
+        let mut waking = JoinSet::new();
         waking.spawn(Arc::clone(&wakes).run());
         Connections {
             api,
@@ -273,8 +275,11 @@ impl Connections {
     }
 
     fn spawn(&mut self, stream: TcpStream, connection: Arc<Connection>) {
-        let (state, stopped, wakes) = (Arc::clone(&self.state), self.stop.subscribe(), Arc::clone(&self.wakes));
-        let (api, pacer) = (self.api, Arc::clone(&self.pacer));
+        let state = Arc::clone(&self.state);
+        let stopped = self.stop.subscribe();
+        let wakes = Arc::clone(&self.wakes);
+        let api = self.api;
+        let pacer = Arc::clone(&self.pacer);
         self.open.spawn(async move {
             // The socket is closed before `connection` frees its place.
             let tenant = if state.service.authenticator().is_open() { Tenant::SYSTEM } else { Tenant::CONNECTING };

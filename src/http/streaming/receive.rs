@@ -68,7 +68,8 @@ async fn check_space(state: &HttpState, key: &Key, bytes: u64) -> Result<(), Pro
     let Some(reports) = state.admin_service::<ReportExchange>().ok().filter(|_| bytes >= MIN_CHECKED_BYTES) else {
         return Ok(());
     };
-    let (reports, status) = (reports.collect().await, state.service.core().status());
+    let reports = reports.collect().await;
+    let status = state.service.core().status();
     let Some(row) = status.partition_of(key).and_then(|partition| status.rows.get(partition)) else { return Ok(()) };
     let replicas = row.primaries.iter().filter_map(|node| reports.of(*node));
     let short: Vec<String> = replicas

@@ -36,7 +36,8 @@ pub(super) async fn begin_upload(request: ApiRequest) -> Result<Response, Proble
     let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(kv::parse_ttl).transpose()?)
         .map_err(|error| kv::invalid_attribute(error, "content_type", "metadata"))?
         .with_headers(StoredHeaders::new(headers)?);
-    let (state, key) = (&request.state, path::parse_key(key)?);
+    let state = &request.state;
+    let key = path::parse_key(key)?;
     let id = state.large.begin(&state.service, &request.caller, key, attributes, timeout_ms(&request)?).await?;
     let mut response = response::json(StatusCode::CREATED, &UploadBegun { id: id.to_string() });
     response::set(&mut response, LOCATION, format!("/uploads/{id}"));
@@ -64,8 +65,8 @@ pub(super) async fn put_part(request: ApiRequest) -> Result<Response, Problem> {
     })?;
     let state = &request.state;
     let upload = open(&request).await?;
-    let (writer, mut body) =
-        (state.large.writer(&request.caller, &upload, Quorum::Majority), request.body.lock().await);
+    let writer = state.large.writer(&request.caller, &upload, Quorum::Majority);
+    let mut body = request.body.lock().await;
     let part = streaming::receive_part(state, &request.head.headers, &mut body, &upload.settings().key, writer).await?;
     upload.add_part(number, part).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
@@ -100,7 +101,8 @@ pub(super) async fn get_upload(request: ApiRequest) -> Result<Response, Problem>
 )]
 pub(super) async fn complete_upload(request: ApiRequest) -> Result<Response, Problem> {
     let KeyQuery { options, ttl, .. } = KeyQuery::parse(&COMPLETE_UPLOAD, request.head.uri.query())?;
-    let (state, preconditions) = (&request.state, kv::preconditions(&request.head.headers)?);
+    let state = &request.state;
+    let preconditions = kv::preconditions(&request.head.headers)?;
     let prepare = |key| state.service.prepare_put(&request.caller, WriteRequest { key, options, preconditions });
     Ok(kv::write_response(state.large.complete(id(&request)?, ttl, prepare).await?, state))
 }

@@ -81,7 +81,8 @@ impl EventBody {
             let has_moved = previous != self.last_id && !previous.is_empty();
             return if has_moved { self.heartbeat_with_id() } else { HEARTBEAT.into() };
         }
-        let (status, last) = (self.state.service.core().status(), events.len() - 1);
+        let status = self.state.service.core().status();
+        let last = events.len() - 1;
         let mut chunk = Vec::<u8>::new();
         for (index, event) in events.into_iter().enumerate() {
             let (name, data) = name_and_data(event, &status.actors);

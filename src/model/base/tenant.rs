@@ -73,7 +73,8 @@ impl Shares {
     /// Records that `tenant` has released `amount` of its units.
     pub fn remove(&mut self, tenant: Tenant, amount: usize) {
         let Some(held) = self.held.get_mut(&tenant) else { return };
-        (*held, self.total) = (*held - amount, self.total - amount);
+        *held = *held - amount;
+        self.total = self.total - amount;
         if *held == 0 {
             self.held.remove(&tenant);
         }

@@ -339,7 +339,8 @@ impl<'de> Visitor<'de> for WireEntries {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut entries: A) -> Result<DotSet, A::Error> {
-        let (mut set, mut late) = (DotSet::default(), Vec::new());
+        let mut set = DotSet::default();
+        let mut late = Vec::new();
         while let Some((actor, base, WireRanges(mut counters))) = entries.next_element::<(Actor, u64, WireRanges)>()? {
             counters.insert_range(1, base);
             if set.entries.last().is_some_and(|(last, _)| *last >= actor) {
@@ -376,7 +377,8 @@ impl<'de> Visitor<'de> for RangesVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut ranges: A) -> Result<WireRanges, A::Error> {
-        let (mut counters, mut late) = (Intervals::default(), Vec::new());
+        let mut counters = Intervals::default();
+        let mut late = Vec::new();
         while let Some((start, end)) = ranges.next_element()? {
             if start > counters.highest() {
                 counters.insert_range(start, end);

@@ -98,7 +98,8 @@ impl Intervals {
             }
             return;
         }
-        let (mut low, mut high) = (start, end);
+        let mut low = start;
+        let mut high = end;
         // Ranges that overlap or touch the new one are a contiguous run of `above`.
         let first = self.above.partition_point(|(_, e)| e.saturating_add(1) < low);
         let last = self.above.partition_point(|(s, _)| *s <= high.saturating_add(1));

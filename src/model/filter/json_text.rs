@@ -35,7 +35,8 @@ impl JsonText {
 
     /// Returns the members of an object, or `None` for another type. Of two with the same name, the last one counts.
     pub fn members(&self) -> Option<BTreeMap<String, JsonText>> {
-        let (mut tokens, mut members) = (Tokens(self.0.strip_prefix('{')?), BTreeMap::new());
+        let mut tokens = Tokens(self.0.strip_prefix('{')?);
+        let mut members = BTreeMap::new();
         while tokens.has_item() {
             members.insert(replace_surrogates(&unescape(tokens.token())).into_owned(), JsonText(tokens.value().into()));
         }
@@ -129,7 +130,8 @@ impl<'a> Tokens<'a> {
 
     /// Consumes one value without recursion, and returns its depth.
     pub(super) fn skip_value(&mut self) -> usize {
-        let (mut depth, mut max_depth) = (0_usize, 0);
+        let mut depth = 0_usize;
+        let mut max_depth = 0;
         loop {
             match self.token() {
                 "[" | "{" => depth += 1,

@@ -51,8 +51,10 @@ impl Pattern {
 
     /// Follows all paths of the NFA at once (Thompson, "Regular Expression Search Algorithm", 1968).
     fn simulate(&self, text: &[u8], is_due: &dyn Fn() -> bool) -> Option<bool> {
-        let (mut current, mut next) = (vec![self.nfa.start_unanchored()], Vec::new());
-        let (mut visited_at, mut visits) = (vec![usize::MAX; self.nfa.states().len()], 0_usize);
+        let mut current = vec![self.nfa.start_unanchored()];
+        let mut next = Vec::new();
+        let mut visited_at = vec![usize::MAX; self.nfa.states().len()];
+        let mut visits = 0_usize;
         for at in 0..=text.len() {
             while let Some(id) = current.pop() {
                 visits += 1;

@@ -89,7 +89,8 @@ fn find<'a>(tokens: &mut Tokens<'a>, steps: &[String]) -> Option<Tokens<'a>> {
     };
     // RFC 6901 allows neither a sign nor leading zeros.
     let index = step.parse::<usize>().ok().filter(|_| step == "0" || !step.starts_with(['0', '+']));
-    let (mut found, mut position) = (None, 0);
+    let mut found = None;
+    let mut position = 0;
     while tokens.has_item() {
         let is_step = if is_object { unescape(tokens.token()) == step.as_bytes() } else { index == Some(position) };
         if is_step {

@@ -312,7 +312,8 @@ fn successor(time: HybridTime) -> HybridTime {
 
 /// Returns the number of live entries, and their size in bytes.
 fn live_size<'a>(entries: impl Iterator<Item = (&'a Arc<str>, &'a PolicyEntry)>) -> (usize, usize) {
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     for (name, entry) in entries {
         if entry.value().is_some() {
             count += 1;

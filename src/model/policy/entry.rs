@@ -83,7 +83,8 @@ impl PolicyEntry {
 
     /// Returns the later write or removal of the two entries, with the updates of both that it has not discarded.
     pub(super) fn merged(&self, other: &PolicyEntry) -> PolicyEntry {
-        let (own, other) = (&self.0.stored, &other.0.stored);
+        let own = &self.0.stored;
+        let other = &other.0.stored;
         // Values are compared too, so that nodes converge even if a faulty peer reuses a version.
         let (version, value) = (own.version, &own.value).max((other.version, &other.value));
         let updates = Updates::union(own.updates.iter().chain(&other.updates), version);

@@ -231,7 +231,8 @@ impl PeerRules {
     /// Returns the salt of the secret that signs context tokens at `now`, and those of all accepted secrets. `None`
     /// stands for the configured secret.
     pub fn salts(&self, now: WallTime) -> (Option<&str>, Vec<Option<&str>>) {
-        let (mut signing, mut accepted) = (None, vec![None]);
+        let mut signing = None;
+        let mut accepted = vec![None];
         for (time, salt) in &self.salts {
             let age_ms = now.0.saturating_sub(time.0);
             if age_ms >= SECRET_DELAY_MS {

@@ -103,7 +103,8 @@ pub(super) fn even_out(table: &mut Table<'_>, quotas: &[usize], order: &RingOrde
             return Ok(());
         }
         let chain = arcs.shortest_chain(&over, &under).ok_or(LayoutError::Stuck)?;
-        let (first, last) = (chain[0], chain[chain.len() - 1]);
+        let first = chain[0];
+        let last = chain[chain.len() - 1];
         // A direct arc remains the shortest path until one of its ends reaches its quota.
         let times = match chain.len() {
             2 => (table.load()[first] - quotas[first]).min(quotas[last] - table.load()[last]),

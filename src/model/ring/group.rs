@@ -64,7 +64,8 @@ pub(super) fn sorted(mut groups: Vec<ReplicaGroup>) -> Vec<ReplicaGroup> {
 /// Checks that `groups` divide `nodes` into sets of `replicas` nodes. An empty list is valid.
 pub(super) fn check(groups: &[ReplicaGroup], nodes: &[LayoutNode], replicas: usize) -> Result<(), GroupError> {
     let mut ungrouped: BTreeSet<NodeId> = nodes.iter().map(|node| node.id).collect();
-    let (mut names, mut indexes) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut indexes = BTreeSet::new();
     for group in groups {
         ReplicaGroup::check_name(&group.name)?;
         if !names.insert(&group.name) {

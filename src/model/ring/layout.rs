@@ -74,7 +74,9 @@ pub struct LayoutNode {
 impl LayoutNode {
     /// Returns an example node for tests. It has no zone and capacity 1, and its name and addresses derive from `id`.
     pub fn numbered(id: u64) -> Self {
-        let (name, address, membership_address) = (format!("n{id}"), format!("n{id}:7400"), format!("n{id}:7401"));
+        let name = format!("n{id}");
+        let address = format!("n{id}:7400");
+        let membership_address = format!("n{id}:7401");
         Self { id: NodeId(id), name, zone: String::new(), capacity: 1, address, membership_address }
     }
 }
@@ -227,7 +229,8 @@ impl Layout {
         let earlier = self.departed.iter().copied().chain(self.nodes.iter().map(|node| node.id));
         let mut departed: Vec<NodeId> = earlier.filter(|id| next.node(*id).is_none()).collect();
         departed.drain(..departed.len().saturating_sub(MAX_NODES));
-        let (fenced, strong) = (self.fenced.clone(), self.strong.clone());
+        let fenced = self.fenced.clone();
+        let strong = self.strong.clone();
         Self { epoch: self.epoch, cluster_version: self.cluster_version, departed, fenced, strong, ..next }
     }
 
@@ -359,11 +362,13 @@ impl Layout {
         if self.strong.prefixes.len() > MAX_STRONG_PREFIXES {
             return Err(LayoutError::TooManyStrongPrefixes);
         }
-        let (epoch, actors) = (self.epoch, self.actors.len());
+        let epoch = self.epoch;
+        let actors = self.actors.len();
         if epoch > MAX_EPOCH || (actors > 0 && (epoch == 0 || actors != self.nodes.len())) {
             return Err(LayoutError::ActorGc { epoch, actors });
         }
-        let (expected, found) = (self.partitioning.count(), self.placement.rows().count());
+        let expected = self.partitioning.count();
+        let found = self.placement.rows().count();
         if found != expected as usize {
             return Err(LayoutError::RowCount { expected, found });
         }

@@ -88,8 +88,10 @@ impl TryFrom<LayoutRecord> for Layout {
             fenced,
             cluster_version,
         } = record;
-        let (departed, strong) = (departed.unwrap_or_default(), strong.unwrap_or_default());
-        let (dead, (epoch, actors)) = (dead.unwrap_or_default(), actor_gc.unwrap_or_default());
+        let departed = departed.unwrap_or_default();
+        let strong = strong.unwrap_or_default();
+        let dead = dead.unwrap_or_default();
+        let (epoch, actors) = actor_gc.unwrap_or_default();
         let placement = Placement::from_rows(replicas.min(nodes.len()), &nodes, &rows)?;
         let layout = Self {
             version,

@@ -18,7 +18,8 @@ pub(super) struct Table<'a> {
 impl<'a> Table<'a> {
     /// Creates an empty table. `before` contains the previous rows, without removed nodes.
     pub(super) fn new(spread: &'a Spread, before: &[Vec<usize>]) -> Self {
-        let (partitions, nodes) = (before.len(), spread.nodes());
+        let partitions = before.len();
+        let nodes = spread.nodes();
         let mut owned_before = vec![false; partitions * nodes];
         for (partition, row) in before.iter().enumerate() {
             for &node in row {
@@ -71,7 +72,8 @@ impl<'a> Table<'a> {
 
     /// Returns whether the partition's copy may move between these nodes. The row must be complete.
     pub(super) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
-        let (left, entered) = (self.spread.zone_of(from), self.spread.zone_of(to));
+        let left = self.spread.zone_of(from);
+        let entered = self.spread.zone_of(to);
         let zones_allow = left == entered
             || (self.in_zone(partition, left) > self.spread.floor(left)
                 && self.in_zone(partition, entered) < self.spread.ceiling(entered));
@@ -87,7 +89,8 @@ impl<'a> Table<'a> {
 
     /// Adds a copy of the partition to a node that does not hold it.
     pub(super) fn put(&mut self, partition: usize, node: usize) {
-        let (slot, zone) = (partition * self.nodes() + node, self.spread.zone_of(node));
+        let slot = partition * self.nodes() + node;
+        let zone = self.spread.zone_of(node);
         let count = &mut self.in_zone[partition * self.spread.zones() + zone];
         self.spare[partition] += usize::from(*count >= self.spread.floor(zone));
         *count += 1;
@@ -103,7 +106,8 @@ impl<'a> Table<'a> {
     }
 
     fn take(&mut self, partition: usize, node: usize) {
-        let (slot, zone) = (partition * self.nodes() + node, self.spread.zone_of(node));
+        let slot = partition * self.nodes() + node;
+        let zone = self.spread.zone_of(node);
         let count = &mut self.in_zone[partition * self.spread.zones() + zone];
         *count -= 1;
         self.spare[partition] -= usize::from(*count >= self.spread.floor(zone));

@@ -214,7 +214,8 @@ impl Authenticator {
     /// or certificate has been revoked or has expired, if the user was removed or has another password, or if anonymous
     /// access has ended.
     pub fn resolve(&self, credential: &str, now: WallTime) -> Caller {
-        let (freshness, rules) = (self.freshness(), self.rules.load());
+        let freshness = self.freshness();
+        let rules = self.rules.load();
         let (name, proof) = split_credential(credential);
         let grants = match name.split_once(' ') {
             Some(("user", name)) => {

@@ -162,8 +162,8 @@ impl PasswordVerifierCache {
         if lock(&origin.verified).take() != Some(digest) {
             // Boxed so that it does not enlarge the future of every request.
             let check = Box::pin(self.check_in_turn(stored, (origin.address, user.to_owned()), password));
-            let (started, mut audit) =
-                (Instant::now(), Audit { cache: self, user: stored.map(|_| user), origin, is_needed: true });
+            let started = Instant::now();
+            let mut audit = Audit { cache: self, user: stored.map(|_| user), origin, is_needed: true };
             let result = timeout(CHECK_TIMEOUT, check).await;
             audit.is_needed = result != Ok(true) && started.elapsed() >= THROTTLED_AFTER;
             drop(audit);
@@ -198,7 +198,8 @@ impl PasswordVerifierCache {
         if self.verified.get(&login).is_some_and(|verified| verified.digest == digest) {
             return true;
         }
-        let (stored, password) = (stored.cloned(), password.to_vec());
+        let stored = stored.cloned();
+        let password = password.to_vec();
         let verify = move || {
             let _hashing = hashing;
             match stored {

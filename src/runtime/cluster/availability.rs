@@ -23,7 +23,8 @@ fn without_write_quorum(view: &View) -> Option<Unavailable> {
     let partitions: Vec<u32> =
         layout.partitioning.all().filter(|p| 2 * up(*p) <= layout.copies()).map(|p| p.0).collect();
     let down: Vec<_> = layout.nodes.iter().filter(|node| !view.is_up(node.id)).map(|node| node.name.as_str()).collect();
-    let (names, force) = (down.join(", "), if 2 * down.len() >= layout.nodes.len() { " --force" } else { "" });
+    let names = down.join(", ");
+    let force = if 2 * down.len() >= layout.nodes.len() { " --force" } else { "" };
     let problem = format!("writes lack a majority of the new owners without {names}");
     let remedy = format!("start {names}, or run `dunlin cluster revert{force}`");
     (!partitions.is_empty()).then_some(Unavailable { partitions, problem, remedy })

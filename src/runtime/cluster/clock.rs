@@ -29,7 +29,8 @@ impl ClusterClock {
 
     /// Returns the cluster time if it is reliable enough to delete expired data.
     pub fn confirmed_now(&self) -> Option<WallTime> {
-        let (estimate, now) = (self.estimate.load(), self.uncorrected());
+        let estimate = self.estimate.load();
+        let now = self.uncorrected();
         estimate.is_confirmed(now.time).then(|| estimate.correct(now).wall)
     }
 

@@ -52,8 +52,10 @@ impl ReportExchange {
         metrics: &Arc<Metrics>,
         reserve_bytes: u64,
     ) -> ReportExchange {
-        let (transport, metrics) = (Arc::clone(transport), Arc::clone(metrics));
-        let (round, last) = (watch::Sender::new(Round::default()), Mutex::default());
+        let transport = Arc::clone(transport);
+        let metrics = Arc::clone(metrics);
+        let round = watch::Sender::new(Round::default());
+        let last = Mutex::default();
         let usage = UsageExchange::new(scanner, &transport, status.clone());
         let history_messages = broadcast::Sender::new(MAX_HISTORY_MESSAGES);
         ReportExchange {
@@ -80,7 +82,8 @@ impl ReportExchange {
         if let Some((_, reports)) = last.as_ref().filter(|(ended, _)| ended.elapsed() < MAX_RESULT_AGE) {
             return Arc::clone(reports);
         }
-        let (peers, request) = (self.peers(), rand::random());
+        let peers = self.peers();
+        let request = rand::random();
         self.round.send_replace(Round { request, reports: BTreeMap::new() });
         self.transport.send(&peers, &Message::Report(ReportMessage::Request { request }));
         let mut round = self.round.subscribe();

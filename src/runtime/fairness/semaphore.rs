@@ -36,7 +36,8 @@ impl FairSemaphore {
 
     /// Takes `amount` units if the tenant may have them now, even if others are waiting.
     pub fn try_acquire(&self, amount: usize) -> Option<Permit> {
-        let (tenant, mut shares) = (current_tenant(), lock(&self.0.shares));
+        let tenant = current_tenant();
+        let mut shares = lock(&self.0.shares);
         (shares.shortfall(tenant, amount) == 0).then(|| {
             shares.add(tenant, amount);
             Permit { state: Arc::clone(&self.0), tenant, amount }

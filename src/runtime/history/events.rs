@@ -72,7 +72,9 @@ impl EventLog {
     }
 
     pub(super) fn observe_layouts(&mut self, before: &LiveLayouts, after: &LiveLayouts, now: WallTime) {
-        let (old, new, version) = (before.newest(), after.newest(), after.newest().version);
+        let old = before.newest();
+        let new = after.newest();
+        let version = after.newest().version;
         if old.version != version {
             self.insert(event(now, "layout_started", None, format!("The change to layout {version} started")));
             for (kind, text, from, other) in [("joined", "joined", new, old), ("removed", "was removed", old, new)] {

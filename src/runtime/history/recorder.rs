@@ -109,7 +109,8 @@ impl ClusterHistory {
 
     /// Returns the last hour of one node, or the sums over all nodes.
     pub fn samples(&self, node: Option<NodeId>) -> History {
-        let (all, now) = (lock(&self.samples), self.clock.now());
+        let all = lock(&self.samples);
+        let now = self.clock.now();
         let samples = node.map_or_else(|| all.total(now), |node| all.of(node));
         History { now: Timestamp(now), interval_ms: INTERVAL_MS, latency_bounds: LATENCY_BUCKETS.to_vec(), samples }
     }
@@ -126,7 +127,8 @@ impl Recorder {
         mut status: watch::Receiver<Arc<ClusterStatus>>,
         mut cluster: watch::Receiver<Arc<ClusterSnapshot>>,
     ) {
-        let (mut messages, mut links) = (self.reports.history_messages(), self.transport.connected());
+        let mut messages = self.reports.history_messages();
+        let mut links = self.transport.connected();
         Arc::clone(&self.metrics).observe_resident_memory().await;
         // The local clock may be wrong until it has been compared with those of the peers.
         let _ = cluster.wait_for(|cluster| !cluster.members.is_empty() && !cluster.view.time.is_measuring).await;
@@ -134,7 +136,8 @@ impl Recorder {
         else {
             return;
         };
-        (self.start, self.status) = (self.now(), Arc::new(ClusterStatus { node, ..ClusterStatus::default() }));
+        self.start = self.now();
+        self.status = Arc::new(ClusterStatus { node, ..ClusterStatus::default() });
         self.announce("started", concat!("started with version ", env!("CARGO_PKG_VERSION")));
         links.mark_changed();
         status.mark_changed();
@@ -146,7 +149,8 @@ impl Recorder {
                     if changed.is_err() {
                         return;
                     }
-                    let (status, layouts) = (Arc::clone(&status.borrow()), Arc::clone(&cluster.borrow().view.layouts));
+                    let status = Arc::clone(&status.borrow());
+                    let layouts = Arc::clone(&cluster.borrow().view.layouts);
                     self.on_status(status, layouts);
                 }
                 Ok(()) = links.changed() => {
@@ -176,7 +180,8 @@ impl Recorder {
     }
 
     fn take_sample(&mut self) {
-        let (before, now) = (std::mem::replace(&mut self.report, self.reports.own_report()), self.now());
+        let before = std::mem::replace(&mut self.report, self.reports.own_report());
+        let now = self.now();
         let sample = samples::between(&before, &self.report, now);
         lock(&self.history.samples).remove_expired(now);
         self.publish(Some(sample), Vec::new());
@@ -190,7 +195,8 @@ impl Recorder {
         lock(&self.history.events).observe_members(&self.status, &status, self.now());
         lock(&self.history.events).observe_layouts(&self.layouts, &layouts, self.now());
         own_changes(&self.status, &status).into_iter().for_each(|(kind, text)| self.announce(kind, &text));
-        (self.status, self.layouts) = (status, layouts);
+        self.status = status;
+        self.layouts = layouts;
     }
 
     fn on_links(&mut self, links: BTreeMap<NodeId, u64>) {
@@ -224,13 +230,15 @@ impl Recorder {
             }
             HistoryMessage::BackfillEnd { start, events } => {
                 lock(&self.history.events).backfill(events, self.start);
-                (self.start, self.backfill) = (self.start.min(start), None);
+                self.start = self.start.min(start);
+                self.backfill = None;
             }
         }
     }
 
     fn store(&self, node: NodeId, samples: impl IntoIterator<Item = HistorySample>) {
-        let (mut all, now) = (lock(&self.history.samples), self.now());
+        let mut all = lock(&self.history.samples);
+        let now = self.now();
         samples.into_iter().for_each(|sample| all.insert(node, sample, now));
     }
 

@@ -65,7 +65,8 @@ fn is_retained(sample: &HistorySample, now: WallTime) -> bool {
 }
 
 fn add(total: &mut HistorySample, sample: &HistorySample) {
-    let (a, b) = (total.resources, sample.resources);
+    let a = total.resources;
+    let b = sample.resources;
     total.rates = combine(&total.rates, &sample.rates, |a, b| a + b);
     total.resources = Resources {
         resident_bytes: a.resident_bytes.saturating_add(b.resident_bytes),

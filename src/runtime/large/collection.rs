@@ -20,10 +20,14 @@ const IDLE_PAUSE_PER_UPLOAD: Duration = Duration::from_millis(10);
 
 /// Collects chunks for as long as the node runs. A node without internal keys sends no request.
 pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: Arc<Metrics>) {
-    let (free_bytes, metrics) = (|| metrics.disk_free_bytes(), metrics.large_values());
+    let free_bytes = || metrics.disk_free_bytes();
+    let metrics = metrics.large_values();
     let mut earlier = (Instant::now(), free_bytes());
-    let (mut collector, mut idle_pause) = (Collector::new(store.clone(), grace), Duration::ZERO);
-    let (pause, mut triggers, mut has_active) = ((grace / 4).clamp(MIN_PAUSE, MAX_PAUSE), (0, 0), false);
+    let mut collector = Collector::new(store.clone(), grace);
+    let mut idle_pause = Duration::ZERO;
+    let pause = (grace / 4).clamp(MIN_PAUSE, MAX_PAUSE);
+    let mut triggers = (0, 0);
+    let mut has_active = false;
     loop {
         let due = Instant::now() + pause;
         sleep(pause.min(SHORT_PAUSE).max(idle_pause)).await;

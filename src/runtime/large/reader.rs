@@ -56,7 +56,8 @@ impl ValueReader {
             Ok(piece) => _ = self.metrics.sent_bytes.inc_by(piece.len() as u64),
             Err(error) => {
                 self.metrics.incomplete_reads.inc_by(u64::from(*error == UploadError::Incomplete));
-                (self.remaining, self.in_flight) = (None, FuturesOrdered::new());
+                self.remaining = None;
+                self.in_flight = FuturesOrdered::new();
             }
         }
         Some(result.map_err(ServiceError::from))

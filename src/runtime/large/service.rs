@@ -216,7 +216,8 @@ impl LargeValues {
             let Some(named) = NamedUpload::find(self.store.clone(), name.as_bytes(), &key).await? else {
                 return Ok(self.put(put, attributes, last).await);
             };
-            let (upload, attributes) = (named.upload(), put.empty_content(attributes)?);
+            let upload = named.upload();
+            let attributes = put.empty_content(attributes)?;
             let mut parts = upload.consecutive_parts().await?;
             // A further part belongs to a request that failed, and that its client has not repeated.
             parts.truncate(named.parts().into());

@@ -95,7 +95,8 @@ impl Compactor {
     }
 
     fn maintain_disk(&mut self) -> Result<(), Stopped> {
-        let (mut checked_at, mut free) = (Instant::now(), u64::MAX);
+        let mut checked_at = Instant::now();
+        let mut free = u64::MAX;
         loop {
             free = self.load.disk.update_ballast(self.load.reserve, free);
             self.handle.wait(SPACE_INTERVAL)?;

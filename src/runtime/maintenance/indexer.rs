@@ -26,7 +26,8 @@ pub(crate) fn start(
     settings: &Settings,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
-    let (reserve_bytes, durability) = (settings.storage.reserve_bytes.0, settings.storage.durability);
+    let reserve_bytes = settings.storage.reserve_bytes.0;
+    let durability = settings.storage.durability;
     std::thread::Builder::new().name("indexer".into()).spawn(move || {
         // `run` returns only when the node shuts down.
         let _ = run(&handle, &finder, reserve_bytes, durability, &metrics);
@@ -43,7 +44,8 @@ fn run(
 ) -> Result<(), Stopped> {
     loop {
         let definitions = finder.definitions();
-        let (started, snapshot) = (Instant::now(), handle.with_log(|log| log.key_snapshot())?);
+        let started = Instant::now();
+        let snapshot = handle.with_log(|log| log.key_snapshot())?;
         // An update can take a while, and a new index must not appear complete in the meantime.
         metrics.observe_indexes(&finder.keys().index_status(&snapshot, &definitions));
         let status = finder.keys().update_indexes(&snapshot, &definitions, reserve_bytes);

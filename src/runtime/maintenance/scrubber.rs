@@ -167,7 +167,8 @@ impl Scrubber {
 
     /// Has the shards discard the corrupt records that are still live, and waits until none is.
     fn repair(&self, scrub: SegmentScrub<NodeDisk>, corruption: CorruptRecords) -> Result<(), Stopped> {
-        let (segment, count) = (scrub.segment(), corruption.count() as u64);
+        let segment = scrub.segment();
+        let count = corruption.count() as u64;
         self.metrics.count_corrupt(count);
         let mut live = self.live_records(corruption.records.clone());
         tracing::error!(segment, records = count, live = live.len(), "found corrupt records");

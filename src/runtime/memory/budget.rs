@@ -45,7 +45,8 @@ pub fn fit_settings(mut settings: Settings) -> Settings {
         storage.segment_bytes.0 = storage.segment_bytes.0.min((limit / SEGMENTS).max(MIN_SEGMENT_BYTES));
         storage.cache_bytes.0 = storage.cache_bytes.0.min(limit / CACHE_DIVISOR);
         repair.hint_bytes.0 = repair.hint_bytes.0.min(limit / HINT_DIVISOR);
-        (storage.scrub.0, storage.reserve_bytes.0) = (0, 0);
+        storage.scrub.0 = 0;
+        storage.reserve_bytes.0 = 0;
     }
     settings
 }

@@ -246,7 +246,8 @@ fn has_version(core: &CoreHandle, version: ClusterVersion) -> bool {
 }
 
 fn normalize_metadata(metadata: BTreeMap<String, String>) -> Result<Vec<(String, String)>, AttributeError> {
-    let (mut normalized, mut bytes) = (BTreeMap::new(), 0);
+    let mut normalized = BTreeMap::new();
+    let mut bytes = 0;
     for (mut name, value) in metadata.into_iter().filter(|(name, _)| !name.is_empty()) {
         if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)) {
             return Err(AttributeError::MetadataName);

@@ -55,7 +55,8 @@ impl ConsistencyMap {
 
     /// Adopts the prefixes of `layouts`.
     pub fn update(&self, layouts: &LiveLayouts) {
-        let (oldest, newest) = (layouts.oldest(), layouts.newest());
+        let oldest = layouts.oldest();
+        let newest = layouts.newest();
         let is_recovering = oldest.strong_generation() != newest.strong_generation();
         let usable = if is_recovering && !layouts.is_settled() { Vec::new() } else { oldest.strong.prefixes.clone() };
         self.prefixes.store(Arc::new(Prefixes { strong: newest.strong.prefixes.clone(), usable, is_recovering }));
@@ -218,10 +219,13 @@ impl StrongCandidates {
             self.keys = Some(self.fetch(core, &command.query.prefix, &strong, command.options.timeout_ms).await?);
         }
         if self.needs_majority {
-            let (replicas, options) = (core.status().replicas, &mut command.options);
-            (options.r, options.sloppiness) = (options.r.at_least_majority(replicas), Sloppiness::Strict);
+            let replicas = core.status().replicas;
+            let options = &mut command.options;
+            options.r = options.r.at_least_majority(replicas);
+            options.sloppiness = Sloppiness::Strict;
         }
-        let (from, limit) = (command.query.from.clone(), command.query.limit);
+        let from = command.query.from.clone();
+        let limit = command.query.limit;
         let page = stored_keys(core, command).await?;
         Ok(merged(page, self.keys.iter().flatten().filter(|key| key.as_bytes() >= from.as_ref()), limit))
     }
@@ -280,7 +284,8 @@ async fn stored_keys(core: &CoreHandle, command: ListCommand) -> Result<KeyPage,
 /// Keeps the prefixes that may have keys in the range of `query`.
 fn overlapping(mut prefixes: Vec<KeyPrefix>, query: &KeyQuery) -> Vec<KeyPrefix> {
     prefixes.retain(|prefix| {
-        let (prefix, start) = (prefix.as_bytes(), query.start());
+        let prefix = prefix.as_bytes();
+        let start = query.start();
         start.starts_with(prefix) || (start < prefix && prefix.starts_with(&query.prefix))
     });
     prefixes

@@ -159,7 +159,8 @@ impl CoreHandle {
     /// Reads `keys` concurrently, without a future and a timer for each. Returns their states in order, with `None` for
     /// a read that has failed.
     pub(super) async fn try_get_all(&self, keys: &[Key], options: Options) -> Vec<Option<Filled>> {
-        let (tenant, mut states) = (current_tenant(), Vec::with_capacity(keys.len()));
+        let tenant = current_tenant();
+        let mut states = Vec::with_capacity(keys.len());
         let submit = |key: &Key| {
             let (sender, receiver) = oneshot::channel();
             let request = ClientRequest::Command(Command { key: key.clone(), operation: Operation::Get, options });

@@ -112,7 +112,8 @@ impl KeyValueService {
 
     /// Returns whether a request can use `local_quorum` through a default of this node or of a namespace.
     pub fn has_local_quorum_default(&self) -> bool {
-        let (defaults, rules) = (self.config.defaults, self.authenticator().rules());
+        let defaults = self.config.defaults;
+        let rules = self.authenticator().rules();
         let of_namespaces = rules.namespaces.iter().flat_map(|(_, namespace)| [namespace.r, namespace.w]).flatten();
         of_namespaces.chain([defaults.r, defaults.w]).any(|quorum| quorum == Quorum::LocalMajority)
     }
@@ -355,7 +356,8 @@ impl KeyValueService {
         (outcome, explanation): (Outcome, Option<Explanation>),
     ) -> Reply<WriteResponse> {
         let PreparedWrite { key, mode, options, conditions, .. } = write;
-        let (is_put, secret) = (kind == WriteKind::Put, &self.config.secrets.signing());
+        let is_put = kind == WriteKind::Put;
+        let secret = &self.config.secrets.signing();
         let consistency = mode.consistency();
         let checked = (conditions.condition != Condition::Always).then_some(match consistency {
             Consistency::Eventual => ConditionMode::BestEffort,

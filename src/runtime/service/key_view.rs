@@ -36,7 +36,8 @@ pub struct KeyView {
 
 impl KeyView {
     pub(super) fn new(state: Filled, now: WallTime, namespace: &Namespace) -> KeyView {
-        let (live, live_hash) = (state.live_dots(), state.live_hash());
+        let live = state.live_dots();
+        let live_hash = state.live_hash();
         let all = state.versions.len();
         let unexpired =
             state.versions.into_iter().filter(|version| version.content.expires_at.is_none_or(|at| at > now));

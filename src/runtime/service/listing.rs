@@ -226,7 +226,8 @@ impl Listing {
     }
 
     async fn fill(&mut self, page: &mut ListPage, limit: usize, permit: &Arc<Permit>) -> Result<(), ServiceError> {
-        let (started, timeout) = (Instant::now(), Duration::from_millis(self.options.timeout_ms));
+        let started = Instant::now();
+        let timeout = Duration::from_millis(self.options.timeout_ms);
         let mut bytes = 0;
         loop {
             let candidates = self.candidates(limit - page.items.len()).await?;
@@ -292,7 +293,9 @@ impl Listing {
 
     /// Returns the next keys that any replica has. Some of them may be deleted or expired.
     async fn candidates(&mut self, limit: usize) -> Result<KeyPage, ServiceError> {
-        let (prefix, from, filter) = (self.prefix.clone(), self.from.clone(), self.filter.clone());
+        let prefix = self.prefix.clone();
+        let from = self.from.clone();
+        let filter = self.filter.clone();
         let query = KeyQuery { prefix, from, limit: limit.min(MAX_PAGE_KEYS), filter, tenant: current_tenant() };
         self.strong.list(&self.core, ListCommand { query, options: self.options }).await
     }

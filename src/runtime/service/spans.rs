@@ -54,7 +54,8 @@ mod exporter {
     }
 
     pub(super) fn record(explanation: &Explanation, started: SystemTime, core: &CoreHandle) {
-        let (status, tracer) = (core.status(), global::tracer("dunlin"));
+        let status = core.status();
+        let tracer = global::tracer("dunlin");
         let at = |us| started + Duration::from_micros(us);
         for call in &explanation.calls {
             let mut attributes = vec![

@@ -75,7 +75,8 @@ pub enum TransactionStep {
 impl<'a> Transactions<'a> {
     /// Creates the API for one request of `caller`. Only the options `timeout_ms` and `explain` apply.
     pub fn new(service: &'a KeyValueService, caller: &'a Caller, options: &RequestOptions) -> Self {
-        let (timeout_ms, explain) = (options.timeout_ms, options.explain.unwrap_or_default());
+        let timeout_ms = options.timeout_ms;
+        let explain = options.explain.unwrap_or_default();
         Transactions { service, caller, timeout_ms, explain, explanation: OnceLock::new() }
     }
 
@@ -88,7 +89,8 @@ impl<'a> Transactions<'a> {
     pub async fn execute(&self, request: TransactionRequest) -> Result<TransactionResponse<'a>, ServiceError> {
         let TransactionRequest { comparisons, then, otherwise } = request;
         comparisons.iter().try_for_each(|(key, _)| self.caller.authorize(Role::Read, key.as_bytes()))?;
-        let (then, otherwise) = (self.branch(then)?, self.branch(otherwise)?);
+        let then = self.branch(then)?;
+        let otherwise = self.branch(otherwise)?;
         let transaction = Transaction { comparisons, then, otherwise };
         let keys: Vec<&[u8]> = transaction.keys().into_iter().map(Key::as_bytes).collect();
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
@@ -115,7 +117,8 @@ impl<'a> Transactions<'a> {
         options: RequestOptions,
         update: Update,
     ) -> Result<OperationReply<'a>, ServiceError> {
-        let (core, operation) = (self.service.core(), Operation::Update(key.clone(), options, update));
+        let core = self.service.core();
+        let operation = Operation::Update(key.clone(), options, update);
         let Mode::Transaction(session) = Mode::of(core, self.caller, &key, &options)? else {
             let request = TransactionRequest { comparisons: Vec::new(), then: vec![operation], otherwise: Vec::new() };
             return self
@@ -147,7 +150,8 @@ impl<'a> Transactions<'a> {
             let allowed_ms = self.timeout_ms.unwrap_or(timeout_ms.max(EXCLUSIVE_TIMEOUT_MS));
             timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;
         }
-        let (user, prefetch) = (self.caller.name().to_owned(), prefetch.into_iter().collect());
+        let user = self.caller.name().to_owned();
+        let prefetch = prefetch.into_iter().collect();
         let credential = self.caller.credential().to_owned();
         self.service.transaction_begins().notify_one();
         match self.run(StrongOperation::Begin { user, credential, ttl_ms, exclusive, prefetch }, timeout_ms).await {
@@ -198,7 +202,8 @@ impl<'a> Transactions<'a> {
         if !self.service.authenticator().rules().has_quotas {
             return Ok(Vec::new());
         }
-        let (core, session) = (self.service.core(), Session::new(id, self.caller));
+        let core = self.service.core();
+        let session = Session::new(id, self.caller);
         match session.run(core, InteractiveOperation::ListSizes, self.timeout_ms()).await {
             Outcome::Strong(StrongOutcome::Sizes(sizes)) => {
                 let writes: Vec<_> = sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
@@ -225,7 +230,8 @@ impl<'a> Transactions<'a> {
     }
 
     async fn run(&self, operation: StrongOperation, timeout_ms: u64) -> Outcome {
-        let (core, mut command) = (self.service.core(), StrongCommand { operation, timeout_ms, explain: self.explain });
+        let core = self.service.core();
+        let mut command = StrongCommand { operation, timeout_ms, explain: self.explain };
         let spans = CallSpans::start(&mut command.explain);
         let (outcome, explanation) = spans.finish(core.execute_strong(command).await, core);
         if let Some(explanation) = explanation {
@@ -278,7 +284,8 @@ impl<'a> Transactions<'a> {
     }
 
     fn reply(&self, key: Key, outcome: Outcome) -> OperationReply<'a> {
-        let (service, consistency) = (self.service, Consistency::Strong);
+        let service = self.service;
+        let consistency = Consistency::Strong;
         let secrets = &service.config().secrets;
         let result = match outcome {
             Outcome::Read(read) => {

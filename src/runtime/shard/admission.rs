@@ -54,7 +54,8 @@ impl AdmissionQueue {
     /// requests.
     pub(super) fn admit(&mut self, mut request: CoreRequest, now: Time) -> Option<CoreRequest> {
         let timeout = Duration::from_millis(*request.0.timeout_ms_mut());
-        let (tenant, waiting) = (request.2, self.waiting.get(&request.2).map_or(0, BTreeMap::len));
+        let tenant = request.2;
+        let waiting = self.waiting.get(&request.2).map_or(0, BTreeMap::len);
         let is_overloaded = now < self.overloaded_until && self.limiter.is_busy(tenant);
         if waiting >= MAX_WAITING || (is_overloaded && timeout < self.limiter.min_timeout()) {
             shed(request);

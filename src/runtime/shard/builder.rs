@@ -86,7 +86,8 @@ impl Drivers {
         let DriverParts { settings, boot_id, sharding, view, transport, disk, store, metrics, .. } = parts;
         let Opened { log, reader, recovered } = store;
         metrics.count_corrupt(recovered.lost_records());
-        let (shards, durability) = (sharding.shards(), settings.storage.durability);
+        let shards = sharding.shards();
+        let durability = settings.storage.durability;
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
         let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));
         let finder = finder_of(&disk, &reader, parts.cluster.clone());
@@ -102,8 +103,10 @@ impl Drivers {
         let node = Node::new(options, Arc::clone(&view), recovered);
 
         let (space_sender, space) = watch::channel(DiskSpace::Available);
-        let (activity, space) = (node.client_activity(), memory.as_ref().map_or(space, |memory| memory.space()));
-        let (reserve, started) = (reserve_of(settings), parts.clock.started());
+        let activity = node.client_activity();
+        let space = memory.as_ref().map_or(space, |memory| memory.space());
+        let reserve = reserve_of(settings);
+        let started = parts.clock.started();
         let load = NodeLoad {
             activity: activity.clone(),
             disk: Arc::clone(&disk),
@@ -137,7 +140,9 @@ impl Drivers {
             loopback,
             consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),
         };
-        let (mut supervisor, mut requests, mut drivers) = (Some(supervisor), Vec::new(), Vec::new());
+        let mut supervisor = Some(supervisor);
+        let mut requests = Vec::new();
+        let mut drivers = Vec::new();
         let per_shard = node
             .into_parts()
             .into_iter()

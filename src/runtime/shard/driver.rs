@@ -234,7 +234,8 @@ impl ShardDriver {
         // Reuse the buffers, shrinking them after a burst.
         inputs.shrink_to(MAX_TURN_INPUTS);
         effects.shrink_to(MAX_TURN_INPUTS);
-        (*batch, self.effects) = (inputs.into(), effects);
+        *batch = inputs.into();
+        self.effects = effects;
     }
 
     fn execute(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
@@ -414,7 +415,8 @@ impl ShardDriver {
     }
 
     fn publish_status(&mut self) {
-        let (view, changed) = (&self.view, std::mem::take(&mut self.partitions_changed));
+        let view = &self.view;
+        let changed = std::mem::take(&mut self.partitions_changed);
         let report = |partition| Some(partition_status(partition, &self.node.partition_report(partition)?));
         let partitions = changed.then(|| view.layout().partitions_of(view.me).filter_map(report).collect());
         let status = self.node.status();

@@ -81,7 +81,8 @@ impl StatusBuilder {
         local_partitions: Arc<Vec<PartitionStatus>>,
     ) -> ClusterStatus {
         if self.rows_version != view.layout().version {
-            (self.rows, self.rows_version) = (rows_of(view), view.layout().version);
+            self.rows = rows_of(view);
+            self.rows_version = view.layout().version;
         }
         let members: Vec<MemberStatus> =
             self.members.members.values().map(|member| member_status(member, view)).collect();
@@ -151,7 +152,8 @@ impl StatusBuilder {
         bootstrap: Option<BootstrapStatus>,
     ) -> Vec<String> {
         let mut reasons = Vec::new();
-        let (up, all) = (view.layout().nodes.iter().filter(|n| view.is_up(n.id)).count(), view.layout().nodes.len());
+        let up = view.layout().nodes.iter().filter(|n| view.is_up(n.id)).count();
+        let all = view.layout().nodes.len();
         let needed = view.layout().copies() / 2 + 1;
         if up < needed && !reaches_local_quorum(view) {
             reasons.push(format!("{up} of {all} nodes are reachable, but a quorum needs {needed}"));

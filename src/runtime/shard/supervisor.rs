@@ -55,7 +55,8 @@ impl NodeSupervisor {
     /// Publishes the node's status, once every shard has reported its own.
     pub(super) fn publish_status(&mut self, context: &ShardContext, view: &View) {
         if let Some((node, partitions)) = context.statuses.merged() {
-            let (status, memory) = (self.status_builder.status(view, &node, partitions), context.memory.as_ref());
+            let status = self.status_builder.status(view, &node, partitions);
+            let memory = context.memory.as_ref();
             match (self.status.borrow().disk_stalled, status.disk_stalled) {
                 (false, true) => {
                     tracing::warn!("the disk is stalled: a write, fsync or read hangs; other nodes take over")

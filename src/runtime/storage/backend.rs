@@ -65,8 +65,8 @@ pub fn open_store(
     let directory = &settings.node.data_dir;
     let encryption = encryption(&settings.storage.encryption_key_file, key_variable().as_deref())
         .map_err(|error| ServeError::Refused(error.to_string()))?;
-    let (mut initial_state, mut fresh_actor) =
-        (InitialState::Bootstrapping, Actor::from_random(identity.layout.epoch, rand::random()));
+    let mut initial_state = InitialState::Bootstrapping;
+    let mut fresh_actor = Actor::from_random(identity.layout.epoch, rand::random());
     let mut max_open_segments = OpenFiles::current().budget(settings).segments;
     if disk.memory().is_some() {
         let names = disk.directory().list().map_err(|error| ServeError::from_store(directory, &error.into()))?;

@@ -67,7 +67,8 @@ fn key_from_file(file: &PathBuf) -> Result<SecretKey, EncryptionKeyError> {
     let bytes = std::fs::read(file).map_err(unreadable)?;
     let mode = std::fs::metadata(file).map_err(unreadable)?.permissions().mode();
     if mode & READABLE_BY_OTHERS != 0 {
-        let (file, mode) = (file.display(), format!("{:04o}", mode & 0o7777));
+        let file = file.display();
+        let mode = format!("{:04o}", mode & 0o7777);
         tracing::warn!(%file, mode, "the encryption key file is readable by other users; run chmod 600 {file}");
     }
     SecretKey::parse(&bytes).ok_or_else(|| EncryptionKeyError::BadFile(file.clone()))

@@ -94,7 +94,9 @@ pub(crate) fn start(
 ) -> std::io::Result<Sender<FlushRequest>> {
     let (sender, requests) = channel();
     let results = ShardSenders(results);
-    let (jobs, deferred, failing) = (LogJobs::start()?, VecDeque::new(), BTreeSet::new());
+    let jobs = LogJobs::start()?;
+    let deferred = VecDeque::new();
+    let failing = BTreeSet::new();
     let flusher = Flusher { log, usage, jobs, requests, deferred, memory, shards: results, failing, metrics };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
@@ -238,7 +240,8 @@ impl Flusher {
     }
 
     fn execute(&mut self, mut batch: Batch) -> Result<(), Exit> {
-        let (refused, last) = (std::mem::take(&mut batch.refused), batch.barrier.take());
+        let refused = std::mem::take(&mut batch.refused);
+        let last = batch.barrier.take();
         let mut done = self.flush(batch).or_else(|error| self.poisoned(&error))?;
         done.extend(refused);
         self.shards.send_results(done)?;

@@ -156,6 +156,7 @@ impl StorageHandle {
         requests: Sender<FlushRequest>,
         flushed: UnboundedReceiver<FlushResponse>,
     ) {
-        (self.appends, self.flushed) = (AppendQueue::new(requests), flushed);
+        self.appends = AppendQueue::new(requests);
+        self.flushed = flushed;
     }
 }

@@ -56,7 +56,9 @@ impl ReadPool {
         let (sender, responses) = unbounded_channel();
         let waiting = Arc::new(Mutex::new(waiting));
         for number in 0..(THREADS / shards.max(1)).max(1) {
-            let (reader, waiting, sender) = (reader.clone(), Arc::clone(&waiting), sender.clone());
+            let reader = reader.clone();
+            let waiting = Arc::clone(&waiting);
+            let sender = sender.clone();
             let thread = std::thread::Builder::new().name(format!("cold-reads-{number}"));
             thread.spawn(move || run(&reader, &waiting, &sender))?;
         }

@@ -37,7 +37,8 @@ struct History<T> {
 impl ProgressTracker {
     /// Returns the state of the running bootstrap, or `None` if there is none.
     pub(crate) fn bootstrap(&mut self, now: Instant, progress: BootstrapProgress) -> Option<BootstrapStatus> {
-        let (done, left) = (progress.done.minus(self.earlier), progress.left);
+        let done = progress.done.minus(self.earlier);
+        let left = progress.left;
         if left.partitions == 0 {
             self.earlier = progress.done;
             if let Some(history) = self.bootstrap.take().filter(|_| done.keys > 0) {
@@ -48,7 +49,8 @@ impl ProgressTracker {
         }
         let history = self.bootstrap.get_or_insert_with(|| History::new(now, done));
         let (elapsed, before) = history.record(now, done);
-        let (recent, total) = (done.minus(before), done.plus(left));
+        let recent = done.minus(before);
+        let total = done.plus(left);
         let status = BootstrapStatus {
             partitions_done: done.partitions,
             partitions_total: total.partitions,
@@ -80,9 +82,10 @@ impl ProgressTracker {
         for (&target, &(count, bytes)) in &node.hints {
             let history = self.hints.entry(target).or_insert_with(|| History::new(now, count));
             let (elapsed, before) = history.record(now, count);
-            let (name, drained) = (name_of(target), before.saturating_sub(count));
-            let (drained_per_second, seconds_left) =
-                (per_second(drained, elapsed), seconds_left(count, drained, elapsed));
+            let name = name_of(target);
+            let drained = before.saturating_sub(count);
+            let drained_per_second = per_second(drained, elapsed);
+            let seconds_left = seconds_left(count, drained, elapsed);
             if drained == 0 {
                 *history = History::new(now, count);
             } else if history.take_log_turn(now) {

@@ -108,7 +108,8 @@ impl Transport {
         let keys = EndpointKeys { reset_key: config.reset_key, connection_key: config.connection_key };
         let opened = open(config.address, &tls, &keys, Purpose::Data)?;
         let counters = Arc::new(Counters::default());
-        let (peers, names) = (Peers::default(), PeerNames::default());
+        let peers = Peers::default();
+        let names = PeerNames::default();
         let known = Arc::clone(&peers);
         let find_peer = move |node| lock(&known).get(&node).map(|known| Arc::clone(&known.peer));
         let versions = Arc::new(Versions::new(config.versions));

@@ -71,7 +71,8 @@ impl Queue {
 
     fn take_now(&self, max_bytes: usize) -> Vec<Bytes> {
         let mut waiting = self.lock();
-        let (mut count, mut total) = (0, 0);
+        let mut count = 0;
+        let mut total = 0;
         for frame in &waiting.frames {
             total += frame.len();
             if count > 0 && total > max_bytes {

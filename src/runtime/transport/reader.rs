@@ -176,7 +176,8 @@ async fn read_preamble(stream: &mut RecvStream) -> Result<Preamble, End> {
 
 /// Decodes all complete frames. Returns the messages, their total size, and the error that stopped decoding, if any.
 fn drain(decoder: &mut Decoder) -> (Vec<Message>, usize, Option<FrameError>) {
-    let (mut messages, mut total) = (Vec::with_capacity(decoder.whole_frames(MAX_RESERVED_MESSAGES)), 0);
+    let mut messages = Vec::with_capacity(decoder.whole_frames(MAX_RESERVED_MESSAGES));
+    let mut total = 0;
     loop {
         match decoder.next_message() {
             Ok(Some((message, bytes))) => {

@@ -59,7 +59,8 @@ impl UsageExchange {
     /// Returns the size of the largest replica of each partition under `prefix`. A partition of which no primary
     /// responds keeps its size from `previous`. Not cancel-safe.
     pub(super) async fn measure(self: &Arc<Self>, prefix: &KeyPrefix, previous: PartitionBytes) -> PartitionBytes {
-        let (request, (sender, mut responses)) = (rand::random(), watch::channel(Responses::new()));
+        let request = rand::random();
+        let (sender, mut responses) = watch::channel(Responses::new());
         lock(&self.rounds).insert(request, sender);
         let status = Arc::clone(&self.status.borrow());
         for poll in 0..MAX_POLLS {
@@ -76,7 +77,8 @@ impl UsageExchange {
             }
         }
         lock(&self.rounds).remove(&request);
-        let (responses, mut largest) = (responses.borrow(), previous);
+        let responses = responses.borrow();
+        let mut largest = previous;
         let is_missing = |row: &PartitionRow| !row.primaries.iter().any(|node| responses.contains_key(node));
         largest.retain(|partition, _| status.rows.get(partition.0 as usize).is_some_and(is_missing));
         for (partition, bytes) in responses.values().flatten() {

@@ -115,7 +115,8 @@ impl Quotas {
     }
 
     fn bytes_by_quota(&self, caller: &Caller, writes: &[(&Key, usize)]) -> BTreeMap<(KeyPrefix, u64), u64> {
-        let (rules, mut totals) = (self.authenticator.rules(), BTreeMap::new());
+        let rules = self.authenticator.rules();
+        let mut totals = BTreeMap::new();
         // A backup can hold more than the quota, and must still be restored completely.
         if !rules.has_quotas || (rules.restoring.is_some() && caller.has_role(Role::Admin)) {
             return totals;
@@ -142,7 +143,8 @@ impl Quotas {
 
 impl Account {
     async fn admit(self: &Arc<Self>, limit: u64, bytes: u64) -> Result<Charge, QuotaError> {
-        let (arrived, _turn) = (Instant::now(), self.queue.lock().await);
+        let arrived = Instant::now();
+        let _turn = self.queue.lock().await;
         loop {
             let measured = self.measured.notified();
             if let Some(result) = self.try_admit(limit, bytes, arrived) {
@@ -172,7 +174,8 @@ impl Account {
     }
 
     async fn usage(self: &Arc<Self>) -> Option<(KeyPrefix, u64)> {
-        let (measured, last) = (self.measured.notified(), lock(&self.state).last.clone());
+        let measured = self.measured.notified();
+        let last = lock(&self.state).last.clone();
         let reuse = |last: &Range<Instant>| (last.end - last.start).saturating_sub(MAX_AGE) * DISPLAY_REUSE_FACTOR;
         if last.is_none_or(|last| last.end.elapsed() >= reuse(&last)) {
             let started = self.start_measurement(&mut lock(&self.state));
@@ -194,7 +197,8 @@ impl Account {
         if let Some(last) = last {
             sleep_until(last.start + MIN_INTERVAL).await;
         }
-        let (started, included) = (Instant::now(), std::mem::take(&mut lock(&self.state).ended));
+        let started = Instant::now();
+        let included = std::mem::take(&mut lock(&self.state).ended);
         let partitions = self.exchange.measure(&self.prefix, previous).await;
         let mut state = lock(&self.state);
         *state = State {

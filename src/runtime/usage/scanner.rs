@@ -28,7 +28,9 @@ struct Job {
 
 impl Scanner {
     pub(crate) fn start(finder: &Arc<NodeFinder>, flusher: &Sender<FlushRequest>) -> std::io::Result<Scanner> {
-        let ((sender, requests), finder, flusher) = (sync_channel(MAX_SCANS), Arc::clone(finder), flusher.clone());
+        let (sender, requests) = sync_channel(MAX_SCANS);
+        let finder = Arc::clone(finder);
+        let flusher = flusher.clone();
         std::thread::Builder::new().name("usage".into()).spawn(move || run(&requests, &finder, &flusher))?;
         Ok(Scanner(sender))
     }
@@ -41,7 +43,8 @@ impl Scanner {
 }
 
 fn run(requests: &Receiver<Job>, finder: &NodeFinder, flusher: &Sender<FlushRequest>) {
-    let (mut jobs, mut busy_until) = (VecDeque::<Job>::new(), Instant::now());
+    let mut jobs = VecDeque::<Job>::new();
+    let mut busy_until = Instant::now();
     while let Some(mut job) = jobs.pop_front().or_else(|| requests.recv().ok()) {
         for new in requests.try_iter().take(MAX_SCANS.saturating_sub(jobs.len() + 1)) {
             if new.id != job.id && jobs.iter().all(|other| other.id != new.id) {

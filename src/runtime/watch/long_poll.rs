@@ -28,7 +28,8 @@ pub async fn get_when_changed<'a>(
     interrupted: impl Future<Output = ()>,
 ) -> Reply<ReadResponse<'a>> {
     let _counted = service.metrics().watches().start();
-    let (mut deadline, mut positions) = (Instant::now() + wait, None);
+    let mut deadline = Instant::now() + wait;
+    let mut positions = None;
     tokio::pin!(interrupted);
     loop {
         let caller = service.authenticator().resolve(caller.credential(), service.now());

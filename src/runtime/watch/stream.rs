@@ -70,7 +70,8 @@ impl EventStream {
         let StreamRequest { prefix, detail, start } = request;
         let listing =
             service.list(&caller, ListRequest { prefix: prefix.clone(), detail, ..ListRequest::default() })?;
-        let (watch, _counted) = (Watch::new(prefix.clone(), start), service.metrics().watches().start());
+        let watch = Watch::new(prefix.clone(), start);
+        let _counted = service.metrics().watches().start();
         Ok(EventStream { watch, io, caller, prefix, listing, failing_since: None, _counted })
     }
 

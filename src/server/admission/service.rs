@@ -97,7 +97,8 @@ impl AdmissionService {
         let rules = self.rules();
         let describe = |(id, ticket): (&String, &StoredTicket)| {
             let creator = self.creator(&rules, ticket, now)?.name().to_owned();
-            let (issuer, expires_at) = (name_of(&rules, ticket.issuer), Timestamp(ticket.expires_at));
+            let issuer = name_of(&rules, ticket.issuer);
+            let expires_at = Timestamp(ticket.expires_at);
             Some(TicketInfo { id: id.clone(), issuer, name: ticket.name.clone(), creator, expires_at })
         };
         rules.tickets.iter().filter_map(describe).collect()
@@ -128,7 +129,8 @@ impl AdmissionService {
 
     /// Revokes a node outside the layout, given by name or id.
     pub(crate) async fn revoke_node(&self, name: &str) -> Result<(), AdmissionError> {
-        let (rules, view) = (self.rules(), Arc::clone(&self.snapshot().view));
+        let rules = self.rules();
+        let view = Arc::clone(&self.snapshot().view);
         let node = find(&rules, rules.nodes.keys().filter(|id| !rules.revoked.contains_key(id)), name)?;
         if rules.revoked.contains_key(&node) {
             Ok(())
@@ -153,7 +155,8 @@ impl AdmissionService {
 
     /// Rotates the CA and the context token secret, and ends all tickets.
     pub(crate) async fn rotate(&self, now: impl Fn() -> WallTime) -> Result<Rotated, AdmissionError> {
-        let (rules, snapshot) = (self.settled_rules().await, self.snapshot());
+        let rules = self.settled_rules().await;
+        let snapshot = self.snapshot();
         if let Some(node) = snapshot.view.layouts.newest().nodes.iter().find(|node| !rules.nodes.contains_key(&node.id))
         {
             return Err(AdmissionError::UnknownKey(node.name.clone()));

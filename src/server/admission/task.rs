@@ -54,12 +54,15 @@ impl AdmissionTask {
 
     async fn run(self) {
         let mut cluster = self.service.cluster.clone();
-        let (mut parsed, mut rules) = (Arc::default(), PeerRules::default());
-        let (mut due_since, mut retry_at) = (BTreeMap::new(), Instant::now());
+        let mut parsed = Arc::default();
+        let mut rules = PeerRules::default();
+        let mut due_since = BTreeMap::new();
+        let mut retry_at = Instant::now();
         loop {
             let snapshot = Arc::clone(&cluster.borrow_and_update());
             if !Arc::ptr_eq(&parsed, &snapshot.policies) {
-                (parsed, rules) = (Arc::clone(&snapshot.policies), PeerRules::of(&snapshot.policies));
+                parsed = Arc::clone(&snapshot.policies);
+                rules = PeerRules::of(&snapshot.policies);
             }
             self.apply_salts(&rules);
             let mut changes = self.membership_changes(&rules, &snapshot.view, &mut due_since);
@@ -167,7 +170,8 @@ impl AdmissionTask {
 
     /// Returns this node's entry. An issuer first generates a CA if it has none from the current generation.
     async fn own_keys(&self, rules: &PeerRules, me: NodeId) -> Result<NodeKeys, ServeError> {
-        let (settings, before) = (Arc::clone(&self.settings), rules.nodes.get(&me).cloned().unwrap_or_default());
+        let settings = Arc::clone(&self.settings);
+        let before = rules.nodes.get(&me).cloned().unwrap_or_default();
         let is_issuer = settings.tls.authority_key.is_some() || rules.is_appointed(me);
         let mut keys = NodeKeys {
             name: settings.node.name.clone(),
@@ -193,7 +197,9 @@ fn renew_authority(
     (generation, recorded): (String, String),
     current: String,
 ) -> Result<(String, String), ServeError> {
-    let (directory, tls, cluster) = (&settings.node.data_dir, &settings.tls, settings.cluster.id);
+    let directory = &settings.node.data_dir;
+    let tls = &settings.tls;
+    let cluster = settings.cluster.id;
     let key = std::fs::read_to_string(directory.join(AUTHORITY_KEY_FILE)).unwrap_or_default();
     if generation == current && Authority::from_pem(cluster, &recorded, &key).is_ok() {
         return Ok((generation, recorded));

@@ -49,7 +49,8 @@ pub(super) async fn persist_addresses(directory: PathBuf, mut members: watch::Re
                 Err(_) => return,
             }
         }
-        let (target, text) = (directory.clone(), serialize(&moved));
+        let target = directory.clone();
+        let text = serialize(&moved);
         let writing = tokio::task::spawn_blocking(move || write_durably(&target, ADDRESSES_FILE, text.as_bytes()));
         let pause = match writing.await {
             Ok(Ok(())) => {

@@ -146,7 +146,8 @@ impl ControlTask {
     /// Runs until the node shuts down.
     pub(super) async fn run(mut self) {
         let started = self.context.clock.started();
-        let (mut effects, mut persist_stall) = (Vec::new(), self.persist_stall.subscribe());
+        let mut effects = Vec::new();
+        let mut persist_stall = self.persist_stall.subscribe();
         let saved_policies_due = started + SAVED_POLICIES_DELAY;
         self.begin(&mut effects);
         let mut duplicate = self.context.transport.duplicate();
@@ -499,7 +500,8 @@ impl ControlTask {
     }
 
     fn publish(&self) {
-        let (members, view) = (self.control.members().clone(), Arc::clone(self.control.view()));
+        let members = self.control.members().clone();
+        let view = Arc::clone(self.control.view());
         self.context.snapshots.send_replace(Arc::new(ClusterSnapshot {
             members,
             view,

@@ -89,7 +89,8 @@ pub fn prepare(directory: &Path, ticket: &str) -> Result<Prepared, ServeError> {
             node
         }
     };
-    let (ticket, key) = (ticket?, key(directory)?);
+    let ticket = ticket?;
+    let key = key(directory)?;
     Ok(Prepared::Candidate(Box::new(Candidate { directory: directory.into(), ticket, node, key })))
 }
 
@@ -157,7 +158,8 @@ impl Candidate {
         let client = JoinClient::new(&self.ticket, settings.node.peer_address.ip()).map_err(failed)?;
         let request = self.request(settings)?;
         let address = &self.ticket.issuer_address;
-        let (mut back_off, mut last_contact) = (INITIAL_BACKOFF, Instant::now());
+        let mut back_off = INITIAL_BACKOFF;
+        let mut last_contact = Instant::now();
         let admission = loop {
             let response = client.send(&request).await;
             if !matches!(response, Err(JoinClientError::Dial(_))) {
@@ -207,13 +209,15 @@ impl Candidate {
 
     fn check(&self, settings: &Settings) -> Result<(), ServeError> {
         let invitation = &self.ticket.invitation;
-        let (configured, cluster) = (settings.cluster.id, invitation.cluster);
+        let configured = settings.cluster.id;
+        let cluster = invitation.cluster;
         if configured != cluster {
             return Err(ServeError::Refused(format!(
                 "cluster.id is {configured} in the settings, but the ticket is for cluster {cluster}"
             )));
         }
-        let (name, expected) = (&settings.node.name, &invitation.name);
+        let name = &settings.node.name;
+        let expected = &invitation.name;
         if !expected.is_empty() && name != expected {
             return Err(ServeError::Refused(format!(
                 "node.name is {name:?} in the settings, but the ticket is for a node named {expected:?}"
@@ -237,7 +241,8 @@ impl Candidate {
     }
 
     fn wrong_issuer(&self, error: &JoinClientError) -> ServeError {
-        let (address, cluster) = (&self.ticket.issuer_address, self.ticket.invitation.cluster);
+        let address = &self.ticket.issuer_address;
+        let cluster = self.ticket.invitation.cluster;
         let advice = match error {
             JoinClientError::NotAnIssuer => {
                 "set it and restart that node, or get a ticket for another issuer with `dunlin cluster invite \

@@ -73,7 +73,9 @@ impl Founder {
     /// The layout has the configured replication factor, so the number of replicas grows as nodes are added.
     pub fn create_cluster(&self, settings: &Settings) -> Result<UnsavedSettings, ServeError> {
         let refused = |error: &dyn Display| ServeError::Refused(format!("cannot create a cluster: {error}"));
-        let (directory, cluster, id) = (&self.directory, self.cluster, NodeId(rand::random()));
+        let directory = &self.directory;
+        let cluster = self.cluster;
+        let id = NodeId(rand::random());
         let node = LayoutNode {
             id,
             name: settings.node.name.clone(),

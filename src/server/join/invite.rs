@@ -64,7 +64,8 @@ impl TicketIssuer {
 
     pub(super) fn describe(&self, ticket: &Ticket, now: WallTime) -> NewTicket {
         let valid_seconds = ticket.invitation.expires.saturating_sub(now.0 / 1000);
-        let (issuer, issuer_address) = (self.name.clone(), self.address.clone());
+        let issuer = self.name.clone();
+        let issuer_address = self.address.clone();
         NewTicket { id: None, ticket: ticket.to_string(), issuer, issuer_address, valid_seconds }
     }
 

@@ -60,7 +60,9 @@ impl UnsavedSettings {
     /// Saves the settings, together with the addresses and placement in `settings`. This is the last step of creating
     /// or joining a cluster.
     pub fn save(self, settings: &Settings) -> Result<(), ServeError> {
-        let (node, tls, mut given) = (&settings.node, &settings.tls, self.given);
+        let node = &settings.node;
+        let tls = &settings.tls;
+        let mut given = self.given;
         given.extend([
             ("node.zone", node.zone.clone()),
             ("node.capacity", node.capacity.to_string()),

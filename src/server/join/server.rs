@@ -80,7 +80,8 @@ impl JoinServer {
     ) -> Result<Arc<JoinServer>, ServeError> {
         if let Some(key_file) = &settings.tls.authority_key {
             Authority::load(cluster, &settings.tls.ca, key_file).map_err(|error| {
-                let (key, ca) = (key_file.display(), settings.tls.ca.display());
+                let key = key_file.display();
+                let ca = settings.tls.ca.display();
                 ServeError::Refused(format!(
                     "tls.authority_key {key} must be the key of a certificate in {ca}: {error}"
                 ))
@@ -118,7 +119,8 @@ impl JoinServer {
         }
         let ticket = self.me.ticket(&self.authority()?, self.cluster, request, seeds(&self.service.snapshot()), now)?;
         let ticket = ticket.for_storing(self.service.own_key.borrow().filter(|_| !self.self_issued));
-        let (invitation, id) = (&ticket.invitation, ticket.invitation.id());
+        let invitation = &ticket.invitation;
+        let id = ticket.invitation.id();
         let stored = StoredTicket {
             issuer: self.me.id,
             name: request.name.clone(),
@@ -275,13 +277,15 @@ impl JoinServer {
     fn check_ticket(&self, request: &JoinRequest, authority: &Authority, now: u64) -> Result<(), Denial> {
         let invitation = &request.invitation;
         if invitation.cluster != self.cluster {
-            let (theirs, ours) = (invitation.cluster, self.cluster);
+            let theirs = invitation.cluster;
+            let ours = self.cluster;
             return refused(format!(
                 "this ticket is for cluster {theirs}, but the contacted node belongs to cluster {ours}"
             ));
         }
         if invitation.issuer != self.me.id {
-            let (issuer, me) = (invitation.issuer, self.me.id);
+            let issuer = invitation.issuer;
+            let me = self.me.id;
             return refused(format!("this ticket must be redeemed at node {issuer}, but the contacted node is {me}"));
         }
         if invitation.is_expired(now) {
@@ -296,7 +300,8 @@ impl JoinServer {
 
     /// Checks that the ticket is stored and has not ended, or that it was created with the key of a CA that is still valid.
     fn check_secret(&self, request: &JoinRequest, authority: &Authority, now: WallTime) -> Result<(), Denial> {
-        let (invitation, authenticator) = (&request.invitation, &self.service.authenticator);
+        let invitation = &request.invitation;
+        let authenticator = &self.service.authenticator;
         let unsynchronized = || Denial::Later("the issuer is waiting for its peers' users and tickets".into());
         if authenticator.awaits_rules() {
             return Err(unsynchronized());
@@ -367,7 +372,8 @@ fn check_name(
     let mut alive = others.filter(|member| member.state.is_reachable());
     match alive.find(|member| member.identity.name == name) {
         Some(member) => {
-            let (id, address) = (member.identity.node, &member.identity.peer_address);
+            let id = member.identity.node;
+            let address = &member.identity.peer_address;
             refused(format!("{name:?} is node {id}, which is alive at {address}; choose another name"))
         }
         None => Ok(()),

@@ -105,7 +105,8 @@ impl Ticket {
         issuer_address: String,
         seeds: Vec<String>,
     ) -> Result<Self, CertificateError> {
-        let (secret, fingerprint) = (invitation.secret(authority), authority.fingerprint()?);
+        let secret = invitation.secret(authority);
+        let fingerprint = authority.fingerprint()?;
         Ok(Self { invitation, secret, authority: fingerprint, issuer_address, seeds })
     }
 
@@ -214,7 +215,8 @@ pub(super) mod tests {
         let invitation = Invitation { expires: 1000, ..invitation(1) };
         let hash = invitation.hash(&blake3::derive_key(SECRET_CONTEXT, b"key"));
         assert_eq!(hash.to_string(), "0828065c38b099db91524ed91adef4843edb9c7c19a96abe0b65c629242c7756");
-        let (issuer_address, seeds) = ("db1:7400".into(), vec!["db1:7401".into()]);
+        let issuer_address = "db1:7400".into();
+        let seeds = vec!["db1:7401".into()];
         let ticket = Ticket { invitation, secret: [2; 32], authority: [3; 32], issuer_address, seeds };
         assert_eq!(ticket.to_string(), text);
         assert_eq!(Ticket::parse(text), Ok(ticket));
@@ -248,7 +250,8 @@ pub(super) mod tests {
 
     #[test]
     fn secret_depends_on_the_invitation_and_the_authority() {
-        let (one, two) = (Authority::generate(CLUSTER).unwrap(), Authority::generate(CLUSTER).unwrap());
+        let one = Authority::generate(CLUSTER).unwrap();
+        let two = Authority::generate(CLUSTER).unwrap();
         let secret = invitation(1).secret(&one);
         let again = Authority::from_pem(CLUSTER, one.certificate_pem(), &one.key_pem()).unwrap();
         assert_eq!(invitation(1).secret(&again), secret);

@@ -52,7 +52,8 @@ pub(super) fn check_space(plan: &ChangePlan, reports: &NodeReports) -> Result<()
     let shortage = |node: &NodePlan| {
         let report = reports.of(node.id)?;
         let needed = ByteSize(node.bytes_in.unwrap_or(node.receives as u64 * mean_bytes));
-        let (name, free) = (&node.name, ByteSize(report.writable_bytes));
+        let name = &node.name;
+        let free = ByteSize(report.writable_bytes);
         (needed > free).then(|| format!("{name} would receive about {needed} but has {free} free above its reserve"))
     };
     let shortages: Vec<String> = plan.nodes.iter().filter_map(shortage).collect();

@@ -125,8 +125,10 @@ impl LayoutService {
         drivers: &Drivers,
         settings: &Settings,
     ) -> LayoutService {
-        let (status, reports) = (drivers.status.clone(), Arc::clone(&drivers.reports));
-        let (max_transfer_rate, defaults) = (settings.repair.timings().max_transfer_rate, &settings.defaults);
+        let status = drivers.status.clone();
+        let reports = Arc::clone(&drivers.reports);
+        let max_transfer_rate = settings.repair.timings().max_transfer_rate;
+        let defaults = &settings.defaults;
         let quorums = [defaults.r, defaults.w];
         let staged = Arc::new(StagedFile::load(&settings.node.data_dir));
         LayoutService { control, members, status, reports, max_transfer_rate, quorums, staged }
@@ -204,7 +206,8 @@ impl LayoutService {
 
     fn preview(&self, layout: &Layout, next: &Layout) -> ChangePlan {
         let members = self.members();
-        let (view, trackers) = (&members.view, members.trackers.iter());
+        let view = &members.view;
+        let trackers = members.trackers.iter();
         let synced: Vec<NodeId> =
             trackers.filter(|(_, tracker)| tracker.synced >= layout.version).map(|(node, _)| *node).collect();
         let reading = view.layouts.read_layout();
@@ -296,7 +299,8 @@ impl LayoutService {
 
     async fn propose_upgrade(&self) -> Result<(), LayoutServiceError> {
         // The failure detector needs seconds to notice a node that has just stopped.
-        let (reports, snapshot) = (self.reports.collect_fresh().await, self.members());
+        let reports = self.reports.collect_fresh().await;
+        let snapshot = self.members();
         let layouts = &snapshot.view.layouts;
         let Some(target) = upgrade_target(layouts, &snapshot.members, |node| reports.of(node).is_some())? else {
             return Ok(());
@@ -309,7 +313,8 @@ impl LayoutService {
     }
 
     async fn propose(&self, next: Layout, force: Force) -> Result<u64, LayoutServiceError> {
-        let (view, version) = (Arc::clone(&self.members().view), next.version);
+        let view = Arc::clone(&self.members().view);
+        let version = next.version;
         let mut next = view.layouts.with_needed_recovery(next, revision_at(system_wall_clock()));
         if next.strong.base_revision > view.layouts.newest().strong.base_revision {
             tracing::warn!("this change recovers the strong keys; writes that only the dead nodes have are lost");
@@ -439,7 +444,8 @@ fn change_of(
             Change::Leave { node: leaving.map_or_else(|| owner(layout, node), Ok)?, declared: declared(*dead) }
         }
         ChangeRequest::Replace { node, by, dead } => {
-            let (old, new) = (owner(layout, node)?, unassigned_member(members, layout, by)?);
+            let old = owner(layout, node)?;
+            let new = unassigned_member(members, layout, by)?;
             Change::Replace { old, new, declared: declared(*dead) }
         }
         ChangeRequest::Weight { node, capacity } => Change::Weight { node: owner(layout, node)?, capacity: *capacity },
@@ -454,7 +460,8 @@ fn shards_change(
     layout: &Layout,
     shards: &[ShardRequest],
 ) -> Result<Change, LayoutServiceError> {
-    let (mut groups, mut joining) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut joining = Vec::new();
     for shard in shards {
         let mut nodes = Vec::new();
         for name in &shard.nodes {

@@ -60,7 +60,8 @@ impl StrongAdmin {
         prefix: &KeyPrefix,
     ) -> Result<(), StrongAdminError> {
         let is_strong = || self.view().layouts.newest().is_strong(prefix.as_bytes());
-        let (was_strong, deadline) = (is_strong(), Instant::now() + PROPOSAL_TIMEOUT);
+        let was_strong = is_strong();
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         while !is_strong() {
             match self.try_switch(service, prefix).await {
                 // A concurrent request has made the same change, and its client may already be writing.
@@ -196,7 +197,8 @@ async fn await_completion(
     prefix: &KeyPrefix,
     is_done: impl Fn() -> bool,
 ) -> Result<(), StrongAdminError> {
-    let (core, deadline) = (service.core(), Instant::now() + COMPLETION_TIMEOUT);
+    let core = service.core();
+    let deadline = Instant::now() + COMPLETION_TIMEOUT;
     while Instant::now() < deadline {
         if core.consistency().is_usable(prefix.as_bytes()) && is_done() {
             // This request reads the register of every partition from a quorum.

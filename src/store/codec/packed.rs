@@ -107,7 +107,8 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let written_at = HybridTime(take_u64(rest)?);
     let content_type = if flags & TYPED == 0 { DEFAULT_TYPE } else { str::from_utf8(take_counted(rest)?).ok()? };
     let expires_at = if flags & EXPIRES == 0 { None } else { Some(WallTime(take_varint(rest)?)) };
-    let (value, content_type) = (Bytes::copy_from_slice(rest), content_type.to_owned());
+    let value = Bytes::copy_from_slice(rest);
+    let content_type = content_type.to_owned();
     let content =
         Arc::new(Content { value, content_type, metadata: Vec::new(), written_at, expires_at, mode, chunks: None });
     let object = Object { versions: [Version { dot, content }].into(), residual: DotSet::EMPTY };

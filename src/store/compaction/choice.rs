@@ -37,7 +37,9 @@ pub(super) fn choose(
     if sparse.is_empty() && small.len() < MIN_SMALL_SEGMENTS {
         return BTreeSet::new();
     }
-    let (mut chosen, mut live, mut bytes) = (BTreeSet::new(), 0.0, 0.0);
+    let mut chosen = BTreeSet::new();
+    let mut live = 0.0;
+    let mut bytes = 0.0;
     for estimate in sparse.into_iter().chain(small) {
         live += estimate.live_bytes;
         bytes += estimate.file_bytes;

@@ -198,7 +198,9 @@ impl<D: Disk> Copying<D> {
 
 /// Rebuilds a corrupt tombstone from its key file entry. Its dots are not needed, because the checkpoint has them.
 fn rewritten_delete(codec: &Codec, entry: &KeyEntry) -> CopiedFrame {
-    let (key, object, dots) = (entry.key.clone(), Object::default(), DotSet::EMPTY);
+    let key = entry.key.clone();
+    let object = Object::default();
+    let dots = DotSet::EMPTY;
     let record = Record { partition: entry.partition, body: Body::Object { key, object, dots } };
     let position = FramePosition { segment: 0, generation: 0, offset: 0 };
     let mut bytes = Vec::new();

@@ -38,7 +38,8 @@ impl Estimate {
         random: &mut Random,
         is_current: CurrentCheck<'_>,
     ) -> Result<Vec<Estimate>, CompactionError> {
-        let (mut samples, mut records) = (Vec::new(), Vec::new());
+        let mut samples = Vec::new();
+        let mut records = Vec::new();
         for segment in segments {
             let file = source.key_file(segment)?;
             let sealed = source.sealed.iter().find(|sealed| sealed.segment == segment);
@@ -57,7 +58,8 @@ impl Estimate {
                 live += if current || source.is_kept_unindexed(segment, entry) { *bytes } else { 0.0 };
             }
             let live_bytes = if live > 0.0 { live + SEGMENT_HEADER_BYTES as f64 } else { 0.0 };
-            let (file_bytes, uses_current_key) = (source.file_bytes(segment)? as f64, source.uses_current_key(segment));
+            let file_bytes = source.file_bytes(segment)? as f64;
+            let uses_current_key = source.uses_current_key(segment);
             estimates.push(Estimate { segment, live_bytes, file_bytes, uses_current_key });
         }
         Ok(estimates)
@@ -71,8 +73,9 @@ fn sample<D: Disk>(
     sealed: &SealedSegment,
     random: &mut Random,
 ) -> Result<Vec<(KeyEntry, f64)>, KeyFileError> {
-    let (sampled, entries, bytes) =
-        (file.sample(random, SAMPLED_ENTRIES)?, file.summary().entries, sealed.bytes as f64);
+    let sampled = file.sample(random, SAMPLED_ENTRIES)?;
+    let entries = file.summary().entries;
+    let bytes = sealed.bytes as f64;
     let sampled_bytes: f64 = sampled.iter().map(|entry| f64::from(entry.length)).sum();
     let extrapolated = sampled_bytes / sampled.len().max(1) as f64 * entries as f64;
     if extrapolated >= bytes * MIN_SAMPLED_SHARE {
@@ -84,7 +87,9 @@ fn sample<D: Disk>(
         return Ok(sampled.into_iter().map(weighted).collect());
     }
     // Read the whole key file, and choose entries in proportion to their size.
-    let (mut cursor, mut sampled, step) = (file.iter_from(&[]), Vec::new(), bytes / SAMPLED_ENTRIES as f64);
+    let mut cursor = file.iter_from(&[]);
+    let mut sampled = Vec::new();
+    let step = bytes / SAMPLED_ENTRIES as f64;
     let mut position = random.unit();
     while let Some(entry) = cursor.next()? {
         position += f64::from(entry.length) / step;

@@ -58,7 +58,8 @@ impl<D: Disk> Relocations<D> {
             EntryKind::Hint => RecordOwner::Hint(entry.sequence),
             _ => RecordOwner::Key(entry.key.clone()),
         };
-        let (from, to) = (entry.location(segment), copy.location(self.output));
+        let from = entry.location(segment);
+        let to = copy.location(self.output);
         (id(entry) == id(copy)).then_some(Relocation { partition: entry.partition, owner, from, to })
     }
 }

@@ -157,7 +157,8 @@ impl<D: Disk> Compaction<D> {
                 let Some(output) = copying.step(&mut self.source, budget_bytes.max(1), is_current)? else {
                     return Ok(Progress::More);
                 };
-                let (inputs, dropped_deletes) = (mem::take(&mut copying.inputs), copying.dropped_deletes);
+                let inputs = mem::take(&mut copying.inputs);
+                let dropped_deletes = copying.dropped_deletes;
                 let copied = Copied { inputs, output, dropped_deletes, relocations: None };
                 self.stage = Stage::Copied(Box::new(copied));
                 Ok(Progress::Copied)
@@ -179,7 +180,8 @@ impl<D: Disk> Compaction<D> {
     fn begin_copying(&mut self, mut estimates: Vec<Estimate>) -> Result<Progress, CompactionError> {
         let free = self.source.reserve.free(&*self.source.disk);
         estimates.retain(|estimate| estimate.live_bytes <= free as f64);
-        let (lowest, bytes) = (self.options.lowest_live_share, self.source.segment_bytes.min(free / 2) as f64);
+        let lowest = self.options.lowest_live_share;
+        let bytes = self.source.segment_bytes.min(free / 2) as f64;
         let inputs = choose(&estimates, &self.source.prioritized, lowest, bytes);
         if inputs.is_empty() {
             self.stage = Stage::Finished;

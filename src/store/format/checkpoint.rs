@@ -99,7 +99,8 @@ impl Checkpoint {
 
     /// Writes and syncs the file. The caller must sync the directory.
     pub(crate) fn write<D: Disk>(self, disk: &D, version: ClusterVersion) -> Result<CheckpointStamp, DiskError> {
-        let (sequence, data_key) = (self.sequence, self.votes.data_key);
+        let sequence = self.sequence;
+        let data_key = self.votes.data_key;
         let (format, payload) = match version {
             ClusterVersion::V1 => (FORMAT_V1, rmp_serde::to_vec(&CheckpointV1::from(self))),
             _ => (FORMAT, rmp_serde::to_vec(&self)),

@@ -69,7 +69,8 @@ impl MetaState {
         for (partition, PartitionDelta { meta, base, vote }) in &delta.partitions {
             let now = self.partitions.entry(*partition).or_insert_with(|| blank.clone());
             if *base == Base::Reset {
-                (now.clock, now.complete) = (DotSet::EMPTY, false);
+                now.clock = DotSet::EMPTY;
+                now.complete = false;
                 self.votes.entry(*partition).and_modify(|vote| vote.voter = None);
             }
             match vote {

@@ -119,7 +119,8 @@ impl Index {
         let kept = self.prefix.kept(hash).expect("the prefix was adjusted to cover this hash");
         let slot = Slot::new(kept, location);
         self.put(slot);
-        (self.len, self.bytes) = (self.len + 1, self.bytes + u64::from(slot.location().length));
+        self.len = self.len + 1;
+        self.bytes = self.bytes + u64::from(slot.location().length);
     }
 
     /// Removes an entry if it exists.
@@ -127,7 +128,8 @@ impl Index {
         let Some(at) = self.find(hash, location) else { return };
         self.take(at);
         let length = self.prefix.kept(hash).map_or(0, |kept| Slot::new(kept, location).location().length);
-        (self.len, self.bytes) = (self.len - 1, self.bytes - u64::from(length));
+        self.len = self.len - 1;
+        self.bytes = self.bytes - u64::from(length);
         if self.len == 0 {
             *self = Self::default();
         } else if self.homes > MIN_HOMES && self.len * 100 < self.homes * MIN_LOAD_PERCENT {

@@ -292,7 +292,8 @@ impl<'a, D: Disk> Audit<'a, D> {
 
     /// Finds the current records, totals their sizes and checks their versions against the clocks.
     fn check_current_records(&mut self, meta_state: &MetaState) -> Result<(), OpenError> {
-        let (mut bytes, mut live) = (BTreeMap::new(), BTreeMap::<u32, Vec<FrameRef>>::new());
+        let mut bytes = BTreeMap::new();
+        let mut live = BTreeMap::<u32, Vec<FrameRef>>::new();
         let mut hints: BTreeSet<Sequence> = meta_state.hints.keys().copied().collect();
         let mut merge = Merge::new(self.sources()?).map_err(KeyFileError::into_open_error)?;
         let mut newest: Option<(Key, BTreeSet<PartitionId>)> = None;

@@ -22,7 +22,8 @@ impl Chunk {
         let mut sorted: Vec<&KeyEntry> = entries.into_iter().collect();
         sorted.sort_by(|one, other| one.order(other));
         let lowest = sorted.iter().map(|entry| entry.sequence).min().unwrap_or_default();
-        let (mut blocks, mut block) = (Vec::new(), BlockBuilder::default());
+        let mut blocks = Vec::new();
+        let mut block = BlockBuilder::default();
         for (entry, count) in sorted.iter().zip(1..) {
             block.put(lowest, entry, None);
             if block.bytes.len() >= BLOCK_BYTES || count == sorted.len() {

@@ -61,8 +61,10 @@ impl<D: Disk> KeyCursor<D> {
 
     /// Positions the cursor before the first entry whose key is at least `start`.
     pub(super) fn seek(&mut self, start: &[u8]) {
-        (self.block, self.next_block) = (Block::default(), self.blocks.first_for(start));
-        (self.start, self.peeked) = (start.to_vec(), None);
+        self.block = Block::default();
+        self.next_block = self.blocks.first_for(start);
+        self.start = start.to_vec();
+        self.peeked = None;
     }
 
     /// Like [`KeyCursor::seek`], but only forward, and without reading the current block again.
@@ -71,7 +73,8 @@ impl<D: Disk> KeyCursor<D> {
             return self.seek(start);
         }
         if self.key() < start {
-            (self.start, self.peeked) = (start.to_vec(), None);
+            self.start = start.to_vec();
+            self.peeked = None;
         }
     }
 

@@ -45,7 +45,9 @@ struct Batch {
 impl KeyRun {
     /// Creates an empty run for a segment.
     pub(crate) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> KeyRun {
-        let (closed, batches, open) = (Vec::new(), Vec::new(), Vec::new());
+        let closed = Vec::new();
+        let batches = Vec::new();
+        let open = Vec::new();
         KeyRun {
             kind: FileKind::Keys,
             segment,

@@ -49,7 +49,8 @@ pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileS
 fn write_parts<D: Disk>(disk: &D, file: D::File, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
     let (lowest, keys) = statistics(run.entries::<D>());
     let mut writer = KeyFileWriter::new(file, run.segment(), run.generation(), run.segment_key().clone(), lowest);
-    let (mut filter, mut before) = (Filter::for_keys(keys), None);
+    let mut filter = Filter::for_keys(keys);
+    let mut before = None;
     for entry in run.entries::<D>() {
         if before.as_ref() != Some(&entry.key) {
             filter.insert(key_hash(run.segment_key(), run.kind().filtered(entry.key.as_bytes())));
@@ -121,7 +122,8 @@ impl<D: Disk> KeyFileWriter<D> {
         if !self.block.bytes.is_empty() {
             self.end_block();
         }
-        let (position, start) = (self.position(), self.pending.len());
+        let position = self.position();
+        let start = self.pending.len();
         encrypt_part(&self.segment_key, position, &mut self.index);
         self.pending.append(&mut self.index);
         (self.footer.index_at, self.footer.filter_at) = (position.offset, self.position().offset);
@@ -170,7 +172,9 @@ fn separator_of<'a>(before: &[u8], key: &'a [u8]) -> &'a [u8] {
 
 /// Returns the lowest sequence number and the number of distinct keys of sorted entries.
 fn statistics(entries: impl Iterator<Item = KeyEntry>) -> (Sequence, u64) {
-    let (mut lowest, mut keys, mut before) = (None, 0, None);
+    let mut lowest = None;
+    let mut keys = 0;
+    let mut before = None;
     for KeyEntry { key, sequence, .. } in entries {
         lowest = Some(sequence.min(lowest.unwrap_or(sequence)));
         keys += u64::from(before.as_ref() != Some(&key));

@@ -68,7 +68,8 @@ impl<D: Disk> KeyFinder<D> {
         let Some(filter) = &query.filter else { return self.lister.page(snapshot, query, wanted) };
         let matcher = Matcher::new(Arc::clone(filter))?;
         if let Some((definition, term)) = IndexDefinition::choose(indexes, &query.prefix, filter) {
-            let (merged, sealed) = (self.merged_files(), &snapshot.sealed);
+            let merged = self.merged_files();
+            let sealed = &snapshot.sealed;
             let page = merged.read(definition.id(), sealed, |terms| {
                 merged.read(KEYS_FAMILY, sealed, |keys| {
                     self.look_up(snapshot, search, &matcher, (definition, term), [terms, keys])
@@ -178,7 +179,8 @@ impl<D: Disk> KeyFinder<D> {
         lookup @ (_, term): (&IndexDefinition, Term),
         [terms, keys]: [&Sources<D>; 2],
     ) -> Result<KeyPage, KeyFileError> {
-        let (source, mut candidates) = (self.source(snapshot), Merge::new());
+        let source = self.source(snapshot);
+        let mut candidates = Merge::new();
         for cursor in terms.merged_from(&[term.as_bytes(), search.query.start()].concat()) {
             candidates.add_cursor(NewestCursor::of_term(cursor, term))?;
         }

@@ -56,7 +56,9 @@ fn name_of(sealed: &SealedSegment, definition: &IndexDefinition) -> FileName {
 
 impl<D: Disk> Indexes<D> {
     pub(super) fn new(disk: Arc<D>) -> Self {
-        let (files, in_memory, postponed) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let files = BTreeMap::new();
+        let in_memory = BTreeMap::new();
+        let postponed = BTreeMap::new();
         Indexes { disk, state: Mutex::new(State { files, in_memory, postponed, cleaned_for: None }) }
     }
 
@@ -142,7 +144,8 @@ impl<D: Disk> Indexes<D> {
 
     /// Counts the open and the missing files.
     pub(super) fn status(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> IndexStatus {
-        let (state, mut status) = (self.lock(), IndexStatus::default());
+        let state = self.lock();
+        let mut status = IndexStatus::default();
         for id in definitions.iter().map(IndexDefinition::id) {
             for sealed in snapshot.sealed.iter() {
                 match state.files.get(&(sealed.segment, id)) {
@@ -172,9 +175,11 @@ impl<D: Disk> Indexes<D> {
         sealed: &SealedSegment,
         definition: &IndexDefinition,
     ) -> Result<(), KeyFileError> {
-        let (stamp, segment_key) = (sealed.stamp(definition.id()), snapshot.key_of(Segment::Sealed(sealed)));
+        let stamp = sealed.stamp(definition.id());
+        let segment_key = snapshot.key_of(Segment::Sealed(sealed));
         let file = KeyFile::open_index(self.disk.clone(), sealed.segment, stamp, segment_key)?;
-        let (id, mut state) = ((sealed.segment, definition.id()), self.lock());
+        let id = (sealed.segment, definition.id());
+        let mut state = self.lock();
         state.files.insert(id, (name_of(sealed, definition), file));
         state.in_memory.remove(&id);
         Ok(())
@@ -246,7 +251,8 @@ impl<D: Disk> Indexes<D> {
 
     /// Discards the indexes of compacted segments and of removed definitions, and counts down the postponed ones.
     fn remove_obsolete(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> Result<(), DiskError> {
-        let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+        let mut ids = BTreeSet::new();
+        let mut names = BTreeSet::new();
         for definition in definitions {
             ids.extend(snapshot.segments().map(|segment| (segment.number(), definition.id())));
             names.extend(snapshot.sealed.iter().map(|sealed| name_of(sealed, definition)));

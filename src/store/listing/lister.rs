@@ -140,7 +140,8 @@ impl<D: Disk> KeyLister<D> {
         }
         let kept = self.lock().values().filter(|open| open.descriptor == Descriptor::Kept).count();
         let descriptor = if kept < self.max_open_files { Descriptor::Kept } else { Descriptor::PerRead };
-        let (segment, generation) = (sealed.segment, sealed.generation);
+        let segment = sealed.segment;
+        let generation = sealed.generation;
         // Open without holding the lock, so that other listings continue.
         let segment_key = snapshot.codec.keys().segment_key(sealed.data_key);
         let file = KeyFile::open_as(self.disk.clone(), segment, generation, segment_key, descriptor)?;

@@ -121,7 +121,8 @@ impl<D: Disk> Merge<D> {
         mut selected: impl FnMut(&NewestEntry) -> Result<bool, KeyFileError>,
         is_due: impl Fn() -> bool,
     ) -> Result<KeyPage, KeyFileError> {
-        let (mut keys, mut entry_hashes) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut entry_hashes = Vec::new();
         let mut last = None;
         for _ in 0..MAX_EXAMINED_KEYS {
             if keys.len() >= query.limit || (last.is_some() && is_due()) {

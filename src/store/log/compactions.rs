@@ -71,7 +71,8 @@ impl CompactionState {
         manifest: &mut ManifestStore,
     ) -> Result<(), AppendError> {
         let Some(output) = compaction.copied().and_then(|copied| copied.output.clone()) else { return Ok(()) };
-        let (segment, generation) = (output.segment, output.generation);
+        let segment = output.segment;
+        let generation = output.generation;
         manifest.commit(directory, durable, |next| next.sealed.put(output))?;
         self.relocating = Some(segment);
         directory.reader().register(segment, generation, None);
@@ -109,7 +110,8 @@ impl CompactionState {
         directory: &mut LogDirectory<D>,
         manifest: &ManifestStore,
     ) -> Result<(), AppendError> {
-        let (output, inputs) = (compaction.output_segment(), compaction.inputs());
+        let output = compaction.output_segment();
+        let inputs = compaction.inputs();
         drop(compaction);
         self.relocating = None;
         match error {

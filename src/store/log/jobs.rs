@@ -104,7 +104,8 @@ impl JobScheduler {
     ) -> Result<(), AppendError> {
         self.state = State::Idle;
         directory.check()?;
-        let (disk, active) = (directory.disk(), writer.active_segment());
+        let disk = directory.disk();
+        let active = writer.active_segment();
         let applied = match job.work {
             Work::Preallocate { result: Some(result), .. } => {
                 result.map(|next| writer.allocator().finish_preallocation(disk, next, active))

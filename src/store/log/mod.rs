@@ -110,7 +110,8 @@ impl<D: Disk> Log<D> {
 
     /// Returns a snapshot for listing keys. It includes every acknowledged append.
     pub fn key_snapshot(&self) -> KeySnapshot {
-        let (sealed, codec) = (self.manifest.shared_segments(), self.directory.reader().codec());
+        let sealed = self.manifest.shared_segments();
+        let codec = self.directory.reader().codec();
         KeySnapshot::new(sealed, self.manifest.meta_state(), self.writer.tails(), codec.clone())
     }
 

@@ -165,7 +165,8 @@ impl<D: Disk> Writer<D> {
         }
         let active = self.active.as_mut().expect("a rollover leaves an active segment");
         let TailSegment { segment, generation, end, .. } = active.tail;
-        let (mut bytes, mut locations) = (Vec::with_capacity(total + PAGE_BYTES), Vec::with_capacity(records.len()));
+        let mut bytes = Vec::with_capacity(total + PAGE_BYTES);
+        let mut locations = Vec::with_capacity(records.len());
         for encoded in records {
             let position = FramePosition { segment, generation, offset: end + bytes.len() as u32 };
             locations.push(encoded.put(directory.reader().codec(), &mut bytes, position, self.durable));

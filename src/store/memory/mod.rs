@@ -120,7 +120,8 @@ impl Disk for MemoryDisk {
     }
 
     fn write_at(&self, file: &MemoryFile, offset: u64, mut bytes: &[u8]) -> Result<(), DiskError> {
-        let (mut contents, offset) = (file.write(), offset as usize);
+        let mut contents = file.write();
+        let offset = offset as usize;
         let Contents { blocks, length, total } = &mut *contents;
         let end = offset + bytes.len();
         *length = end.max(*length);
@@ -133,15 +134,18 @@ impl Disk for MemoryDisk {
         for block in blocks.iter_mut().take(end.div_ceil(BLOCK_BYTES)).skip(offset / BLOCK_BYTES) {
             let (part, rest) = bytes.split_at(bytes.len().min(BLOCK_BYTES - start));
             block.split_at_mut(start).1.split_at_mut(part.len()).0.copy_from_slice(part);
-            (bytes, start) = (rest, 0);
+            bytes = rest;
+            start = 0;
         }
         Ok(())
     }
 
     fn read_at(&self, file: &MemoryFile, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
-        let (contents, offset) = (file.read(), offset as usize);
+        let contents = file.read();
+        let offset = offset as usize;
         let length = length.min(contents.length.saturating_sub(offset));
-        let (mut bytes, mut start) = (Vec::with_capacity(length), offset % BLOCK_BYTES);
+        let mut bytes = Vec::with_capacity(length);
+        let mut start = offset % BLOCK_BYTES;
         for block in contents.blocks.iter().take((offset + length).div_ceil(BLOCK_BYTES)).skip(offset / BLOCK_BYTES) {
             let rest = block.split_at(std::mem::take(&mut start)).1;
             bytes.extend_from_slice(rest.get(..length - bytes.len()).unwrap_or(rest));

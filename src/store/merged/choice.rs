@@ -46,7 +46,8 @@ impl<D: Disk> Plan<D> {
     /// Merges the smallest merged files, or else rewrites one without its obsolete entries.
     pub(super) fn of_merged(family: u64, mut sources: Vec<&MergedSource<D>>) -> Option<Self> {
         sources.sort_by_key(|source| source.valid_bytes);
-        let (mut total, mut count) = (0, 0);
+        let mut total = 0;
+        let mut count = 0;
         for (index, source) in sources.iter().enumerate().take(MAX_INPUTS) {
             total += source.valid_bytes;
             if total >= GROWTH_FACTOR * source.valid_bytes {

@@ -73,7 +73,9 @@ impl<D: Disk> MergedFile<D> {
 impl<D: Disk> MergedSource<D> {
     /// Removes the segments of `file` from `unmerged`. Returns `None` if there are none.
     fn take(file: &Arc<MergedFile<D>>, unmerged: &mut BTreeMap<u32, &SealedSegment>) -> Option<Self> {
-        let (mut segments, mut valid_bytes, mut obsolete_bytes) = (BTreeSet::new(), 0, 0);
+        let mut segments = BTreeSet::new();
+        let mut valid_bytes = 0;
+        let mut obsolete_bytes = 0;
         for (segment, (stamp, bytes)) in &file.segments {
             if unmerged.get(segment).is_some_and(|sealed| sealed.stamp(file.family) == *stamp) {
                 unmerged.remove(segment);

@@ -25,7 +25,8 @@ pub(super) struct MergeJob<D: Disk> {
 
 impl<D: Disk> MergeJob<D> {
     pub(super) fn begin(disk: &D, plan: Plan<D>, key: SegmentKey) -> Result<Self, KeyFileError> {
-        let (bytes, Plan { family, segments, cursors, replaced }) = (plan.bytes(), plan);
+        let bytes = plan.bytes();
+        let Plan { family, segments, cursors, replaced } = plan;
         let inputs = Merge::new(cursors)?;
         let list = rmp_serde::to_vec(&segments).expect("a map of integers is always serializable");
         let stamp = xxhash_rust::xxh3::xxh3_64(&list);

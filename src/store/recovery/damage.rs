@@ -47,7 +47,8 @@ impl Damage {
         missing: &Intervals,
         lost: &Intervals,
     ) -> Damage {
-        let (mut identified, mut damaged) = (Intervals::default(), Vec::new());
+        let mut identified = Intervals::default();
+        let mut damaged = Vec::new();
         let mut intact_votes: BTreeMap<PartitionId, Sequence> = BTreeMap::new();
         for record in identifiers {
             if missing.contains(record.sequence.0) {
@@ -60,7 +61,8 @@ impl Damage {
         if identified != *missing {
             return Damage::TOTAL;
         }
-        let (mut clocks, mut votes) = (BTreeSet::new(), BTreeSet::new());
+        let mut clocks = BTreeSet::new();
+        let mut votes = BTreeSet::new();
         for Identifier { sequence, partition, kind } in damaged {
             // Each vote replaces all earlier ones.
             let loses_vote = *kind != RecordKind::Data && intact_votes.get(partition) < Some(sequence);

@@ -63,7 +63,10 @@ impl IndexBuilder {
         meta_state: &MetaState,
     ) -> Result<IndexBuilder, KeyFileError> {
         let mut merge = Merge::new(sources(log)?)?;
-        let (residuals, slots, hints, recent) = (Vec::new(), Vec::new(), BTreeMap::new(), RecentRecords::default());
+        let residuals = Vec::new();
+        let slots = Vec::new();
+        let hints = BTreeMap::new();
+        let recent = RecentRecords::default();
         let mut indexes = IndexBuilder { tables, residuals, hints, recent, slots };
         let mut newest = Newest::default();
         while let Some((segment, entry)) = merge.next()? {
@@ -89,7 +92,8 @@ impl IndexBuilder {
     }
 
     fn add_newest(&mut self, segment: u32, entry: &KeyEntry) {
-        let (location, &KeyEntry { partition, entry_hash, .. }) = (entry.location(segment), entry);
+        let location = entry.location(segment);
+        let &KeyEntry { partition, entry_hash, .. } = entry;
         let before = match entry.kind {
             EntryKind::Live | EntryKind::LiveWithResidual => {
                 if entry.key.is_internal() {

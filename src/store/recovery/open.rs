@@ -40,7 +40,8 @@ impl OpenOptions {
     /// Returns the options of a store that syncs every append, starts with complete partitions, and neither compresses
     /// nor encrypts. The boot id is a constant, so set it if the store can outlive a reboot.
     pub fn new(fresh_actor: Actor, segment_bytes: u32) -> Self {
-        let (durability, initial_state) = (Durability::Fsync, InitialState::Complete);
+        let durability = Durability::Fsync;
+        let initial_state = InitialState::Complete;
         Self {
             fresh_actor,
             segment_bytes,

@@ -38,7 +38,9 @@ impl Recovered {
 
     /// Returns the state of a new store whose partitions are complete.
     pub fn empty(actor: Actor) -> Recovered {
-        let (tables, hints, findings) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let tables = BTreeMap::new();
+        let hints = BTreeMap::new();
+        let findings = Vec::new();
         Recovered { actor, outcome: OpenOutcome::New, tables, hints, complete_by_default: true, findings }
     }
 }

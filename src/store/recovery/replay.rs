@@ -120,7 +120,8 @@ impl<D: Disk> Recovery<D> {
         let segment_bytes = options.segment_bytes.max(MIN_SEGMENT_BYTES);
         let allocator = SegmentAllocator::new(segment_bytes, options.reserve, options.durability, nonce, highest + 1);
         let writer = Writer::recovering(allocator, finished, plan.end, plan.last, durable_in_place(&dir_scan, &plan));
-        let (directory, manifest) = (LogDirectory::new(disk, reader), ManifestStore::new(manifest, meta_state));
+        let directory = LogDirectory::new(disk, reader);
+        let manifest = ManifestStore::new(manifest, meta_state);
         let findings = plan.findings.clone();
         Ok(Recovery { directory, writer, manifest, dir_scan, plan, level, tables: BTreeMap::new(), findings })
     }
@@ -149,7 +150,8 @@ impl<D: Disk> Recovery<D> {
         if !self.plan.resets() {
             recent.restore_dots(&reader, &mut tables);
         }
-        let (outcome, complete_by_default) = (self.plan.outcome, initial_state == InitialState::Complete);
+        let outcome = self.plan.outcome;
+        let complete_by_default = initial_state == InitialState::Complete;
         let recovered = Recovered { actor, outcome, tables, hints, complete_by_default, findings: self.findings };
         Ok(Opened { log, reader, recovered })
     }
@@ -286,7 +288,8 @@ impl<D: Disk> Recovery<D> {
     /// Rewrites the records after the last durable marker, keeping their sequence numbers. They may exist only in the
     /// page cache, and after an earlier sync failure another sync would falsely report success (fsync rule).
     fn copy_tail(&mut self, tail: &[FrameRef]) -> Result<(), OpenError> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for FrameRef { sequence, location } in tail.iter().copied() {
             let record = self.directory.reader().read_frame(location, |frame, codec| frame.record(codec))?;
             bytes += location.length as usize;
@@ -399,7 +402,8 @@ impl<D: Disk> Recovery<D> {
             match self.directory.reader().read(location) {
                 Ok(Record { partition, body: Body::Hint(body) }) => {
                     let outline = body.state.outline();
-                    let (key, dots) = (body.key, body.dots);
+                    let key = body.key;
+                    let dots = body.dots;
                     hints.insert(sequence, RecoveredHint { partition, targets, key, dots, outline, location });
                 }
                 Ok(_) => return Err(OpenError::UndecodableRecord { sequence, location }.into()),
@@ -418,7 +422,8 @@ impl<D: Disk> Recovery<D> {
         if self.dir_scan.compacted_through() > Sequence(0) {
             self.manifest.stage_sealed_log(self.directory.disk(), std::iter::from_fn(|| self.writer.pop_finished()))?;
         }
-        let (disk, newest) = (self.directory.disk(), self.manifest.current().newest);
+        let disk = self.directory.disk();
+        let newest = self.manifest.current().newest;
         let sealed = self.dir_scan.defects.iter().filter(|(_, defect)| **defect == SegmentDefect::BadHeader);
         let tail = self.dir_scan.bad_headers.iter().filter(|segment| **segment <= newest);
         for segment in sealed.map(|(segment, _)| segment).chain(tail) {
@@ -439,7 +444,8 @@ impl<D: Disk> Recovery<D> {
 
     /// Deletes the files that the manifest does not refer to.
     fn remove_obsolete(&self) -> Result<(), DiskError> {
-        let (disk, sealed) = (self.directory.disk(), self.manifest.sealed());
+        let disk = self.directory.disk();
+        let sealed = self.manifest.sealed();
         for segment in &self.dir_scan.obsolete {
             disk.remove(&segment_name(*segment))?;
         }
@@ -461,7 +467,8 @@ impl<D: Disk> Recovery<D> {
 /// replaces its corrupt copy. Everything from there on must be rewritten, because segments are replayed and sealed as
 /// consecutive sequence ranges.
 fn first_out_of_order(frames: &[FrameRef]) -> Option<Sequence> {
-    let (mut oldest_later, mut first) = (u32::MAX, None);
+    let mut oldest_later = u32::MAX;
+    let mut first = None;
     for FrameRef { sequence, location } in frames.iter().rev() {
         if location.segment > oldest_later {
             first = Some(*sequence);

@@ -78,7 +78,8 @@ pub enum ScrubProgress {
 impl<D: Disk> SegmentScrub<D> {
     pub(crate) fn new(disk: Arc<D>, reader: Reader<D>, sealed: SealedSegment, lost: Intervals) -> Self {
         let suspects = reader.suspects_in(sealed.segment);
-        let (stage, corrupt) = (Stage::Frames { offset: 0 }, CorruptRecords::default());
+        let stage = Stage::Frames { offset: 0 };
+        let corrupt = CorruptRecords::default();
         SegmentScrub { disk, reader, sealed, lost, suspects, stage, intact_until: 0, verified_bytes: 0, corrupt }
     }
 

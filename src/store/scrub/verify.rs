@@ -128,7 +128,8 @@ pub(crate) fn key_file_is_intact<D: Disk>(
     sealed: &SealedSegment,
 ) -> Result<bool, OpenError> {
     let read = || {
-        let (disk, segment_key) = (disk.clone(), keys.segment_key(sealed.data_key));
+        let disk = disk.clone();
+        let segment_key = keys.segment_key(sealed.data_key);
         if segment_key.is_locked() {
             let summary = KeyFile::summary_of_locked(disk, sealed.segment, sealed.generation, segment_key)?;
             return Ok(sealed.key_file == summary.into());

@@ -163,7 +163,8 @@ fn put_frame(
     payload: &Stored,
 ) -> RecordLocation {
     let Stored { encoding, bytes } = payload;
-    let (start, length) = (out.len(), frame_bytes(payload.stored_bytes()));
+    let start = out.len();
+    let length = frame_bytes(payload.stored_bytes());
     out.reserve(length);
     out.extend_from_slice(&(payload.stored_bytes() as u32).to_le_bytes());
     out.extend_from_slice(&[0; 4]);

@@ -90,7 +90,8 @@ pub(crate) fn read_identifiers<D: Disk>(disk: &D, segment: u32, generation: u64)
     let read = disk.open(&identifiers_name(segment)).and_then(|file| disk.read_at(&file, 0, disk.len(&file)? as usize));
     let bytes = read.or_else(|error| if error.is_corruption() { Ok(Vec::new()) } else { Err(error) })?;
     let decode = |bytes: &[u8]| {
-        let (sequence, subject) = (u64_at(bytes, 0)?, u32_at(bytes, 8)?);
+        let sequence = u64_at(bytes, 0)?;
+        let subject = u32_at(bytes, 8)?;
         let kinds = [RecordKind::Data, RecordKind::Vote, RecordKind::DataAndVote];
         let kind = kinds.into_iter().find(|kind| *kind as u32 == subject >> 16)?;
         let identifier = Identifier { sequence: Sequence(sequence), partition: PartitionId(subject & 0xffff), kind };

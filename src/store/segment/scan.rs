@@ -80,7 +80,8 @@ impl Scan {
         let mut scan = Scan { durable: header.durable_before, ..Scan::default() };
         let mut window = Window::new(disk, file, limit);
         let mut offset = SEGMENT_HEADER_BYTES as u64;
-        let (mut gap, mut written) = (None, 0);
+        let mut gap = None;
+        let mut written = 0;
         while offset + FRAME_HEADER_BYTES as u64 <= limit {
             let position =
                 FramePosition { segment: header.segment, generation: header.generation, offset: offset as u32 };

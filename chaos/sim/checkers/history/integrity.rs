@@ -10,7 +10,8 @@ pub fn check_integrity<'a>(
     key: usize,
     values: impl Iterator<Item = &'a [u8]>,
 ) -> (WriteSet, Vec<Violation>) {
-    let (mut writes, mut violations) = (WriteSet::default(), Vec::new());
+    let mut writes = WriteSet::default();
+    let mut violations = Vec::new();
     for value in values {
         match write_of(value).filter(|id| oracle.contains(*id)) {
             None => violations

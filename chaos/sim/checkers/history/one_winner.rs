@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 /// A write with an entity tag supersedes the state that the tag names, so that state never recurs. A key is absent at
 /// first, and then at most once more for each delete and each value with a TTL.
 pub fn check_one_winner(oracle: &Oracle, conditions: &BTreeMap<WriteId, Condition>, id: WriteId) -> Option<Violation> {
-    let (condition, key) = (conditions.get(&id)?, oracle.write(id).key);
+    let condition = conditions.get(&id)?;
+    let key = oracle.write(id).key;
     let writes = || oracle.of_key(key).iter().map(|id| (*id, oracle.write(*id)));
     let removals = writes().filter(|(_, write)| {
         write.status != WriteStatus::NotWritten && (write.kind == WriteKind::Delete || write.expires.is_some())

@@ -22,7 +22,8 @@ pub fn check_siblings(oracle: &Oracle, observed: &ObservedRead) -> Vec<Violation
 }
 
 fn must_supersede(oracle: &Oracle, older: WriteId, newer: WriteId) -> bool {
-    let (first, second) = (oracle.write(older), oracle.write(newer));
+    let first = oracle.write(older);
+    let second = oracle.write(newer);
     let plain = !matches!(second.seen, Seen::Exactly(_));
     let met = first.copies + second.reads > oracle.replicas() && first.strict;
     plain && met && first.status == WriteStatus::Acknowledged && first.ended <= second.invoked && older != newer

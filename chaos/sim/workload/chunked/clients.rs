@@ -56,7 +56,9 @@ pub(crate) struct ChunkedClients {
 
 impl ChunkedClients {
     pub(crate) fn new(settings: ChunkedWorkload, random: Random) -> Self {
-        let (tasks, calls, finding) = (BTreeMap::new(), BTreeMap::new(), Some("the clients have not finished".into()));
+        let tasks = BTreeMap::new();
+        let calls = BTreeMap::new();
+        let finding = Some("the clients have not finished".into());
         Self { settings, random, tasks, calls, last_id: FIRST_CALL, requests: 0, disk_losses: 0, finding }
     }
 
@@ -128,7 +130,8 @@ impl ChunkedClients {
 
     fn spawn(&mut self, cx: &mut Context, node: &SimNode, role: Role, job: impl FnOnce(SimStore) -> Job) {
         let Some(control) = node.control() else { return };
-        let (id, task) = (self.next_id(), Task::new(Arc::clone(control.view()), self.random.fork(), job));
+        let id = self.next_id();
+        let task = Task::new(Arc::clone(control.view()), self.random.fork(), job);
         self.tasks.insert(id, (node.index(), role, task));
         self.run(cx, node, id);
     }

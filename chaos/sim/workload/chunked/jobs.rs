@@ -197,7 +197,8 @@ async fn find_leak(store: &SimStore, keys: &[Key]) -> Option<Option<String>> {
             needed.extend(ChunkRanges::new(list.clone(), 0..u64::MAX).map(|range| range.key().clone()));
         }
     }
-    let (prefix, mut from) = (Bytes::from(Keyspace::Uploads.prefix(&[])), Bytes::new());
+    let prefix = Bytes::from(Keyspace::Uploads.prefix(&[]));
+    let mut from = Bytes::new();
     loop {
         let query = KeyQuery { tenant: Default::default(), prefix: prefix.clone(), from, limit: 100, filter: None };
         let options = Options { r: Quorum::All, ..Options::default() };

@@ -75,10 +75,12 @@ impl Task {
     /// Polls the job until it waits or ends.
     pub(super) fn run(&mut self, now: Now, view: &Arc<View>) -> (Poll<()>, Vec<Output>) {
         let mut environment = lock(&self.store.0);
-        (environment.now, environment.view) = (view.time.correct(now), Arc::clone(view));
+        environment.now = view.time.correct(now);
+        environment.view = Arc::clone(view);
         drop(environment);
         let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
-        let (waker, mut state) = (Waker::from(Arc::clone(&flag)), Poll::Pending);
+        let waker = Waker::from(Arc::clone(&flag));
+        let mut state = Poll::Pending;
         while state.is_pending() && flag.0.swap(false, Ordering::Relaxed) {
             state = self.job.as_mut().poll(&mut Context::from_waker(&waker));
         }

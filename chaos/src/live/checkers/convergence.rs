@@ -60,7 +60,8 @@ fn compare(
     rows: &BTreeMap<u32, Vec<String>>,
     replicas_by_node: &BTreeMap<String, BTreeMap<u32, ReplicaSummary>>,
 ) -> Result<(usize, u64), String> {
-    let (mut differences, mut keys) = (Vec::new(), 0);
+    let mut differences = Vec::new();
+    let mut keys = 0;
     for (partition, primaries) in rows {
         let summaries: Vec<Option<&ReplicaSummary>> =
             primaries.iter().map(|name| replicas_by_node.get(name)?.get(partition)).collect();

@@ -120,14 +120,16 @@ impl Readers {
     /// next.
     fn next_read(&self) -> Option<(usize, usize, RecordState)> {
         let mut inner = self.inner();
-        let (node, at) = (inner.next.checked_div(self.attempted.len())?, inner.next % self.attempted.len());
+        let node = inner.next.checked_div(self.attempted.len())?;
+        let at = inner.next % self.attempted.len();
         if node >= self.tracker.count() {
             return None;
         }
         inner.next += 1;
         if inner.logged_at.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
             inner.logged_at = Some(Instant::now());
-            let (reads, violations) = (inner.results.reads, inner.results.violations);
+            let reads = inner.results.reads;
+            let violations = inner.results.violations;
             let all = self.attempted.len() * self.tracker.count();
             let seconds = self.tracker.now_ms() as f64 / 1e3;
             eprintln!("chaos: {seconds:6.1} s  {reads} of {all} reads, {violations} wrong");

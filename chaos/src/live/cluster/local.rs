@@ -82,7 +82,8 @@ impl Cluster {
         let directory = RunDirectory::create(keep)?;
         // From here on, an early return drops `directory` and removes it.
         let http = free_tcp(nodes + more)?;
-        let (nodes_to_be, binary) = (Vec::new(), binary.to_path_buf());
+        let nodes_to_be = Vec::new();
+        let binary = binary.to_path_buf();
         let mut cluster =
             Cluster { nodes: nodes_to_be, replicas, network: None, http, binary, small_disk: None, directory };
         let home = cluster.home();

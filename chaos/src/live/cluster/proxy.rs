@@ -166,7 +166,9 @@ impl Route {
             return;
         }
         let Ok(entry) = Arc::clone(&self.links.in_flight).try_acquire_owned() else { return };
-        let (socket, address, datagram) = (Arc::clone(&self.socket), self.address, datagram.to_vec());
+        let socket = Arc::clone(&self.socket);
+        let address = self.address;
+        let datagram = datagram.to_vec();
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             let _ = socket.send_to(&datagram, address).await;

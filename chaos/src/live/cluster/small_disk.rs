@@ -41,7 +41,8 @@ impl SmallDisk {
     pub(crate) fn fill(&self, max_bytes: usize) -> Result<usize, String> {
         let to_message = |error: std::io::Error| format!("{}: {error}", self.ballast().display());
         let mut file = std::fs::File::options().create(true).append(true).open(self.ballast()).map_err(to_message)?;
-        let (block, mut written) = (vec![b'b'; BLOCK_BYTES], 0);
+        let block = vec![b'b'; BLOCK_BYTES];
+        let mut written = 0;
         while written < max_bytes {
             match file.write(&block) {
                 Ok(0) => break,

@@ -38,16 +38,19 @@ pub(crate) async fn join(harness: &mut Harness, names: &[&str]) -> Result<(), St
 /// Stages `changes` on a random node, applies them, waits for the transition to finish and reports its cost.
 pub(crate) async fn measure_change(harness: &mut Harness, changes: &[&[&str]]) -> Result<(), String> {
     let at = harness.random.below(harness.cluster.nodes.len() as u64) as usize;
-    let (operator, url) = (harness.cluster.operator(), harness.cluster.nodes[at].url());
+    let operator = harness.cluster.operator();
+    let url = harness.cluster.nodes[at].url();
     for words in changes {
         operator.cluster_command(&url, words).await?;
     }
     let planned = harness.probe().plan(at).await?;
-    let (moves, copies) = (planned.moves as u64, u64::from(planned.partitions) * planned.copies.after as u64);
+    let moves = planned.moves as u64;
+    let copies = u64::from(planned.partitions) * planned.copies.after as u64;
     let what = changes.iter().map(|words| words.join(" ")).collect::<Vec<_>>().join(", ");
     harness.log_event(&format!("{what}: {moves} of {copies} partition replicas move"));
     let before = transferred(harness).await?;
-    let (begun, first) = (Instant::now(), harness.load.with_stats(|stats| stats.latencies_us.len()));
+    let begun = Instant::now();
+    let first = harness.load.with_stats(|stats| stats.latencies_us.len());
     operator.cluster_command(&url, &APPLY).await?;
     poll_layouts(harness.probe(), harness.cluster.nodes.len(), planned.version.after)
         .await
@@ -71,7 +74,8 @@ pub(crate) async fn measure_change(harness: &mut Harness, changes: &[&[&str]]) -
 
 /// Stages and applies one change on the node `at`. Returns the new layout version.
 pub(crate) async fn apply(harness: &mut Harness, at: usize, words: &[&str]) -> Result<u64, String> {
-    let (operator, url) = (harness.cluster.operator(), harness.cluster.nodes[at].url());
+    let operator = harness.cluster.operator();
+    let url = harness.cluster.nodes[at].url();
     operator.cluster_command(&url, words).await?;
     let version = harness.probe().plan(at).await?.version.after;
     operator.cluster_command(&url, &APPLY).await?;
@@ -88,7 +92,8 @@ pub(crate) async fn make_strong(harness: &mut Harness, prefix: &str) -> Result<(
 
 /// Pauses and resumes transfers, which makes every node persist a layout update without moving data.
 pub(crate) async fn pause_and_resume(harness: &mut Harness, at: usize) -> Result<(), String> {
-    let (operator, url) = (harness.cluster.operator(), harness.cluster.nodes[at].url());
+    let operator = harness.cluster.operator();
+    let url = harness.cluster.nodes[at].url();
     operator.cluster_command(&url, &["pause"]).await?;
     operator.cluster_command(&url, &["resume"]).await?;
     harness.log_event("paused and resumed transfers");
@@ -100,8 +105,10 @@ pub(crate) async fn pause_and_resume(harness: &mut Harness, at: usize) -> Result
 pub(crate) async fn race_changes(harness: &mut Harness) -> Result<String, String> {
     let mut nodes: Vec<usize> = (0..harness.cluster.nodes.len()).collect();
     harness.random.shuffle(&mut nodes);
-    let (at_nodes, leaving) = ([nodes[0], nodes[1]], harness.names(&nodes[1..3]));
-    let (operator, urls) = (harness.cluster.operator(), at_nodes.map(|node| harness.cluster.nodes[node].url()));
+    let at_nodes = [nodes[0], nodes[1]];
+    let leaving = harness.names(&nodes[1..3]);
+    let operator = harness.cluster.operator();
+    let urls = at_nodes.map(|node| harness.cluster.nodes[node].url());
     for (url, name) in urls.iter().zip(&leaving) {
         operator.cluster_command(url, &["leave", name]).await?;
     }
@@ -149,7 +156,8 @@ pub(crate) async fn wait_for_layout(harness: &mut Harness, version: u64) -> Resu
 
 /// Issues a new certificate for a node and waits until the node has loaded it.
 pub(crate) async fn renew_certificate(harness: &mut Harness, node: usize) -> Result<(), String> {
-    let (name, begun) = (harness.names(&[node]).join(""), Instant::now());
+    let name = harness.names(&[node]).join("");
+    let begun = Instant::now();
     let before = harness.probe().metric(node, CERTIFICATE_EXPIRY).await?;
     harness.cluster.operator().renew_certificate(&name).await?;
     while harness.probe().metric(node, CERTIFICATE_EXPIRY).await? <= before {

@@ -56,7 +56,8 @@ pub(crate) fn corrupt_segments(data: &Path, corruption: Corruption, random: &mut
 fn flip_bits(file: &File, random: &mut Random) -> io::Result<u64> {
     let length = file.metadata()?.len();
     for _ in 0..FLIPS_PER_SEGMENT {
-        let (at, mut byte) = (random.below(length.max(1)), [0]);
+        let at = random.below(length.max(1));
+        let mut byte = [0];
         file.read_exact_at(&mut byte, at)?;
         file.write_all_at(&[byte[0] ^ (1 << random.below(8))], at)?;
     }

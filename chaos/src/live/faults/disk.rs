@@ -79,7 +79,8 @@ pub(crate) fn corrupt(harness: &mut Harness, node: usize, corruption: Corruption
     let at_ms = harness.log_event(&format!("{bytes} bytes {done} {segments} sealed segments of {name}"));
     harness.report.faults.begin(FaultKind::Rotten, at_ms, vec![name]);
     let before = harness.report.rot.unwrap_or_default();
-    let (segments, bytes) = (before.segments + segments, before.bytes + bytes);
+    let segments = before.segments + segments;
+    let bytes = before.bytes + bytes;
     harness.report.rot = Some(CorruptionReport { segments, bytes, ..before });
     Ok(at_ms)
 }
@@ -93,7 +94,9 @@ pub(crate) async fn wait_for_repair(harness: &mut Harness, node: usize) -> Resul
         let done = damaged > 0 && damaged == repaired;
         let took_ms = begun.elapsed().as_millis() as u64;
         let rot = harness.report.rot.get_or_insert_default();
-        (rot.damaged, rot.repaired, rot.repaired_after_ms) = (damaged, repaired, done.then_some(took_ms));
+        rot.damaged = damaged;
+        rot.repaired = repaired;
+        rot.repaired_after_ms = done.then_some(took_ms);
         if done || begun.elapsed() >= CONVERGENCE_LIMIT {
             let at_ms =
                 harness.log_event(&format!("{repaired} of {damaged} corrupt records repaired after {took_ms} ms"));

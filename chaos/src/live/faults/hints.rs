@@ -12,7 +12,8 @@ const REFUSED_HINTS: &str = "dunlin_events_total{event=\"hint_refused\"}";
 
 /// Waits until `holder` has delivered some of its hints, but not all.
 pub(crate) async fn wait_for_partial_handoff(harness: &mut Harness, holder: usize) -> Result<(), String> {
-    let (begun, mut peak) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut peak = 0;
     loop {
         let now = hints_of(harness, holder).await?;
         if 0 < now && now < peak {

@@ -109,7 +109,8 @@ pub(crate) fn heal(harness: &mut Harness) -> Result<u64, String> {
 
 /// Waits until every node reports only its own side as alive, so that the scenario exercises failure detection.
 pub(crate) async fn wait_for_detection(harness: &mut Harness, side: &[usize]) -> Result<(), String> {
-    let (begun, nodes) = (Instant::now(), harness.cluster.nodes.len());
+    let begun = Instant::now();
+    let nodes = harness.cluster.nodes.len();
     for node in 0..nodes {
         let expected = if side.contains(&node) { side.len() } else { nodes - side.len() };
         loop {

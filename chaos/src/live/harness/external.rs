@@ -61,7 +61,8 @@ pub(crate) async fn run(options: &Options) -> Result<Report, String> {
 
 impl ExternalRun<'_> {
     async fn begin(options: &Options) -> Result<ExternalRun<'_>, String> {
-        let (probe, nodes) = (Probe::new(options.client()?), options.url.len());
+        let probe = Probe::new(options.client()?);
+        let nodes = options.url.len();
         if let Some(why) = not_ready(&probe, &options.url).await {
             return Err(format!("{why}; all nodes in --url must be ready before the load starts"));
         }
@@ -172,8 +173,10 @@ impl ExternalRun<'_> {
 
     async fn read(&self, required: usize) -> Result<ReadBack, String> {
         let of = ReadQuorum { required, replicas: self.report.replicas, agreement: Agreement::Required };
-        let (tracker, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
-        let (attempted, clients) = (self.load.with_stats(|stats| stats.attempted()), self.options.connections as usize);
+        let tracker = Arc::clone(&self.load.tracker);
+        let records = Arc::clone(&self.load.records);
+        let attempted = self.load.with_stats(|stats| stats.attempted());
+        let clients = self.options.connections as usize;
         Ok(read_back(self.options.client()?, tracker, records, attempted, of, clients).await)
     }
 
@@ -195,9 +198,11 @@ impl ExternalRun<'_> {
         let cluster = Cluster::connect_with_security(&self.options.url, client.security().clone()).await;
         let persistence = RetryPolicy { in_doubt: InDoubt::Retry, ..RetryPolicy::default() };
         let cluster = cluster.map_err(|error| error.to_string())?.with_retry_policy(persistence);
-        let (mut deleting, clients) = (JoinSet::new(), self.options.connections as usize);
+        let mut deleting = JoinSet::new();
+        let clients = self.options.connections as usize;
         for first in 0..clients {
-            let (cluster, keys) = (cluster.clone(), Arc::clone(&keys));
+            let cluster = cluster.clone();
+            let keys = Arc::clone(&keys);
             deleting.spawn(async move {
                 let mut left = 0;
                 for key in keys.iter().skip(first).step_by(clients) {
@@ -252,7 +257,8 @@ fn first_key(prefix: &str) -> Vec<u8> {
 /// Returns whether concurrent writes create siblings and a delete without a context is allowed. The register checkers
 /// assume both, but a namespace can change them.
 async fn keeps_siblings(options: &Options, prefix: &str) -> Result<bool, String> {
-    let (client, key) = (options.client()?, first_key(prefix));
+    let client = options.client()?;
+    let key = first_key(prefix);
     let send = async |request: Request| client.send(request).await.map_err(|error| error.to_string());
     let seen = send(Request::get(&key)).await?.context().unwrap_or_default().to_owned();
     for value in ["one", "other"] {

@@ -89,7 +89,8 @@ impl Harness {
         let records = records(options, seed)?;
         let mut random = Random::from_seed(seed);
         let topology = scenario.sites().unwrap_or(Topology::single_zone(options.nodes as usize));
-        let (nodes, more) = (topology.nodes, scenario.joining_nodes());
+        let nodes = topology.nodes;
+        let more = scenario.joining_nodes();
         let link_random = scenario.disturbs_links().then(|| random.fork());
         let first = options.old_binary.as_ref().filter(|_| scenario == Scenario::Upgrade).unwrap_or(&binary);
         let cluster = Cluster::create(first, (topology, more), options.partitions, options.keep_policy(), link_random)?;
@@ -164,8 +165,8 @@ impl Harness {
         self.close_gate(Fraction(5, 6));
         self.start_load(Fraction::WHOLE);
         self.wait_for_progress(Fraction(1, 3)).await;
-        let (puts, gets) =
-            (self.load.with_stats(|stats| stats.latencies_us.len()), self.registers.with_gets(<[_]>::len));
+        let puts = self.load.with_stats(|stats| stats.latencies_us.len());
+        let gets = self.registers.with_gets(<[_]>::len);
         self.baseline = Some(Baseline { until: Instant::now(), puts, gets });
     }
 
@@ -187,10 +188,12 @@ impl Harness {
 
     /// Returns the latencies of the baseline phase and of the time since.
     fn disturbance(&self) -> Option<DisturbanceReport> {
-        let (began, baseline) = (self.load_began?, self.baseline?);
+        let began = self.load_began?;
+        let baseline = self.baseline?;
         let slow = self.report.faults.slow_nodes();
         let is_slow = |node: usize| slow.contains(self.load.tracker.name(node));
-        let (before, during) = (baseline.until - began, baseline.until.elapsed());
+        let before = baseline.until - began;
+        let during = baseline.until.elapsed();
         let puts = |which, length| {
             let latencies_us = self.load.with_stats(|stats| stats.latencies_us_without(which, is_slow));
             Latencies::of(&latencies_us, length)
@@ -227,7 +230,8 @@ impl Harness {
 
     /// Measures put throughput and latency for `length`.
     pub(crate) async fn measure(&self, length: Duration) -> Latencies {
-        let (begun, first) = (Instant::now(), self.load.with_stats(|stats| stats.latencies_us.len()));
+        let begun = Instant::now();
+        let first = self.load.with_stats(|stats| stats.latencies_us.len());
         sleep(length).await;
         self.load.with_stats(|stats| Latencies::of(&stats.latencies_us[first..], begun.elapsed()))
     }
@@ -293,7 +297,8 @@ impl Harness {
     }
 
     async fn poll_until_ready(&mut self) -> Result<(), String> {
-        let (begun, mut starts) = (Instant::now(), 1);
+        let begun = Instant::now();
+        let mut starts = 1;
         loop {
             if let Some(message) = self.cluster.unexpected_exits().into_iter().next() {
                 starts += 1;
@@ -311,7 +316,8 @@ impl Harness {
             }
         }
         (0..self.cluster.nodes.len()).for_each(|node| self.load.tracker.mark_ready(node));
-        let (nodes, took_ms) = (self.cluster.nodes.len(), begun.elapsed().as_millis());
+        let nodes = self.cluster.nodes.len();
+        let took_ms = begun.elapsed().as_millis();
         let at_ms = self.log_event(&format!("{nodes} nodes ready after {took_ms} ms"));
         self.report.faults.end(&[FaultKind::Returning], at_ms, None);
         Ok(())
@@ -388,7 +394,8 @@ impl Harness {
         let attempted: Vec<(usize, RecordState)> =
             attempted.into_iter().filter(|(record, _)| !except.contains(record)).collect();
         let expected = (attempted.len() * self.cluster.nodes.len()) as u64;
-        let (tracker, records) = (Arc::clone(&self.load.tracker), Arc::clone(&self.load.records));
+        let tracker = Arc::clone(&self.load.tracker);
+        let records = Arc::clone(&self.load.records);
         let clients = self.options.connections as usize;
         let results = read_back(self.cluster.client()?, tracker, records, attempted, quorum, clients).await;
         self.idle_since_ms = self

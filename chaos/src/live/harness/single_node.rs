@@ -62,7 +62,8 @@ impl SingleNode {
 
     /// Waits until the node is ready. Returns its exit status if it exits first.
     pub(crate) async fn wait_until_ready(&mut self) -> Result<Option<ExitStatus>, String> {
-        let (probe, begun) = (Probe::new(self.cluster.client()?), Instant::now());
+        let probe = Probe::new(self.cluster.client()?);
+        let begun = Instant::now();
         while let Err(why) = probe.ready(0).await {
             if let Some(status) = self.wait_for_exit(POLL_INTERVAL).await {
                 return Ok(Some(status));

@@ -112,7 +112,8 @@ fn timeline(report: &Report) -> String {
 /// Converts a fault into a bar. A fault that was never cleared lasts until `end_ms`.
 fn span(fault: &Fault, end_ms: u64) -> Span<'_> {
     let (color, label) = appearance(fault.kind);
-    let (from, to) = (seconds(fault.from_ms), seconds(fault.to_ms.unwrap_or(end_ms)));
+    let from = seconds(fault.from_ms);
+    let to = seconds(fault.to_ms.unwrap_or(end_ms));
     Span { row: &fault.node, label, color, from, to }
 }
 

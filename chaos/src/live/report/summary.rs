@@ -299,7 +299,8 @@ impl Report {
     }
 
     pub(crate) fn set_skipped(&mut self, skipped: Skipped) {
-        (self.input.repeated, self.input.unusable) = (skipped.repeated, skipped.unusable);
+        self.input.repeated = skipped.repeated;
+        self.input.unusable = skipped.unusable;
     }
 
     /// Adds the result of a convergence check. The two durations are the times from the end of the fault and from the

@@ -50,12 +50,14 @@ pub(crate) struct Interval {
 impl Timeline {
     /// Starts sampling.
     pub(crate) fn start(load: Arc<Load>, hints: watch::Receiver<Hints>) -> Timeline {
-        let (samples, mut task) = (Arc::new(Mutex::new(vec![Sample::default()])), JoinSet::new());
+        let samples = Arc::new(Mutex::new(vec![Sample::default()]));
+        let mut task = JoinSet::new();
         let taken = Arc::clone(&samples);
         task.spawn(async move {
             loop {
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
-                let (at_ms, hints) = (load.tracker.now_ms(), hints.borrow().now);
+                let at_ms = load.tracker.now_ms();
+                let hints = hints.borrow().now;
                 let sample = load.with_stats(|stats| Sample::of(stats, at_ms, hints));
                 taken.lock().unwrap_or_else(PoisonError::into_inner).push(sample);
             }
@@ -72,7 +74,8 @@ impl Timeline {
 
 impl Sample {
     fn of(stats: &LoadStats, at_ms: u64, hints: Option<u64>) -> Sample {
-        let (all, failed) = (stats.all_failures(), stats.unexcused_failures());
+        let all = stats.all_failures();
+        let failed = stats.unexcused_failures();
         Sample { at_ms, acknowledged: stats.latencies_us.len(), excused: all - failed, failed, hints }
     }
 }

@@ -83,7 +83,8 @@ pub(crate) fn check_external(report: &Report) -> Vec<String> {
 }
 
 fn reads(report: &Report) -> Vec<String> {
-    let (reads, mut violations) = (&report.reads, Vec::new());
+    let reads = &report.reads;
+    let mut violations = Vec::new();
     if reads.reads != reads.expected || reads.expected == 0 {
         violations.push(format!("only {} of {} final reads were made", reads.reads, reads.expected));
     }
@@ -113,7 +114,8 @@ fn overload(report: &Report) -> Vec<String> {
     }
     for (when, puts) in [("during", overload.during), ("after", overload.after)] {
         if puts.per_second < MIN_GOODPUT * overload.before.per_second {
-            let (now, before) = (puts.per_second, overload.before.per_second);
+            let now = puts.per_second;
+            let before = overload.before.per_second;
             violations.push(format!("bounded resources: {now:.0} writes/s {when} overload, {before:.0} before"));
         }
     }
@@ -207,7 +209,8 @@ fn slowdown(report: &Report) -> Vec<String> {
         if before.count == 0 || during.count == 0 {
             return Some(format!("no {what} were measured at the healthy nodes"));
         }
-        let (before, during) = (before.p99_ms, during.p99_ms);
+        let before = before.p99_ms;
+        let during = during.p99_ms;
         (during > MAX_SLOWDOWN * before).then(|| {
             format!(
                 "availability: p99 latency of {what} at the healthy nodes rose from {before:.1} ms to {during:.1} ms"

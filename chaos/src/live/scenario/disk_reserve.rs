@@ -39,7 +39,8 @@ pub(super) async fn run(options: &Options) -> Result<Report, RunError> {
 
 async fn fill_and_free(node: &mut SingleNode) -> Result<(), String> {
     node.restart().await?;
-    let (disk, registers) = (node.cluster.small_disk()?, &node.registers);
+    let disk = node.cluster.small_disk()?;
+    let registers = &node.registers;
     disk.fill(BALLAST_BYTES)?;
     let refused = put_until_full(registers, 0).await?;
     delete(registers, (0..refused).step_by(3)).await?;

@@ -15,7 +15,9 @@ pub(super) async fn everything(harness: &mut Harness) -> Result<(), String> {
     let all: Vec<usize> = (0..harness.cluster.nodes.len()).collect();
     let spare = (all.len() > harness.cluster.replicas).then(|| harness.names(&[all.len() - 1]).join(""));
     harness.run_baseline().await;
-    let (begun, mut healed_ms, mut is_gone) = (Instant::now(), 0, false);
+    let begun = Instant::now();
+    let mut healed_ms = 0;
+    let mut is_gone = false;
     while begun.elapsed() < harness.fault_duration() || is_gone {
         let Some(name) = &spare else {
             healed_ms = inject_and_heal(harness, &all).await?;
@@ -31,7 +33,8 @@ pub(super) async fn everything(harness: &mut Harness) -> Result<(), String> {
 
 /// Injects and heals both faults and waits until all nodes are ready. Returns the run time at which the faults ended.
 async fn inject_and_heal(harness: &mut Harness, all: &[usize]) -> Result<u64, String> {
-    let (side, victim) = (harness.minority(), harness.any_node());
+    let side = harness.minority();
+    let victim = harness.any_node();
     match harness.random.below(5) {
         0 => network::cut_off(harness, &side)?,
         1 => network::cut_one_way(harness, victim, (victim + 1) % all.len())?,

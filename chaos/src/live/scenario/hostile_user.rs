@@ -56,8 +56,8 @@ pub(super) async fn hostile_user(harness: &mut Harness) -> Result<(), String> {
     harness.start_load(Fraction::WHOLE);
     harness.join_clients().await;
     let url = harness.cluster.urls().next().unwrap_or_default();
-    let (admin, ordinary) =
-        (login([url.clone()], "admin", PASSWORD)?, login(harness.cluster.urls(), "ordinary", PASSWORD)?);
+    let admin = login([url.clone()], "admin", PASSWORD)?;
+    let ordinary = login(harness.cluster.urls(), "ordinary", PASSWORD)?;
     prepare(harness, &admin).await?;
     for node in 0..ordinary.nodes() {
         succeed(&ordinary, Request::put(b"ordinary/key", r#"{"n":1}"#).at(node)).await?;
@@ -75,7 +75,8 @@ pub(super) async fn hostile_user(harness: &mut Harness) -> Result<(), String> {
         }
         let (name, password) =
             if phase == Phase::PasswordGuessing { ("ordinary", "guess") } else { ("hostile", PASSWORD) };
-        let (hostile, length) = (login([url.clone()], name, password)?, harness.fault_duration());
+        let hostile = login([url.clone()], name, password)?;
+        let length = harness.fault_duration();
         let attackers = tokio::task::spawn_blocking(move || run_attackers(hostile, phase, clients, length));
         let (latencies, errors) = light_load(&ordinary, length).await;
         record(harness, phase, latencies, &errors, attackers.await.map_err(|error| error.to_string())??);
@@ -122,7 +123,8 @@ fn record(harness: &mut Harness, phase: Phase, ordinary: Latencies, errors: &[St
         // An invalid request would not load the cluster.
         _ => [400, 401, 403].iter().all(|status| !statuses.contains_key(status)),
     };
-    let (report, count) = (&mut harness.report, errors.len());
+    let report = &mut harness.report;
+    let count = errors.len();
     report.violations.extend((!is_expected).then(|| format!("{phase:?}: the hostile user got {statuses:?}")));
     report
         .violations
@@ -132,7 +134,9 @@ fn record(harness: &mut Harness, phase: Phase, ordinary: Latencies, errors: &[St
 
 /// Sends each kind of request to each node in turn, without retries. Returns the latencies and the errors.
 async fn light_load(client: &Client, length: Duration) -> (Latencies, Vec<String>) {
-    let (begun, mut latencies_us, mut errors) = (Instant::now(), Vec::new(), Vec::new());
+    let begun = Instant::now();
+    let mut latencies_us = Vec::new();
+    let mut errors = Vec::new();
     for node in (0..).take_while(|_| begun.elapsed() < length) {
         let mut send = async |request: Request| {
             sleep(REQUEST_PAUSE).await;
@@ -160,10 +164,13 @@ async fn light_load(client: &Client, length: Duration) -> (Latencies, Vec<String
 fn run_attackers(client: Client, phase: Phase, clients: usize, length: Duration) -> Result<BTreeMap<u16, u64>, String> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
-    let (client, value, (results, received)) =
-        (Arc::new(client), Bytes::from(vec![b'x'; 4 * MEBIBYTE]), mpsc::channel());
+    let client = Arc::new(client);
+    let value = Bytes::from(vec![b'x'; 4 * MEBIBYTE]);
+    let (results, received) = mpsc::channel();
     for number in 0..clients {
-        let (client, value, results) = (Arc::clone(&client), value.clone(), results.clone());
+        let client = Arc::clone(&client);
+        let value = value.clone();
+        let results = results.clone();
         runtime.spawn(async move {
             loop {
                 let result = attack(&client, phase, number, &value).await;
@@ -193,7 +200,8 @@ async fn attack(client: &Client, phase: Phase, number: usize, value: &Bytes) -> 
             return fill_transaction(client, (0..4).map(|n| put(&format!("strong/{n}"), 1_000_000))).await;
         }
         Phase::ManyTransactions => {
-            let (name, metadata) = (HeaderName::from_static("dunlin-meta-a"), "x".repeat(4000));
+            let name = HeaderName::from_static("dunlin-meta-a");
+            let metadata = "x".repeat(4000);
             return fill_transaction(
                 client,
                 (0..number).map(|n| put(&format!("strong/{n}"), 0).header(name.clone(), &metadata)),

@@ -35,7 +35,10 @@ pub(super) async fn layout_changes(harness: &mut Harness) -> Result<(), String> 
 /// just before or just after the change is applied.
 pub(super) async fn layout_faults(harness: &mut Harness) -> Result<(), String> {
     harness.run_baseline().await;
-    let (begun, mut round, mut healed_ms, mut gone) = (Instant::now(), 0, 0, None::<String>);
+    let begun = Instant::now();
+    let mut round = 0;
+    let mut healed_ms = 0;
+    let mut gone = None::<String>;
     while begun.elapsed() < harness.fault_duration() || gone.is_some() {
         let mut side = harness.minority();
         if gone.is_some() {

@@ -80,10 +80,14 @@ async fn run_and_read_back(
 async fn inject_faults(harness: &mut Harness, clients: &StrongClients) -> Result<u64, String> {
     let nodes = harness.cluster.nodes.len();
     let spare = (nodes > harness.cluster.replicas).then(|| harness.names(&[nodes - 1]).join(""));
-    let (begun, mut healed_ms, mut round) = (Instant::now(), 0, 0);
-    let (shortest, longest) = (harness.duration(), harness.duration() + MAX_EXTENSION);
+    let begun = Instant::now();
+    let mut healed_ms = 0;
+    let mut round = 0;
+    let shortest = harness.duration();
+    let longest = harness.duration() + MAX_EXTENSION;
     while begun.elapsed() < shortest || (begun.elapsed() < longest && !clients.is_conclusive()) {
-        let (mut faults, is_odd) = (vec![Fault::Kill, Fault::Pause, Fault::Partition], round % 2 == 1);
+        let mut faults = vec![Fault::Kill, Fault::Pause, Fault::Partition];
+        let is_odd = round % 2 == 1;
         faults.extend(harness.random.pick(&[Fault::KillMajority, Fault::KillAll]).copied().filter(|_| is_odd));
         harness.random.shuffle(&mut faults);
         let mut version = None;
@@ -104,7 +108,8 @@ async fn inject_faults(harness: &mut Harness, clients: &StrongClients) -> Result
 
 /// Injects and heals a fault and waits until all nodes are ready. Returns the run time at which the fault ended.
 async fn inject_and_heal(harness: &mut Harness, fault: Fault) -> Result<u64, String> {
-    let (minority, all) = (harness.minority(), 0..harness.cluster.nodes.len());
+    let minority = harness.minority();
+    let all = 0..harness.cluster.nodes.len();
     let victims: Vec<usize> = match fault {
         Fault::Kill | Fault::Pause => vec![harness.any_node()],
         Fault::Partition => minority,
@@ -133,7 +138,8 @@ async fn inject_and_heal(harness: &mut Harness, fault: Fault) -> Result<u64, Str
 
 /// Waits until no node has a pending write, a lock, a transaction record or an open transaction.
 async fn wait_for_cleanup(harness: &mut Harness) -> Result<(), String> {
-    let (begun, mut peak) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut peak = 0;
     loop {
         sleep(POLL_INTERVAL).await;
         let mut left = 0;

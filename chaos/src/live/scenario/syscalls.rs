@@ -101,8 +101,10 @@ enum Recovery {
 
 pub(super) async fn run(options: &Options) -> Result<Report, RunError> {
     require_strace().map_err(RunError::Skipped)?;
-    let (mut report, begun) = (new_report(options)?, Instant::now());
-    let (short, long) = (dry_run(options, SHORT).await?, dry_run(options, LONG).await?);
+    let mut report = new_report(options)?;
+    let begun = Instant::now();
+    let short = dry_run(options, SHORT).await?;
+    let long = dry_run(options, LONG).await?;
     report.note(0, &format!("system calls of the busiest thread: {short:?}; with compaction: {long:?}"));
     let mut points = draw(report.seed, options.points.unwrap_or(DEFAULT_POINTS), &short, &long);
     let mut running = JoinSet::new();
@@ -258,7 +260,8 @@ fn draw(seed: u64, points: usize, short: &CallCounts, long: &CallCounts) -> Vec<
     while let Some((fault, call)) = random.pick(&mix).copied().filter(|_| drawn.len() < points) {
         // Halve the counts, because points run in parallel and are slower than the dry runs.
         let seen = |calls: &CallCounts| calls.get(call).map_or(1, |count| count.div_ceil(2));
-        let (few, many) = (seen(short), seen(long));
+        let few = seen(short);
+        let many = seen(long);
         let is_long = random.below(LONG_EVERY) == 0 && many > few;
         let nth = if is_long { random.between(few + 1, many) } else { random.between(1, few) };
         drawn.push(Point { call, fault, nth, max_duration: if is_long { LONG } else { SHORT }, seed: random.u64() });

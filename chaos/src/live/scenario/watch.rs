@@ -29,7 +29,8 @@ pub(super) async fn watch(harness: &mut Harness) -> Result<(), String> {
     harness.run_baseline().await;
     let urls: Vec<String> = harness.cluster.nodes.iter().map(|node| node.url()).collect();
     let cluster = Cluster::connect(urls.clone()).await.map_err(|error| error.to_string())?;
-    let (watchers, mut healed_ms) = (Watchers::start(&cluster, urls.len()).await?, 0);
+    let watchers = Watchers::start(&cluster, urls.len()).await?;
+    let mut healed_ms = 0;
     let layout_change = (urls.len() > harness.cluster.replicas).then_some(Step::ChangeLayout);
     for step in [Step::Kill, Step::Partition, Step::Pause, Step::KillAll].into_iter().chain(layout_change) {
         let mut writer = JoinSet::new();

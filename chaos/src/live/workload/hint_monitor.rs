@@ -98,7 +98,8 @@ async fn poll_hints(load: Arc<Load>, probe: Option<Arc<Probe>>, hints: Arc<watch
 /// Returns the total number of hints. Returns `None` if no node is up, a query fails or the set of nodes changes
 /// meanwhile.
 async fn total_hints(load: &Load, probe: &Probe) -> Option<u64> {
-    let (up, mut total) = (load.tracker.up(), 0);
+    let up = load.tracker.up();
+    let mut total = 0;
     for node in &up {
         total += probe.cluster(*node).await.ok()?.hints();
     }
@@ -131,7 +132,8 @@ impl Progress {
                 stats.unexcused_failures(),
             );
         }
-        (self.logged_at, self.acknowledged) = (Some(Instant::now()), stats.acknowledged);
+        self.logged_at = Some(Instant::now());
+        self.acknowledged = stats.acknowledged;
     }
 }
 

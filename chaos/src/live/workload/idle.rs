@@ -28,14 +28,16 @@ pub(crate) struct IdleConnections {
 impl IdleConnections {
     /// Opens `count` connections, spread evenly over `nodes`. Fails if they are not all open within [`OPEN_TIMEOUT`].
     pub(crate) async fn open(nodes: &[SocketAddr], count: usize) -> Result<IdleConnections, String> {
-        let (open, mut tasks) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+        let open = Arc::new(AtomicUsize::new(0));
+        let mut tasks = JoinSet::new();
         for (number, node) in (0..count).zip(nodes.iter().copied().cycle()) {
             tasks.spawn(hold_open(node, Arc::clone(&open)));
             if number % CONNECT_BATCH.0 == 0 {
                 sleep(CONNECT_BATCH.1).await;
             }
         }
-        let (begun, connections) = (Instant::now(), IdleConnections { open, _tasks: tasks });
+        let begun = Instant::now();
+        let connections = IdleConnections { open, _tasks: tasks };
         while connections.count() < count {
             if begun.elapsed() >= OPEN_TIMEOUT {
                 return Err(format!("opened only {} of {count} idle connections", connections.count()));

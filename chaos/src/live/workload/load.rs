@@ -73,7 +73,9 @@ impl Load {
         random: Random,
         history: Arc<History>,
     ) -> Load {
-        let (rounds, again, stats) = (Rounds::One, Vec::new(), LoadStats::default());
+        let rounds = Rounds::One;
+        let again = Vec::new();
+        let stats = LoadStats::default();
         let inner = Inner { next: 0, due: Instant::now(), rounds, retry_queue: again, random, stats };
         Load {
             tracker,
@@ -200,7 +202,8 @@ impl Load {
     }
 
     async fn next_record(&self) -> Option<usize> {
-        let (mut gate, mut halted) = (self.gate.subscribe(), self.halted.subscribe());
+        let mut gate = self.gate.subscribe();
+        let mut halted = self.halted.subscribe();
         loop {
             let over = self
                 .ends_at
@@ -249,7 +252,9 @@ impl Load {
 
     async fn put(&self, number: usize, within: Option<Duration>) {
         let Some(record) = self.records.get(number) else { return };
-        let (begun, mut attempts, mut doubt) = (Instant::now(), 0u64, WriteEffect::NothingWritten);
+        let begun = Instant::now();
+        let mut attempts = 0u64;
+        let mut doubt = WriteEffect::NothingWritten;
         let mut pause = INITIAL_BACKOFF;
         let outcome = loop {
             let Some(attempt) = self.choose() else { break Err(doubt) };
@@ -303,7 +308,8 @@ impl Load {
         let begun = Instant::now();
         let result = self.client.send(request).await;
         let latency_us = begun.elapsed().as_micros() as u32;
-        let (seen, at_ms) = (Observed::of(&result), self.tracker.now_ms());
+        let seen = Observed::of(&result);
+        let at_ms = self.tracker.now_ms();
         self.history.log_response(at_ms, &name, attempt.node, seen);
         match self.tracker.finish_write(attempt, &result) {
             Outcome::Acknowledged => Ok(latency_us),

@@ -56,7 +56,9 @@ impl Records {
     }
 
     fn parse(text: &Bytes) -> Records {
-        let (mut records, mut skipped, mut keys) = (Vec::new(), Skipped::default(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut skipped = Skipped::default();
+        let mut keys = BTreeSet::new();
         let stanzas = stanzas(text);
         let is_control = stanzas.first().is_some_and(|stanza| stanza_key(stanza).is_some());
         let found = if is_control { stanzas.iter().map(stanza_record).collect() } else { tabbed_records(text) };
@@ -130,7 +132,9 @@ pub(crate) fn has_valid_hash(value: &[u8]) -> bool {
 
 /// Splits text at blank lines. Each stanza keeps its final newline.
 fn stanzas(text: &Bytes) -> Vec<Bytes> {
-    let (mut stanzas, mut begun, mut at) = (Vec::new(), None, 0);
+    let mut stanzas = Vec::new();
+    let mut begun = None;
+    let mut at = 0;
     for line in text.split_inclusive(|byte| *byte == b'\n') {
         let blank = line.iter().all(u8::is_ascii_whitespace);
         match (begun, blank) {

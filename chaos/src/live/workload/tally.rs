@@ -46,7 +46,8 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (failed, requests) = (self.failed(), self.requests);
+        let failed = self.failed();
+        let requests = self.requests;
         let percent = 100.0 * failed as f64 / requests.max(1) as f64;
         write!(f, "{failed} of {requests} requests to running nodes failed ({percent:.4} %)")?;
         self.failures.iter().try_for_each(|(cause, count)| write!(f, " [{count} x {cause}]"))

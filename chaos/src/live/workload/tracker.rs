@@ -141,7 +141,8 @@ impl NodeTracker {
     /// Records that a node is ready again.
     pub(crate) fn mark_ready(&self, node: usize) {
         let record = &mut self.nodes()[node];
-        (record.up, record.stopping) = (true, false);
+        record.up = true;
+        record.stopping = false;
     }
 
     fn nodes(&self) -> MutexGuard<'_, Vec<NodeRecord>> {

@@ -34,7 +34,8 @@ pub(crate) struct Watchers {
 impl Watchers {
     /// Starts `count` watchers. The client uses its nodes in turn.
     pub(crate) async fn start(cluster: &Cluster, count: usize) -> Result<Watchers, String> {
-        let (mut tasks, mut copies) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
+        let mut copies = Vec::new();
         for _ in 0..count {
             let options = WatchOptions { initial: true, ..WatchOptions::default() };
             let watch = Watch::start(cluster, PREFIX.as_bytes(), options).await.map_err(|error| error.to_string())?;

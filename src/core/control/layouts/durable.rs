@@ -111,7 +111,8 @@ impl DurableState {
     /// A node of unknown freshness alters the tracker hash. Its digest then differs from all others, so peers always
     /// respond, and the receivers of its updates can detect the condition.
     pub(super) fn digest(&self) -> LayoutDigest {
-        let (newest, hash) = (self.saved.newest().version, trackers::hash(&self.trackers()));
+        let newest = self.saved.newest().version;
+        let hash = trackers::hash(&self.trackers());
         LayoutDigest {
             oldest: self.saved.oldest(),
             newest,

@@ -60,7 +60,8 @@ struct Announcement {
 
 impl Announcement {
     fn of(me: NodeId, state: &LayoutState) -> Self {
-        let (oldest, newest) = (state.oldest(), state.newest().version);
+        let oldest = state.oldest();
+        let newest = state.newest().version;
         Self { oldest, newest, tracker: state.trackers.of(me), transfer_stamp: state.transfer_stamp }
     }
 }
@@ -181,7 +182,8 @@ impl Gossip {
     }
 
     pub(super) fn on_update(&mut self, cx: &mut Context<'_>, live: &LiveLayouts, from: NodeId, update: &LayoutUpdate) {
-        let (me, digest) = (cx.me, &update.digest);
+        let me = cx.me;
+        let digest = &update.digest;
         // A fenced node may have chosen conflicting layouts since.
         let cluster = cx.state().newest().cluster;
         if update.versions.last().is_some_and(|layout| layout.cluster == cluster && layout.fenced.contains(&me)) {

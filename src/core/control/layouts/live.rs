@@ -45,7 +45,8 @@ impl LiveLayouts {
     /// Returns the snapshot of a cluster with one settled version and no change in progress.
     pub fn single(layout: Arc<Layout>) -> Self {
         let version = layout.version;
-        let (versions, ending) = (vec![layout], Vec::new());
+        let versions = vec![layout];
+        let ending = Vec::new();
         Self {
             revision: 1,
             versions,
@@ -109,7 +110,8 @@ impl LiveLayouts {
     /// Returns whether an actor GC round may have completed without this node. Data that it still holds for other nodes
     /// may then contain dots that they have pruned.
     pub fn missed_actor_gc(&self) -> bool {
-        let (oldest, before) = (self.oldest(), self.ending.last());
+        let oldest = self.oldest();
+        let before = self.ending.last();
         self.acknowledged < oldest.version && before.is_some_and(|before| before.epoch < oldest.epoch)
     }
 
@@ -168,7 +170,8 @@ impl LiveLayouts {
     /// Returns whether a revert has given the partition back to the owners that serve its reads, and `node` is not one of
     /// them. Its copy is then neither completed nor handed over. A new generation of registers needs all copies.
     pub fn is_abandoned(&self, partition: PartitionId, node: NodeId) -> bool {
-        let (reading, newest) = (self.read_layout(), self.newest());
+        let reading = self.read_layout();
+        let newest = self.newest();
         !newest.is_primary(partition, node)
             && reading.version < newest.version
             && reading.primaries(partition) == newest.primaries(partition)
@@ -178,7 +181,8 @@ impl LiveLayouts {
     /// Plans the version that undoes the changes in progress. It declares those of their new nodes dead that are down,
     /// so that it need not wait for them. Nodes that were declared dead stay removed.
     pub fn reverted(&self, is_down: impl Fn(NodeId) -> bool) -> Result<Layout, ChangeError> {
-        let (mut target, newest) = (Layout::clone(self.read_layout()), self.newest());
+        let mut target = Layout::clone(self.read_layout());
+        let newest = self.newest();
         let living: Vec<_> = target.nodes.iter().filter(|node| !self.declared_dead(node.id)).cloned().collect();
         if target.version == newest.version || (living.len() < target.nodes.len() && !target.groups.is_empty()) {
             return Err(ChangeError::NothingToRevert);

@@ -86,7 +86,8 @@ impl Proposer {
     }
 
     fn check_apply(&self, cx: &Context<'_>, expected: u64, layout: &Layout) -> Result<(), ApplyError> {
-        let (state, newest) = (cx.state(), cx.state().newest().version);
+        let state = cx.state();
+        let newest = cx.state().newest().version;
         if expected != newest {
             return Err(ApplyError::Stale { newest });
         }
@@ -145,7 +146,8 @@ impl Proposer {
 
     fn give_up(&mut self, cx: &mut Context<'_>) {
         let Some(Proposal { request: Some(apply), responders, .. }) = self.proposal.take() else { return };
-        let (reachable, nodes) = (responders.len(), cx.state().newest().nodes.len());
+        let reachable = responders.len();
+        let nodes = cx.state().newest().nodes.len();
         let error = if apply.accept_sent {
             ApplyError::OutcomeUnknown { reachable, nodes }
         } else {
@@ -163,7 +165,8 @@ impl Proposer {
         cx.send(emergency, LayoutMessage::Prepare { version, ballot, coverage: VoterCoverage::Complete });
         cx.send(others, LayoutMessage::Prepare { version, ballot, coverage: VoterCoverage::Partial });
         if self.own_vote_counts(cx) {
-            let (me, accepted) = (cx.me, cx.durable.saved().acceptor.accepted().cloned());
+            let me = cx.me;
+            let accepted = cx.durable.saved().acceptor.accepted().cloned();
             self.on_promise(cx, me, version, ballot, accepted);
         } else {
             self.recover_votes(cx);

@@ -41,7 +41,8 @@ impl LayoutReplicator {
     /// The shards start with [`Self::live`], which is revision 1. The driver must report it as
     /// [`LayoutInput::Drained`] like any later revision.
     pub fn new(me: NodeId, timings: LayoutTimings, state: LayoutState, random: Random) -> Self {
-        let (gossip, transition) = (Gossip::new(me, &state), Transition::new(me, &state));
+        let gossip = Gossip::new(me, &state);
+        let transition = Transition::new(me, &state);
         let components = Components { proposer: Proposer::new(), gossip, transition };
         Self { me, timings, random, durable: DurableState::new(me, state), components }
     }

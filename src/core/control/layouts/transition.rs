@@ -34,7 +34,8 @@ impl Transition {
     pub(super) fn on_drained(&self, cx: &mut Context<'_>, revision: u64) {
         let Some(live) = self.find(revision) else { return };
         cx.state_mut().remove_ended(&live.ending);
-        let (acknowledged, sync_acknowledged) = (live.newest().version, live.read_version);
+        let acknowledged = live.newest().version;
+        let sync_acknowledged = live.read_version;
         raise_own(cx, |own| LayoutTracker { acknowledged, sync_acknowledged, ..own });
         let own = cx.state().trackers.of(cx.me);
         cx.state_mut().note_caught_up(own);

@@ -35,7 +35,8 @@ pub(super) fn is_well_formed(update: &LayoutUpdate) -> bool {
 
 /// Returns a version for which the peer has a different layout, or a layout of another cluster.
 pub(super) fn find_conflict(durable: &DurableState, digest: &LayoutDigest, versions: &[Arc<Layout>]) -> Option<u64> {
-    let (state, own) = (durable.current(), durable.current().newest());
+    let state = durable.current();
+    let own = durable.current().newest();
     let differs = |layout: &&Arc<Layout>| {
         state.version(layout.version).is_some_and(|known| known != *layout)
             || layout.cluster != own.cluster
@@ -52,7 +53,8 @@ pub(super) fn find_conflict(durable: &DurableState, digest: &LayoutDigest, versi
 /// acknowledgements and has no data to protect.
 pub(super) fn membership(me: NodeId, state: &LayoutState, update: &LayoutUpdate) -> Membership {
     let contains_me = |layout: &Arc<Layout>| layout.node(me).is_some();
-    let (own, newest) = (&state.versions, state.newest().version);
+    let own = &state.versions;
+    let newest = state.newest().version;
     if update.digest.newest <= newest {
         return Membership::Retained;
     }

@@ -80,7 +80,8 @@ impl InitialSync {
         if now < self.hold_ends && 2 * responded.count() <= self.others.len() {
             return BTreeMap::new();
         }
-        let (mut held, mut all) = (std::mem::take(&mut self.held), Policies::default());
+        let mut held = std::mem::take(&mut self.held);
+        let mut all = Policies::default();
         held.values().filter_map(document_of).for_each(|document| all.merge(document));
         held.retain(|node, _| all.get(&PeerRules::revocation_name(*node)).is_none());
         held

@@ -282,7 +282,8 @@ impl PolicyReplicator {
     fn persisted(&mut self, effects: &mut Vec<PolicyEffect>) {
         let Some(saved) = self.saving.take() else { return };
         let delta = saved.changes_since(&self.saved);
-        (self.saved_hash, self.saved) = (saved.hash(), saved);
+        self.saved_hash = saved.hash();
+        self.saved = saved;
         effects.push(PolicyEffect::Publish(Arc::clone(&self.saved)));
         let message = if delta.len() > MAX_DELTA_ENTRIES {
             PolicyMessage::Digest(self.saved_hash)
@@ -300,7 +301,8 @@ impl PolicyReplicator {
             return self.persisted(effects);
         }
         // This also discards the unsaved changes from peers, which gossip brings again.
-        (self.state, self.saving) = (Arc::clone(&self.saved), None);
+        self.state = Arc::clone(&self.saved);
+        self.saving = None;
         for deferred in self.deferred_by_saving.drain(..).chain(self.deferred.drain(..)) {
             if let Deferred::Written(request) = deferred {
                 effects.push(PolicyEffect::Written { request, result: Err(PolicyError::DiskFull) });

@@ -215,7 +215,8 @@ impl RunTracker {
     /// Creates the tracker of node `me`, which has `shards` shards. `history` is the durable result of
     /// [`RunHistory::start_run`].
     pub(crate) fn new(me: NodeId, history: RunHistory, shards: usize) -> Self {
-        let (checked_by, unreachable) = (BTreeSet::new(), BTreeSet::new());
+        let checked_by = BTreeSet::new();
+        let unreachable = BTreeSet::new();
         let check = StoreCheck::Pending;
         Self {
             me,
@@ -421,7 +422,8 @@ impl RunTracker {
             effects.push(RunEffect::ModeConflict(from, conflict));
             return report.wants_response.then_some(from);
         }
-        (link.serial, link.admits) = (report.serial, report.admits);
+        link.serial = report.serial;
+        link.admits = report.admits;
         link.full_until = if report.is_full { now + FULL_LEASE } else { now };
         if report.admits {
             self.record_peer(now, from, report.sender);
@@ -466,7 +468,8 @@ impl RunTracker {
                 self.saves.request(now);
             }
         }
-        let (me, links) = (self.me, &self.links);
+        let me = self.me;
+        let links = &self.links;
         self.startup.advance(now, |startup| {
             let is_absent = |member: &NodeId| startup.unreachable.contains(member) && !links.contains_key(member);
             let is_awaited = |member: &NodeId| !startup.checked_by.contains(member) && !is_absent(member);
@@ -504,7 +507,8 @@ impl RunTracker {
         if now < self.saves.deadline() {
             return None;
         }
-        let (members, links) = (layouts.members(), &self.links);
+        let members = layouts.members();
+        let links = &self.links;
         self.history.retain_peers(|peer| members.contains(&peer) || links.contains_key(&peer));
         let in_flight = Some(self.history.current().position.layouts);
         self.saves = Saves { due: None, in_flight, next_routine: now + SAVE_INTERVAL };

@@ -89,7 +89,9 @@ impl Update {
 impl GossipQueue {
     /// Queues a record, replacing any older update for the same member. It is not sent back to `source`.
     pub(super) fn insert(&mut self, record: &Record, source: Option<NodeId>, now: Time) {
-        let (node, summary, informed) = (record.node(), Summary::of(record), source.into_iter().collect());
+        let node = record.node();
+        let summary = Summary::of(record);
+        let informed = source.into_iter().collect();
         self.add(Update { node, since: now, summary, bytes: encode_one(record).into(), sent: 0, informed });
     }
 
@@ -129,7 +131,8 @@ impl GossipQueue {
         attached: &[NodeId],
         limits: SendLimits,
     ) {
-        let (mut over, mut skipped) = (Vec::new(), 0);
+        let mut over = Vec::new();
+        let mut skipped = 0;
         for (position, update) in &mut self.queue {
             if writer.remaining() < MIN_RECORD_BYTES || skipped == MAX_SKIPPED {
                 break;

@@ -123,14 +123,16 @@ impl Gossip {
     }
 
     fn send_limits(&self, now: Time) -> SendLimits {
-        let (members, neighbors) = (self.roster().circle().len(), self.neighbors.len());
+        let members = self.roster().circle().len();
+        let neighbors = self.neighbors.len();
         let inbound = if neighbors + 1 < members { MAX_INBOUND_LINKS } else { 0 };
         let sends = SENDS_PER_DOUBLING * doublings(members);
         SendLimits { now, sends: sends.min(MAX_SENDS), recipients: neighbors + inbound }
     }
 
     pub(super) fn header(&self, addressee: Option<NodeId>, kind: MessageKind, sequence: u64) -> Header {
-        let (roster, own) = (self.roster(), self.roster().own());
+        let roster = self.roster();
+        let own = self.roster().own();
         // Omitting the incarnation makes the addressee send its full record.
         let known = addressee.filter(|node| roster.lacks(*node) == Lacks::Nothing).and_then(|node| roster.get(node));
         Header {

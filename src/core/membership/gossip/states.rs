@@ -97,7 +97,8 @@ impl MemberStates {
     /// Suspects a member after a failed probe, or confirms the existing suspicion.
     pub(crate) fn suspect(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(stored) = self.roster.get(node).filter(|member| member.state.is_reachable()) else { return };
-        let (was, suspect) = (stored.state, stored.with_state(MemberState::Suspect));
+        let was = stored.state;
+        let suspect = stored.with_state(MemberState::Suspect);
         self.merge(cx, &suspect, Some(self.me()));
         if was == MemberState::Alive {
             cx.change = Change::Originated;

@@ -62,7 +62,8 @@ impl Record {
     /// Expands the record, using the identity in `stored` if it is brief. Returns `None` if that identity is missing or
     /// different. The hash is compared only if the record is newer.
     pub(crate) fn resolve(&self, stored: Option<&Member>) -> Option<Member> {
-        let (incarnation, state) = (self.incarnation, self.state);
+        let incarnation = self.incarnation;
+        let state = self.state;
         let identity = match &self.subject {
             Subject::Full(identity) => Arc::clone(identity),
             Subject::Brief(_, hash) => {

@@ -139,7 +139,8 @@ impl Roster {
 
     /// Stores a record and returns the previous one.
     fn replace(&mut self, member: Member) -> Option<Member> {
-        let (node, is_reachable) = (member.node(), member.state.is_reachable());
+        let node = member.node();
+        let is_reachable = member.state.is_reachable();
         let before = self.members.insert(member);
         // Most updates do not change reachability.
         let was_reachable = before.as_ref().is_some_and(|before| before.state.is_reachable());

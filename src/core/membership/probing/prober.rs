@@ -75,7 +75,8 @@ impl Prober {
         }
         let step = cx.health.scale(cx.config.ping_timeout) / 2;
         while let Some(neighbor) = self.watch.due(cx.now) {
-            let (node, proximity) = (neighbor.node, neighbor.proximity);
+            let node = neighbor.node;
+            let proximity = neighbor.proximity;
             neighbor.wait_until(cx.now + step);
             let (next, sequence) = match &mut neighbor.probe {
                 Some(probe) => (probe.next(), probe.sequence()),
@@ -182,6 +183,7 @@ impl Prober {
 /// Returns how long a neighbor may be silent before it is probed: one probe interval, or proportionally longer if
 /// there are more neighbors than one round covers.
 fn silence_limit(config: &DetectorConfig, neighbors: usize) -> Duration {
-    let (others, probes) = (neighbors.saturating_sub(1), config.probes_per_round.max(1));
+    let others = neighbors.saturating_sub(1);
+    let probes = config.probes_per_round.max(1);
     config.probe_interval * others.max(probes) as u32 / probes as u32
 }

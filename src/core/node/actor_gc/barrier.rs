@@ -45,7 +45,8 @@ impl Barrier {
             keys: store.loads().updating_keys().cloned().collect(),
         });
         if snapshot.is_finished(store, oldest_request) {
-            (self.closed, self.waiting) = (version, None);
+            self.closed = version;
+            self.waiting = None;
             cx.push(Effect::Closed { shard: cx.me.shard, version });
         }
     }

@@ -68,7 +68,8 @@ impl ActorGc {
             Some(version) => self.barrier.advance(cx, store, version, oldest_request),
             None => self.barrier.cancel(),
         }
-        let (agreeing, before) = (std::mem::take(&mut self.agreeing), std::mem::take(&mut self.agreed_before));
+        let agreeing = std::mem::take(&mut self.agreeing);
+        let before = std::mem::take(&mut self.agreed_before);
         self.queries.clear();
         self.residuals.forget_requests();
         if let Some(epoch) = epoch_to_collect(cx) {
@@ -84,7 +85,8 @@ impl ActorGc {
     /// Checks whether some clock has many entries that the next collection would remove. Must be called after the
     /// clocks have changed.
     pub(crate) fn measure_clocks(&mut self, cx: &Context, store: &LocalStore) {
-        let (members, epoch) = (cx.view.layouts.members().len(), cx.view.layouts.newest().epoch);
+        let members = cx.view.layouts.members().len();
+        let epoch = cx.view.layouts.newest().epoch;
         let collectable =
             |replica: &Replica| replica.table().clock.iter().filter(|(actor, _)| actor.epoch() <= epoch).count();
         self.is_needed = store.replicas().any(|(_, replica)| collectable(replica) >= members + MAX_DEAD_ENTRIES);

@@ -28,7 +28,8 @@ impl EpochEstimate {
     /// Confirms the local layout's epoch once peers have checked the disk, all owned partitions are readable, all nodes
     /// use the newest layout, and no peer has shown a higher epoch.
     pub(super) fn update(&mut self, cx: &Context, store: &LocalStore) {
-        let (view, layouts) = (&cx.view, &cx.view.layouts);
+        let view = &cx.view;
+        let layouts = &cx.view.layouts;
         if !cx.me.actor.is_provisional() || view.store_check != StoreCheck::Confirmed || view.may_have_missed_epochs() {
             self.confirmed = false;
             return;

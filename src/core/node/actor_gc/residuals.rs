@@ -71,7 +71,8 @@ impl ResidualPush {
         let Some(residual) = self.keys.get(&(partition, key.clone())) else { return };
         let to: Nodes = residual.missing.iter().copied().collect();
         self.requests.insert(id, (partition, key.clone()));
-        let (request, layout) = (Some(RequestId::ActorGc(id)), cx.view.layouts.newest().version);
+        let request = Some(RequestId::ActorGc(id));
+        let layout = cx.view.layouts.newest().version;
         cx.send(
             &to,
             Message::Replicate(ReplicateRequest {

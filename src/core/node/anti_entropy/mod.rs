@@ -186,7 +186,8 @@ impl AntiEntropy {
         peer: NodeId,
         partitions: &[PartitionId],
     ) {
-        let (mut clocks, mut compared) = (Vec::new(), BTreeMap::new());
+        let mut clocks = Vec::new();
+        let mut compared = BTreeMap::new();
         for &partition in partitions.iter().filter(|partition| cx.view.layouts.is_replica(**partition, peer)) {
             let replica = store.replica(partition);
             let is_synced =

@@ -55,7 +55,8 @@ impl ProgressEstimate {
         bootstrapping: &[PartitionId],
         full_syncs: impl Fn(PartitionId) -> u64,
     ) -> BootstrapProgress {
-        let (mut reported, mut copied) = (Volume::default(), Volume::default());
+        let mut reported = Volume::default();
+        let mut copied = Volume::default();
         self.copying.retain(|partition, (size, received)| {
             let is_bootstrapping = bootstrapping.binary_search(partition).is_ok();
             if is_bootstrapping {
@@ -67,7 +68,8 @@ impl ProgressEstimate {
             }
             is_bootstrapping
         });
-        let (partitions, known) = (bootstrapping.len() as u64, reported.plus(self.finished));
+        let partitions = bootstrapping.len() as u64;
+        let known = reported.plus(self.finished);
         let unreported = known.scaled(partitions - reported.partitions, known.partitions);
         let left = Volume { partitions, ..reported.minus(copied).plus(unreported) };
         BootstrapProgress { done: self.finished.plus(copied), left }
@@ -77,7 +79,8 @@ impl ProgressEstimate {
 impl BootstrapProgress {
     /// Adds another shard's progress.
     pub fn add(&mut self, other: &BootstrapProgress) {
-        (self.done, self.left) = (self.done.plus(other.done), self.left.plus(other.left));
+        self.done = self.done.plus(other.done);
+        self.left = self.left.plus(other.left);
     }
 }
 

@@ -103,7 +103,8 @@ impl Session {
         kind: SyncKind,
         missing: DotSet,
     ) -> Self {
-        let (id, partition) = (SessionId(cx.next_id()), report.partition);
+        let id = SessionId(cx.next_id());
+        let partition = report.partition;
         // The source cannot map more dots to keys than it remembers.
         let is_full_sync =
             matches!(kind, SyncKind::Bootstrap | SyncKind::Diverged) || missing.len() > cx.config.recent_dots as u64;
@@ -185,7 +186,8 @@ impl Session {
             }
             Cursor::FullSync(_) => DotSet::EMPTY,
         };
-        let (id, partition) = (PullId(cx.next_id()), self.partition);
+        let id = PullId(cx.next_id());
+        let partition = self.partition;
         let bootstrapping = store.is_bootstrapping(partition).then_some(cx.me.actor);
         let max_cost = cx.limiter.page_cost();
         cx.peers.on_request(self.peer, cx.now.time);

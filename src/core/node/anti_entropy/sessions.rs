@@ -112,7 +112,8 @@ impl SyncSessions {
         report: ClockReport,
         kind: SyncKind,
     ) {
-        let (peer, partition) = (source.0, report.partition);
+        let peer = source.0;
+        let partition = report.partition;
         let is_paused =
             store.space() == DiskSpace::ReserveOnly && self.paused_until.get(&partition) > Some(&cx.now.time);
         if is_paused || self.is_syncing(partition) || !cx.is_replica(partition) || cx.disk.is_stalled() {
@@ -247,7 +248,8 @@ impl SyncSessions {
         from: NodeId,
         response: PullResponse,
     ) {
-        let (now, pull) = (cx.now.time, PullId(response.session));
+        let now = cx.now.time;
+        let pull = PullId(response.session);
         let Some(id) = self.pulls.session_of(pull) else { return };
         let Some(session) = self.sessions.get_mut(&id).filter(|session| session.peer() == from) else { return };
         let bytes_of = |object: &PulledObject| object.key.as_bytes().len() + bytes_of_all(&object.state.versions);
@@ -344,7 +346,8 @@ impl SyncSessions {
     /// Fails a session that has made no progress within the timeout. Time spent queued or joining does not count.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
         let Some(session) = self.sessions.get(&id) else { return };
-        let (now, peer) = (cx.now.time, session.peer());
+        let now = cx.now.time;
+        let peer = session.peer();
         let progress_at = cx.peers.bulk_progress_at(peer, session.progress_at());
         let due = if self.pulls.is_waiting(id) { now } else { progress_at } + cx.config.session_timeout;
         if due > now || session.is_joining() {

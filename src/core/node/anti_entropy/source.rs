@@ -61,13 +61,17 @@ impl SyncSource {
         session: u64,
         entries: &[ClockEntry],
     ) {
-        let (mut clocks, now) = (Vec::new(), cx.now.time);
+        let mut clocks = Vec::new();
+        let now = cx.now.time;
         for entry in entries.iter().filter(|entry| cx.is_replica(entry.partition)) {
-            let (partition, replica) = (entry.partition, store.replica(entry.partition));
+            let partition = entry.partition;
+            let replica = store.replica(entry.partition);
             let history = self.histories.entry(partition).or_default();
             history.reported_clocks.expire(now);
             history.recent_deletes.expire(now);
-            let (table, clock, complete) = (replica.table(), replica.reported_clock(), replica.is_healthy());
+            let table = replica.table();
+            let clock = replica.reported_clock();
+            let complete = replica.is_healthy();
             // Reporting an equal clock signals that the data differs (data-hash rule).
             let data_differs = complete && entry.data_hash.is_some_and(|hash| hash != table.hash);
             if clock.hash64() == entry.clock_hash && !data_differs && entry.need == ClockNeed::IfDifferent {
@@ -113,7 +117,8 @@ impl SyncSource {
     /// Adds the keys in the page's range that were deleted recently, or had a residual context when `clock` was
     /// reported. The requester passes an empty `clock` if there were no residual contexts.
     fn add_deleted_keys(&mut self, cx: &Context, store: &mut LocalStore, page: &mut Page, from: u64, clock: &DotSet) {
-        let (partition, range) = (page.response.partition, HashRange { from, next: page.response.next });
+        let partition = page.response.partition;
+        let range = HashRange { from, next: page.response.next };
         let history = self.histories.entry(partition).or_default();
         let empty = store.replica(partition).fill_durable(Object::default());
         let deleted = |key: &Key| (key.clone(), empty.clone());

@@ -96,7 +96,8 @@ impl TransferProgress {
     }
 
     pub(super) fn reset_idle(&mut self) {
-        (self.progress_at, self.idle) = (None, Duration::ZERO);
+        self.progress_at = None;
+        self.idle = Duration::ZERO;
     }
 }
 

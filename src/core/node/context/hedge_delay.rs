@@ -34,14 +34,16 @@ impl HedgeDelay {
             return;
         }
         self.slowest.push_back(latency);
-        (self.last_batch_at, self.new_samples) = (now, self.new_samples + 1);
+        self.last_batch_at = now;
+        self.new_samples = self.new_samples + 1;
         if self.slowest.len() > MAX_SAMPLES {
             self.slowest.pop_front();
             if self.new_samples < SAMPLES_PER_UPDATE {
                 return;
             }
         }
-        (self.percentile, self.new_samples) = (percentile(&self.slowest), 0);
+        self.percentile = percentile(&self.slowest);
+        self.new_samples = 0;
     }
 
     /// Returns the delay, or `None` before the first sample.

@@ -103,7 +103,8 @@ impl Context {
 
     /// Starts handling an input: sets the time and takes over the driver's effect buffer.
     pub(crate) fn enter(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        (self.now, self.first_effect) = (self.view.time.correct(now), effects.len());
+        self.now = self.view.time.correct(now);
+        self.first_effect = effects.len();
         std::mem::swap(&mut self.effects, effects);
     }
 
@@ -137,7 +138,8 @@ impl Context {
 
     /// Sends a message to each node in `to`, which may be empty and may include this node.
     pub(crate) fn send(&mut self, to: &[NodeId], message: impl Into<Message>) {
-        let (mut peers, message) = (Nodes::from_slice(to), message.into());
+        let mut peers = Nodes::from_slice(to);
+        let message = message.into();
         peers.retain(|node| *node != self.me.node);
         if peers.len() < to.len() {
             self.loopback.push_back(message.clone());

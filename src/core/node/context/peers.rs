@@ -191,7 +191,8 @@ impl Peer {
 
 impl Default for Latency {
     fn default() -> Self {
-        let (timed, never) = (VecDeque::new(), Time::default());
+        let timed = VecDeque::new();
+        let never = Time::default();
         Latency { timed, sent_at: never, responded_at: never, average: None, backoff: MIN_BACKOFF }
     }
 }

@@ -57,7 +57,8 @@ impl RequestTraces {
         let elapsed_us = trace.elapsed_us(now);
         let is_open = |call: &&mut ReplicaCall| call.node == from && call.responded_us.is_none();
         if let Some(call) = trace.explanation.calls.iter_mut().rev().find(is_open) {
-            (call.responded_us, call.result) = (Some(elapsed_us), result);
+            call.responded_us = Some(elapsed_us);
+            call.result = result;
         }
     }
 
@@ -142,7 +143,8 @@ impl RequestTrace {
     }
 
     fn add_local_call(&mut self, kind: CallKind, result: CallResult, now: Time) {
-        let (node, responded_us) = (self.explanation.coordinator, Some(self.elapsed_us(now)));
+        let node = self.explanation.coordinator;
+        let responded_us = Some(self.elapsed_us(now));
         self.explanation.calls.push(ReplicaCall { node, kind, sent_us: 0, responded_us, result, round: None });
     }
 }

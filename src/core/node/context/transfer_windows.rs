@@ -79,7 +79,8 @@ impl TransferWindows {
     /// Releases a reservation whose response is no longer expected.
     pub(crate) fn abandon(&mut self, reservation: Reservation) {
         if let Some(window) = self.windows.get_mut(&reservation.peer) {
-            (window.size, window.in_flight) = (MIN_WINDOW, window.in_flight - reservation.cost);
+            window.size = MIN_WINDOW;
+            window.in_flight = window.in_flight - reservation.cost;
         }
     }
 }

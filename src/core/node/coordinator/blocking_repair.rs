@@ -60,7 +60,9 @@ impl BlockingRepair {
     pub(super) fn store(&mut self, cx: &mut Context, id: ReadId, key: Key, result: ReadResult, layout: u64) {
         let owners = cx.replicas(cx.partition_of(&key));
         // Only the state's live dots enter the receiver's clock. Its context must not (unchanged-response rule).
-        let (request, state, dots) = (Some(RequestId::Read(id)), result.state.clone(), DotSet::EMPTY);
+        let request = Some(RequestId::Read(id));
+        let state = result.state.clone();
+        let dots = DotSet::EMPTY;
         let request = ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout };
         cx.send(&owners, Message::Replicate(request));
         self.storing = Some((result, Nodes::new()));

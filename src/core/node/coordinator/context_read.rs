@@ -109,7 +109,8 @@ impl ContextRead {
             self.in_flight.insert(*node, cx.now.time);
             cx.peers.on_timed_request(*node, Work::Read, self.write.0, cx.now.time);
         }
-        let (request, layout) = (RequestId::Write(self.write), self.layout);
+        let request = RequestId::Write(self.write);
+        let layout = self.layout;
         cx.send(&to, Message::Read(ReadRequest { request, key: key.clone(), known: None, want: self.want, layout }));
         let hedge_at = cx.now.time + cx.hedge_delay(to.first(), self.candidates.last(), self.want, self.timeout_ms);
         cx.timers.set(hedge_at.min(self.give_up_at), CoordinatorTimer::WriteContexts(self.write));

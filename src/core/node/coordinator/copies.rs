@@ -71,7 +71,9 @@ impl NewVersion {
     }
 
     fn message(&self, cx: &Context, request: RequestId, hint_for: Vec<NodeId>) -> Message {
-        let (key, state, layout) = (self.key.clone(), self.state.clone(), cx.view.layouts.newest().version);
+        let key = self.key.clone();
+        let state = self.state.clone();
+        let layout = cx.view.layouts.newest().version;
         Message::Replicate(ReplicateRequest {
             request: Some(request),
             key,
@@ -217,7 +219,8 @@ impl Copies {
         // No fallback is left, so the coordinator stores the hint. This node already counts as one copy.
         *hint = HintState::Stored;
         if store.hints().has_capacity() && store.has_space_for_hint(&version.state) {
-            let (key, state) = (version.key.clone(), version.state.clone());
+            let key = version.key.clone();
+            let state = version.state.clone();
             let body = Body::Hint(HintBody { targets: vec![primary], key, state, dots: version.dot.into() });
             store.append(cx, self.partition, body, Completion::None);
         }

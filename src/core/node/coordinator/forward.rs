@@ -73,7 +73,8 @@ impl Forwards {
         command: Command,
         local: LocalAttempt,
     ) -> Option<Command> {
-        let (partition, Options { r, w, .. }) = (cx.partition_of(&command.key), command.options);
+        let partition = cx.partition_of(&command.key);
+        let Options { r, w, .. } = command.options;
         let primaries = cx.primaries(partition);
         let mut untried = if command.operation.is_conditional() {
             let is_usable =
@@ -89,7 +90,9 @@ impl Forwards {
         let deadline = cx.now.time + Duration::from_millis(command.options.timeout_ms);
         cx.emit(NodeEvent::CommandForwarded);
         let zone = [r, w].contains(&Quorum::LocalMajority).then(|| cx.view.zone().to_owned());
-        let (stage, not_ready, forwarding) = (Stage::Probing, Vec::new(), Forwarding { zone, ..Forwarding::default() });
+        let stage = Stage::Probing;
+        let not_ready = Vec::new();
+        let forwarding = Forwarding { zone, ..Forwarding::default() };
         let forward = Forward { origin, command, deadline, to, stage, untried, not_ready, forwarding, local };
         self.attempt(cx, forward).map(|(_, command)| command)
     }
@@ -111,8 +114,11 @@ impl Forwards {
         let id = ForwardId(cx.next_id());
         cx.timers.set(forward.deadline.min(cx.now.time + PROBE_TIMEOUT), CoordinatorTimer::ForwardDeadline(id));
         cx.peers.on_request(forward.to, cx.now.time);
-        let (request, key, layout) = (RequestId::Probe(id.0), forward.command.key.clone(), cx.view.layout().version);
-        (forward.forwarding.layout, forward.forwarding.contexts) = (layout, Vec::new());
+        let request = RequestId::Probe(id.0);
+        let key = forward.command.key.clone();
+        let layout = cx.view.layout().version;
+        forward.forwarding.layout = layout;
+        forward.forwarding.contexts = Vec::new();
         let is_nearer = |node: &NodeId| cx.view.is_up(*node) && cx.view.distance(*node) < cx.view.distance(forward.to);
         let to: Nodes =
             cx.primaries(cx.partition_of(&key)).iter().copied().filter(is_nearer).chain([forward.to]).collect();
@@ -212,7 +218,8 @@ impl Forwards {
                 None => Failure::NotReady,
             },
             Stage::Forwarded => {
-                let (partition, w) = (cx.partition_of(&forward.command.key), forward.command.options.w);
+                let partition = cx.partition_of(&forward.command.key);
+                let w = forward.command.options.w;
                 let required = w
                     .of(quorum::members(cx.view.layout_of(partition), partition, w, cx.view.zone()).len())
                     .unwrap_or(0);

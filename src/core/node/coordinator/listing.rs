@@ -233,7 +233,8 @@ impl Listings {
             listing.tally.mark_requested(*node, partitions);
         }
         let layout = listing.tally.layout().version;
-        let (query, hedge_at) = (listing.query.clone(), cx.now + listing.hedge_delay);
+        let query = listing.query.clone();
+        let hedge_at = cx.now + listing.hedge_delay;
         for (node, partitions) in missing {
             // An immediate local response may have ended the listing.
             if !self.open.contains_key(&id) {

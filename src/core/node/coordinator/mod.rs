@@ -389,7 +389,8 @@ impl Coordinator {
 
     /// Returns the id of the oldest open read or write.
     pub(crate) fn oldest_request(&self) -> Option<u64> {
-        let (write, read) = (self.writes.keys().next(), self.reads.keys().next());
+        let write = self.writes.keys().next();
+        let read = self.reads.keys().next();
         write.map(|id| id.0).into_iter().chain(read.map(|id| id.0)).min()
     }
 

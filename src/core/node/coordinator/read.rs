@@ -122,7 +122,8 @@ impl Read {
         }
         let is_chunk = Entry::is_chunk(&self.key);
         let request = if is_chunk { RequestId::ChunkRead(self.id) } else { RequestId::Read(self.id) };
-        let (known, layout) = (self.tally.known(), self.layout.version);
+        let known = self.tally.known();
+        let layout = self.layout.version;
         cx.send(&to, Message::Read(ReadRequest { request, key: self.key.clone(), known, want: Want::Values, layout }));
         let hedge_delay = match self.blocking_repair {
             Some(_) => ALL_REPLICAS_TIMEOUT,
@@ -184,12 +185,14 @@ impl Read {
     /// Responds if the quorum is reached. Otherwise queries as many nodes as are still needed, or fails if none is
     /// left.
     fn advance(&mut self, cx: &mut Context, store: &mut LocalStore) {
-        let (required, responses) = (self.tally.required(), self.tally.responses());
+        let required = self.tally.required();
+        let responses = self.tally.responses();
         if self.blocking_repair.as_ref().is_some_and(|repair| repair.is_waiting(self.in_flight())) {
             return;
         }
         if self.tally.is_enough() && !self.awaits_first_primary(cx) && !self.awaits_announced() {
-            let (result, layout) = (self.result(), self.layout.version);
+            let result = self.result();
+            let layout = self.layout.version;
             if let Some(repair) = self.blocking_repair.as_mut().filter(|repair| repair.is_needed(cx)) {
                 return repair.store(cx, self.id, self.key.clone(), result, layout);
             }
@@ -264,7 +267,8 @@ impl Read {
     }
 
     pub(super) fn on_deadline(&mut self, cx: &mut Context) {
-        let (required, responses) = (self.tally.required(), self.tally.responses());
+        let required = self.tally.required();
+        let responses = self.tally.responses();
         let responses = if self.awaits_announced() { responses.saturating_sub(self.hinted) } else { responses };
         let timeout = Outcome::Failed(Failure::ReadTimeout { required, responses });
         let has_result = self.tally.is_enough() && self.blocking_repair.is_none() && !self.awaits_announced();

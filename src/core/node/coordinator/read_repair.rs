@@ -34,7 +34,9 @@ pub(super) fn repair_stale_replicas(
     }
     cx.emit(NodeEvent::ReadRepaired);
     // Only the state's live dots enter the receiver's clock. Its context must not (unchanged-response rule).
-    let (key, state, dots) = (key.clone(), tally.merged().clone(), DotSet::EMPTY);
+    let key = key.clone();
+    let state = tally.merged().clone();
+    let dots = DotSet::EMPTY;
     if let Some(at) = stale.iter().position(|node| *node == cx.me.node) {
         stale.remove(at);
         store.merge(

@@ -73,7 +73,8 @@ impl Write {
         let Command { key, operation: Operation::Write { content, seen, condition }, options } = command else {
             return None;
         };
-        let (id, partition) = (WriteId(cx.next_id()), cx.partition_of(&key));
+        let id = WriteId(cx.next_id());
+        let partition = cx.partition_of(&key);
         let deadline = cx.now.time + Duration::from_millis(options.timeout_ms);
         cx.timers.set(deadline, CoordinatorTimer::WriteDeadline(id));
         cx.traces.start(id.0, origin, &options, cx.me.node, cx.now.time);
@@ -219,7 +220,9 @@ impl Write {
         let base = base
             .map_err(|error| if error == UpdateError::Overloaded { Failure::Overloaded } else { Failure::NotReady })?;
         self.check_store(cx, store)?;
-        let (superseded, previous, replica) = (base.superseded, base.previous.clone(), store.get(self.partition));
+        let superseded = base.superseded;
+        let previous = base.previous.clone();
+        let replica = store.get(self.partition);
         let is_complete = replica.is_none_or(Replica::is_readable);
         let own = replica
             .filter(|_| self.copies.role() == CopyKind::Primary)
@@ -313,7 +316,8 @@ impl Write {
         dot: Dot,
         previous: PreviousEntry,
     ) {
-        let (partition, completion) = (self.partition, Completion::Write(self.id));
+        let partition = self.partition;
+        let completion = Completion::Write(self.id);
         if self.copies.role() == CopyKind::Primary {
             let body = store.replica(partition).object_body(self.key.clone(), state, dot.into());
             return store.append_over(cx, partition, body, previous, completion);
@@ -383,7 +387,9 @@ impl Write {
             && let Some((origin, result)) = self.origin.take().zip(result.take())
         {
             // The three numbers come from the same layout version, because N may differ between live versions.
-            let (acks, hinted, replicas) = (tally.acks(), tally.hinted(), tally.replicas());
+            let acks = tally.acks();
+            let hinted = tally.hinted();
+            let replicas = tally.replicas();
             cx.respond(origin, Outcome::Written(WriteResult { acks, hinted, replicas, ..result }));
         }
         // A strict write stores no hints. Waiting for a primary that is down would only keep its value in memory.
@@ -412,7 +418,8 @@ impl Write {
     /// Returns the failure to report at the deadline. Once a dot is allocated, the write may survive, so the outcome is
     /// unknown.
     pub(super) fn timeout_failure(&self) -> Failure {
-        let (required, acks) = (self.copies.tally().required(), self.copies.tally().acks());
+        let required = self.copies.tally().required();
+        let acks = self.copies.tally().acks();
         let responses = match &self.phase {
             Phase::ReadingContexts(read) => read.responses(),
             Phase::Loading(contexts) => contexts.responses(),

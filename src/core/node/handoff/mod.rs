@@ -165,7 +165,8 @@ impl Handoff {
             }
             return;
         }
-        let (request, layout) = (Some(RequestId::Handoff(id)), cx.view.layouts.newest().version);
+        let request = Some(RequestId::Handoff(id));
+        let layout = cx.view.layouts.newest().version;
         cx.send(
             &[target],
             Message::Replicate(ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout }),

@@ -189,7 +189,8 @@ impl Usage {
         self.bytes += bytes;
         for target in hint.needed_by() {
             let (count, total) = self.by_target.entry(target).or_default();
-            (*count, *total) = (*count + 1, *total + bytes);
+            *count = *count + 1;
+            *total = *total + bytes;
         }
     }
 
@@ -198,7 +199,8 @@ impl Usage {
         self.bytes = self.bytes.saturating_sub(bytes);
         for target in hint.needed_by() {
             let Some((count, total)) = self.by_target.get_mut(&target) else { continue };
-            (*count, *total) = (count.saturating_sub(1), total.saturating_sub(bytes));
+            *count = count.saturating_sub(1);
+            *total = total.saturating_sub(bytes);
             if *count == 0 {
                 self.by_target.remove(&target);
             }

@@ -322,7 +322,8 @@ impl LocalStore {
         if !replica.is_complete() {
             base.yield_to_gc_watermark(&state);
         }
-        let (superseded, previous) = (base.superseded, base.previous.clone());
+        let superseded = base.superseded;
+        let previous = base.previous.clone();
         let mut before = replica.fill_pending(base);
         before.context.union(&self.full_syncs.context_of(partition, key.hash64()));
         // Include the key's own live dots: after a clock reset, the clock may not have them yet.
@@ -506,7 +507,8 @@ impl LocalStore {
         // A reset discards the voter id, but a stale clock is no sign of a lost vote: a restore has already discarded
         // the id, and a node that was merely isolated may be the register's only voter (lost-vote rule). Nor is
         // corruption that a running node finds, because the vote is still in memory.
-        let (is_stale, replica) = (self.restore_fence.lift(partition), self.replicas.get_or_create(partition));
+        let is_stale = self.restore_fence.lift(partition);
+        let replica = self.replicas.get_or_create(partition);
         // A node that regains a partition may already have become a voter again.
         let is_regained =
             cx.view.layouts.regained(partition, cx.me.node) && cx.view.store_check == StoreCheck::Confirmed;
@@ -530,7 +532,8 @@ impl LocalStore {
             }
             return;
         }
-        let (clock, is_complete) = (replica.pending_clock().clone(), replica.is_complete() || replica.is_completing());
+        let clock = replica.pending_clock().clone();
+        let is_complete = replica.is_complete() || replica.is_completing();
         // The reset also discards the voter id (lost-vote rule).
         let needs_reset = is_complete || replica.pending_vote().voter.is_some();
         if !clock.is_empty() {

@@ -40,7 +40,8 @@ impl PendingKeys {
     /// Records an append. `previous` is used only if the key has no other append in flight.
     pub(super) fn append(&mut self, key: &Key, object: Object, previous: PreviousEntry) {
         if let Some(pending) = self.get_mut(key) {
-            (pending.object, pending.appended) = (object, pending.appended + 1);
+            pending.object = object;
+            pending.appended = pending.appended + 1;
         } else if self.first.is_none() {
             self.first = Some((key.clone(), PendingKey { object, previous, appended: 1 }));
         } else {
@@ -51,7 +52,8 @@ impl PendingKeys {
     /// Records that the key's oldest append is durable and has become the index entry `previous`.
     pub(super) fn commit(&mut self, key: &Key, previous: PreviousEntry) {
         let Some(pending) = self.get_mut(key) else { return };
-        (pending.previous, pending.appended) = (previous, pending.appended - 1);
+        pending.previous = previous;
+        pending.appended = pending.appended - 1;
         if pending.appended == 0 && self.first.take_if(|(own, _)| own == key).is_none() {
             self.others.remove(key);
             if self.others.is_empty() {

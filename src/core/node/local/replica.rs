@@ -58,7 +58,8 @@ pub(super) type Candidates = SmallVec<[RecordLocation; 1]>;
 
 impl Replica {
     pub(super) fn new(table: PartitionTable, readable: ReadableFlag) -> Self {
-        let (pending_clock, pending_vote) = (table.clock.clone(), table.vote.clone());
+        let pending_clock = table.clock.clone();
+        let pending_vote = table.vote.clone();
         let replica = Self { table, pending_clock, pending_vote, readable, ..Self::default() };
         replica.update_readable();
         replica
@@ -255,7 +256,8 @@ impl Replica {
 
     /// Restarts the dot counter for a new actor. The old actor's aborted dots remain gaps in the clock.
     pub(super) fn reset_counter(&mut self) {
-        (self.allocated, self.kept) = (0, 0);
+        self.allocated = 0;
+        self.kept = 0;
         self.aborted = DotSet::EMPTY;
     }
 
@@ -312,7 +314,8 @@ impl Replica {
     fn commit_metadata(&mut self, record: &Record, location: RecordLocation) {
         match record.body {
             Body::Reset { .. } if self.corruption == Corruption::Resetting => {
-                (self.corruption, self.has_lost_only_data) = (Corruption::None, false);
+                self.corruption = Corruption::None;
+                self.has_lost_only_data = false;
             }
             Body::Drop => self.dropping = false,
             Body::Complete => self.completing = false,
@@ -332,7 +335,9 @@ impl Replica {
         if self.corruption == Corruption::Resetting {
             self.corruption = Corruption::Found;
         }
-        (self.appends, self.dropping, self.completing) = (0, false, false);
+        self.appends = 0;
+        self.dropping = false;
+        self.completing = false;
         self.pending_keys = PendingKeys::default();
         self.pending_clock = self.table.clock.clone();
         self.pending_vote = self.table.vote.clone();

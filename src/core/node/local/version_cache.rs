@@ -58,7 +58,8 @@ impl VersionCache {
             self.last_evicted
         });
         if let (Some(tag), Some(entry)) = (self.tags.get_mut(at), self.entries.get_mut(at)) {
-            (*tag, *entry) = (hash as u16, version);
+            *tag = hash as u16;
+            *entry = version;
         }
     }
 

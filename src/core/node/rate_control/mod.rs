@@ -95,7 +95,8 @@ impl RateControl {
         // Each node queries the peers that follow it by id, which spreads the queries of a large cluster.
         awaited.sort_by_key(|peer| peer.0.wrapping_sub(cx.me.node.0));
         awaited.truncate(MAX_QUERIED_PEERS);
-        let (id, period_ms) = (cx.next_id(), period.as_millis() as u64);
+        let id = cx.next_id();
+        let period_ms = period.as_millis() as u64;
         cx.send(&awaited, Message::LatencyQuery { request: id, period_ms });
         self.survey = Some(Survey { id, started: cx.now.time, achieved, awaited, loads: vec![local_load(cx, period)] });
     }

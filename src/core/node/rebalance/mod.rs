@@ -180,7 +180,8 @@ impl Rebalance {
 
     /// Reports `Bootstrapped` when due, drops lost partitions, and sets the timer again while work remains.
     pub(crate) fn advance(&mut self, cx: &mut Context, store: &mut LocalStore) {
-        let (revision, version) = (cx.view.layouts.revision, cx.view.layouts.newest().version);
+        let revision = cx.view.layouts.revision;
+        let version = cx.view.layouts.newest().version;
         if cx.view.layouts.is_settled() && self.bootstrapped != version {
             self.start_handovers(cx, store);
             if self.is_drained(cx) && self.is_bootstrapped(cx, store) {
@@ -229,7 +230,8 @@ impl Rebalance {
 
     /// Returns whether all partitions of the newest layout are complete and all handovers have finished.
     fn is_bootstrapped(&self, cx: &Context, store: &LocalStore) -> bool {
-        let (newest, partitions) = (cx.view.layouts.newest(), cx.shard_partitions());
+        let newest = cx.view.layouts.newest();
+        let partitions = cx.shard_partitions();
         // A node that leaves the cluster must deliver its hints too.
         let holds_data = partitions.iter().any(|partition| self.awaits_handover(cx, *partition))
             || (newest.node(cx.me.node).is_none() && store.hints().has_undelivered());
@@ -245,7 +247,8 @@ impl Rebalance {
 }
 
 fn ownership(cx: &Context, partition: PartitionId) -> Ownership {
-    let (layouts, me) = (&cx.view.layouts, cx.me.node);
+    let layouts = &cx.view.layouts;
+    let me = cx.me.node;
     match layouts.owned_since(partition, me) {
         None => Ownership::Lost,
         Some(since) if since > layouts.acknowledged || layouts.regained(partition, me) => Ownership::Gained,

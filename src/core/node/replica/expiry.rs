@@ -145,7 +145,8 @@ impl Expiry {
 
     /// Reads up to `limit` of the keys that are due. A key that is gone needs no read.
     fn read_due(&mut self, cx: &mut Context, store: &mut LocalStore, limit: usize) {
-        let (mut slots, mut bytes) = (BTreeSet::new(), 0);
+        let mut slots = BTreeSet::new();
+        let mut bytes = 0;
         for _ in 0..MAX_PASS_KEYS {
             let may_continue = slots.len() < limit && bytes < MAX_PASS_BYTES;
             let Some(&(_, hash)) = self.schedule.first().filter(|(at, _)| may_continue && *at <= cx.now.wall) else {
@@ -173,7 +174,8 @@ impl Expiry {
         if self.schedule.first().is_some_and(|(at, _)| *at <= soon) {
             return now + INTERVAL;
         }
-        let (earliest, round) = (now + MIN_IDLE_INTERVAL, cx.timers.deadline(AntiEntropyTimer::Round));
+        let earliest = now + MIN_IDLE_INTERVAL;
+        let round = cx.timers.deadline(AntiEntropyTimer::Round);
         if (earliest..=now + MAX_IDLE_INTERVAL).contains(&round) { round } else { earliest }
     }
 
@@ -196,7 +198,8 @@ impl Expiry {
                 self.unswept.push_back((partition, from));
                 continue;
             }
-            let (mut slots, mut next) = (Vec::new(), None);
+            let mut slots = Vec::new();
+            let mut next = None;
             for (hash, location) in replica.table().index.from(from) {
                 if budget == 0 && slots.last().is_none_or(|(last, _)| *last != hash) {
                     next = Some(hash);

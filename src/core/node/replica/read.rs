@@ -10,7 +10,8 @@ use dunlin_model::causal::{Filled, bytes_of_all};
 /// Reads a key's durable state for a peer. A node that does not own the key responds with its hints for it.
 pub(crate) fn serve_read(cx: &mut Context, store: &mut LocalStore, from: NodeId, request: &ReadRequest) {
     let &ReadRequest { request, ref key, known, want, layout } = request;
-    let (partition, read) = (cx.partition_of(key), PeerRead { from, request, known, want });
+    let partition = cx.partition_of(key);
+    let read = PeerRead { from, request, known, want };
     // Reads use a layout version only once all nodes have it. If this node lacks it, the node has lost its state.
     let is_unknown = layout > cx.view.layouts.newest().version;
     let found = if is_unknown || is_obsolete(cx, from, layout) || cx.view.layouts.is_stale_non_member(from, layout) {

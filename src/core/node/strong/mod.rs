@@ -123,7 +123,8 @@ impl Strong {
         }
         self.executor.enter(cx, |io| {
             let io = &io.for_request(origin, explain);
-            let (responder, outcome) = (io.clone(), run(Request::new(io, Duration::from_millis(timeout_ms))));
+            let responder = io.clone();
+            let outcome = run(Request::new(io, Duration::from_millis(timeout_ms)));
             io.spawn(async move { responder.respond(origin, outcome.await.unwrap_or_else(Outcome::Failed)) });
         });
     }
@@ -131,7 +132,8 @@ impl Strong {
     /// Requests that the proposer deletes a key if it has expired by the proposer's clock (strong-expiry rule).
     pub(crate) fn expire(&mut self, cx: &mut Context, key: Key) {
         let job = sweep::Job::Step(cx.partition_of(&key), Box::new(Step::Get(key)));
-        let (expiring, releaser) = (Arc::clone(&self.expiring), self.transactions.releaser.clone());
+        let expiring = Arc::clone(&self.expiring);
+        let releaser = self.transactions.releaser.clone();
         self.executor.enter(cx, |io| io.spawn(job.run(io.clone(), releaser).map(move |()| drop(expiring))));
     }
 
@@ -180,8 +182,8 @@ impl Strong {
             }),
             StrongRequest::Execute { transaction, timeout_ms, explain } => self.executor.enter(cx, |io| {
                 let io = &io.for_request(caller.into(), explain);
-                let (request, coordinator) =
-                    (Request::new(io, Duration::from_millis(timeout_ms)), self.transactions.coordinator.clone());
+                let request = Request::new(io, Duration::from_millis(timeout_ms));
+                let coordinator = self.transactions.coordinator.clone();
                 io.spawn(async move {
                     let result = coordinator.execute_queued(&request, &Arc::new(transaction)).await;
                     request

@@ -90,7 +90,8 @@ impl Sweep {
             self.due.clear();
             return Self::schedule(cx);
         }
-        let (mut found, blank) = (Found::new(), RegisterVote::default());
+        let mut found = Found::new();
+        let blank = RegisterVote::default();
         for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
             let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);
             if needs_voter_change(cx, partition, vote) {
@@ -99,7 +100,8 @@ impl Sweep {
             }
             vote.accepted.iter().for_each(|register| find_work(cx, partition, register, &mut found));
         }
-        let (now, mut due) = (cx.now.time, Vec::new());
+        let now = cx.now.time;
+        let mut due = Vec::new();
         self.due.retain(|subject, _| found.contains_key(subject));
         for (subject, (delay, job)) in found {
             let at = *self.due.entry(subject).or_insert(now + delay);
@@ -124,7 +126,8 @@ impl Sweep {
 /// Returns whether this node is a newest owner whose register has the wrong voters, and a proposer could change that.
 /// The result can only change with a vote or the view.
 fn needs_voter_change(cx: &Context, partition: PartitionId, vote: &RegisterVote) -> bool {
-    let (layouts, me) = (&cx.view.layouts, cx.me.node);
+    let layouts = &cx.view.layouts;
+    let me = cx.me.node;
     let owners = layouts.newest().primaries(partition);
     if !owners.contains(&me) || vote.is_handed_over(me, layouts.newest(), partition) {
         return false;

@@ -66,7 +66,8 @@ impl ChangeLog {
     pub(super) fn record(&self, key: &Key, now: Time) -> Option<(Nodes, WatchMessage)> {
         let mut state = self.lock();
         if now.since(state.last_poll) > RETENTION {
-            (state.entries, state.waiting) = (None, Nodes::new());
+            state.entries = None;
+            state.waiting = Nodes::new();
             self.0.is_recording.store(false, Ordering::SeqCst);
         }
         let entries = state.entries.as_mut()?;

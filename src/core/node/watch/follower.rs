@@ -145,7 +145,8 @@ impl Follower {
     }
 
     pub(crate) fn on_view_change(&mut self, cx: &mut FollowerContext<'_>, previous: &View) {
-        let (before, after) = (previous.layout(), cx.view.layout());
+        let before = previous.layout();
+        let after = cx.view.layout();
         if before.version == after.version {
             return;
         }
@@ -176,7 +177,8 @@ impl Follower {
 
     /// Polls all nodes of the layout, and responds to the requests that a change of reachability has decided.
     fn probe(&mut self, cx: &mut FollowerContext<'_>) {
-        let (layout, now) = (cx.view.layout(), cx.now);
+        let layout = cx.view.layout();
+        let now = cx.now;
         let max_bytes = MAX_LOG_BYTES.min(MAX_COPIES_BYTES / layout.nodes.len().max(1));
         self.sources.retain(|node, _| layout.node(*node).is_some());
         for node in &layout.nodes {
@@ -197,9 +199,11 @@ impl Follower {
         let (first, mut keys) = entries;
         let index = cx.view.layout().nodes.iter().position(|node| node.id == from);
         let (Some(source), Some(index)) = (self.sources.get_mut(&from), index) else { return };
-        let (old_end, old_status) = (source.end(), source.status(cx.now));
+        let old_end = source.end();
+        let old_status = source.status(cx.now);
         source.extend(cx.now, first, &keys, end);
-        let (new_end, is_same_status) = (source.end(), source.status(cx.now) == old_status);
+        let new_end = source.end();
+        let is_same_status = source.status(cx.now) == old_status;
         if new_end == old_end && is_same_status {
             return;
         }
@@ -247,8 +251,10 @@ impl Follower {
         command: &ChangesCommand,
         barrier: Option<&Barrier>,
     ) -> Result<Changes, Failure> {
-        let (layout, watched) = (cx.view.layout(), &command.keys);
-        let (mut sources, mut unreliable) = (Vec::new(), BTreeSet::new());
+        let layout = cx.view.layout();
+        let watched = &command.keys;
+        let mut sources = Vec::new();
+        let mut unreliable = BTreeSet::new();
         for node in &layout.nodes {
             let source = self.sources.get(&node.id).ok_or(Failure::NotReady)?;
             match source.status(cx.now) {
@@ -258,7 +264,8 @@ impl Follower {
             }
             sources.push((node.id, source));
         }
-        let (copies, required) = (layout.copies(), layout.copies() / 2 + 1);
+        let copies = layout.copies();
+        let required = layout.copies() / 2 + 1;
         let reachable = copies.saturating_sub(max_owners_among(layout, watched, &unreliable));
         if reachable < required {
             return Err(Failure::TooFewReplicas { required, reachable });
@@ -273,7 +280,9 @@ impl Follower {
             (self.owners_since..=layout.version).contains(&after.layout) && after.nodes.len() == sources.len()
         };
         if let Some(Positions { mut nodes, .. }) = command.after.as_ref().filter(is_comparable).cloned() {
-            let (mut keys, mut seen, mut extent) = (Vec::new(), BTreeSet::new(), ChangesExtent::All);
+            let mut keys = Vec::new();
+            let mut seen = BTreeSet::new();
+            let mut extent = ChangesExtent::All;
             let limit = if barrier.is_some() { usize::MAX } else { MAX_RESPONSE_KEYS.div_ceil(sources.len().max(1)) };
             for ((node, source), position) in sources.iter().zip(&mut nodes) {
                 let found = source.read(watched, position, limit);

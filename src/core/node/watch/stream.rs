@@ -150,7 +150,8 @@ impl Watch {
     fn restart(&mut self, positions: Positions) -> Vec<WatchEvent> {
         let is_reset = self.cursor.is_some();
         let listing = (is_reset || self.starts_with_existing_keys).then(Bytes::new);
-        (self.is_synced, self.sent) = (listing.is_none(), Default::default());
+        self.is_synced = listing.is_none();
+        self.sent = Default::default();
         self.cursor = Some(WatchCursor { positions, listing });
         is_reset.then_some(WatchEvent::Reset).into_iter().chain(self.is_synced.then_some(WatchEvent::Synced)).collect()
     }

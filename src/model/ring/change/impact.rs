@@ -164,7 +164,8 @@ impl<'a> Transition<'a> {
 impl FailureAnalysis {
     /// Simulates the failure of each surviving node and of each zone.
     pub(super) fn of(transition: &Transition<'_>) -> Self {
-        let (mut failures, nodes) = (Self::default(), transition.nodes());
+        let mut failures = Self::default();
+        let nodes = transition.nodes();
         transition.to.partitioning.all().for_each(|partition| failures.count(transition, &nodes, partition));
         failures
     }

@@ -253,8 +253,8 @@ impl DataAtRisk {
             return risk;
         }
         for partition in transition.from.partitioning.all() {
-            let (complete, copies) =
-                (transition.complete_replicas(partition), transition.reading.primaries(partition).len());
+            let complete = transition.complete_replicas(partition);
+            let copies = transition.reading.primaries(partition).len();
             if complete.iter().all(|node| transition.is_dead(node)) {
                 risk.no_copy.push(partition);
                 continue;
@@ -275,7 +275,8 @@ fn add(sum: &mut Option<u64>, bytes: Option<u64>) {
 /// Returns an entry without transfers for each node, sorted by id.
 fn node_plans(transition: &Transition<'_>, failures: &FailureAnalysis, estimates: &Estimates<'_>) -> Vec<NodePlan> {
     let Transition { from, to, .. } = *transition;
-    let (before, after) = (held(from), held(to));
+    let before = held(from);
+    let after = held(to);
     let plan = |(id, node): (NodeId, &LayoutNode)| NodePlan {
         id,
         name: node.name.clone(),
@@ -312,10 +313,13 @@ fn held(layout: &Layout) -> BTreeMap<NodeId, Ownership> {
 fn zone_plans(transition: &Transition<'_>, failures: &FailureAnalysis) -> Vec<ZonePlan> {
     let Transition { from, to, .. } = *transition;
     let names: BTreeSet<&str> = transition.nodes().into_values().map(|node| node.zone.as_str()).collect();
-    let (before, after) = (zones_of(from), zones_of(to));
+    let before = zones_of(from);
+    let after = zones_of(to);
     let plan = |name: &str| {
-        let (before, after) = (before.get(name).copied(), after.get(name).copied());
-        let (before, after) = (before.unwrap_or_default(), after.unwrap_or_default());
+        let before = before.get(name).copied();
+        let after = after.get(name).copied();
+        let before = before.unwrap_or_default();
+        let after = after.unwrap_or_default();
         ZonePlan {
             name: name.to_owned(),
             nodes: BeforeAfter { before: before.nodes, after: after.nodes },

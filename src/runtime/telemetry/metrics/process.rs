@@ -26,7 +26,9 @@ struct Build {
 impl ProcessMetrics {
     pub(super) fn new() -> Self {
         let mut registry = Registry::default();
-        let (cpu_seconds, resident_bytes, open_files) = (Counter::default(), Gauge::default(), Gauge::default());
+        let cpu_seconds = Counter::default();
+        let resident_bytes = Gauge::default();
+        let open_files = Gauge::default();
         registry.register("dunlin_build", "Build information", Info::new(Build { version: env!("CARGO_PKG_VERSION") }));
         registry.register("process_cpu_seconds", "User and system CPU time", cpu_seconds.clone());
         registry.register(

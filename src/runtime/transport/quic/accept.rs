@@ -59,8 +59,10 @@ impl Acceptor {
         admission: &PeerAdmission,
     ) -> Arc<Self> {
         let handshakes = Slots::new(MAX_HANDSHAKES);
-        let (admission, join_handler) = (admission.clone(), Arc::default());
-        let (awaits_own_dial, newest) = (AtomicBool::new(false), Mutex::default());
+        let admission = admission.clone();
+        let join_handler = Arc::default();
+        let awaits_own_dial = AtomicBool::new(false);
+        let newest = Mutex::default();
         Arc::new(Self {
             node,
             cluster,
@@ -106,7 +108,8 @@ impl Acceptor {
             }
             let admitting = Arc::clone(&self);
             let handshake = self.handshakes.run(async move { admitting.admit(incoming).await });
-            let (acceptor, serve) = (Arc::clone(&self), serve.clone());
+            let acceptor = Arc::clone(&self);
+            let serve = serve.clone();
             tasks.spawn(async move {
                 match handshake.await.flatten() {
                     Some(Admitted::Peer(peer, connection)) => {

@@ -106,7 +106,8 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
     responses((status = 204, description = "The settings were removed. The keys are not deleted.")),
 )]
 pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, prefix) = (admin(&request)?, prefix(&request)?);
+    let admin = admin(&request)?;
+    let prefix = prefix(&request)?;
     strong::check_removal(&request.state.service, &prefix)?;
     admin.remove_namespace(&prefix).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"namespace": prefix, "removed": true})))
@@ -182,7 +183,8 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
     responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
 )]
 pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let admin = credential_admin(&request)?;
+    let body = request.read_body(MAX_BODY_BYTES).await?;
     let (name, user): (String, UserRequest) = (name(&request)?, parse_json(&body.value)?);
     let change = json!({"user": name, "set": user.redacted()});
     admin.set_user(&name, user).await?;
@@ -213,7 +215,8 @@ pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem
     responses((status = 204, description = "The user was removed")),
 )]
 pub(super) async fn remove_user(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, name) = (credential_admin(&request)?, name(&request)?);
+    let admin = credential_admin(&request)?;
+    let name = name(&request)?;
     admin.remove_user(&name).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"user": name, "removed": true})))
 }
@@ -242,7 +245,8 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
     responses((status = 201, description = "The new token. Its secret cannot be retrieved again.", body = NewToken)),
 )]
 pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
+    let admin = credential_admin(&request)?;
+    let body = request.read_body(MAX_BODY_BYTES).await?;
     let settings: TokenRequest = parse_json(&body.value)?;
     let token = admin.create_token(settings.clone(), Some(request.caller.name().into())).await?;
     let mut response = response::json(StatusCode::CREATED, &token);
@@ -257,7 +261,8 @@ pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Proble
     responses((status = 204, description = "The token was revoked")),
 )]
 pub(super) async fn revoke_token(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, id) = (credential_admin(&request)?, name(&request)?);
+    let admin = credential_admin(&request)?;
+    let id = name(&request)?;
     admin.revoke_token(&id).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"token": id, "revoked": true})))
 }
@@ -288,9 +293,10 @@ pub(super) async fn list_certificates(request: ApiRequest) -> Response {
     responses((status = 204, description = "The certificate is registered")),
 )]
 pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_BODY_BYTES).await?);
-    let (id, CertificateRequest { user, expires_at: Timestamp(expires_at) }) =
-        (name(&request)?, parse_json(&body.value)?);
+    let admin = credential_admin(&request)?;
+    let body = request.read_body(MAX_BODY_BYTES).await?;
+    let id = name(&request)?;
+    let CertificateRequest { user, expires_at: Timestamp(expires_at) } = parse_json(&body.value)?;
     let certificate = Certificate { user, created_at: request.state.service.now(), expires_at, revoked: false };
     admin.register_certificate(&id, &certificate).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "user": certificate.user})))
@@ -303,7 +309,8 @@ pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response
     responses((status = 204, description = "The certificate is permanently revoked, also on open connections")),
 )]
 pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, id) = (credential_admin(&request)?, name(&request)?);
+    let admin = credential_admin(&request)?;
+    let id = name(&request)?;
     admin.revoke_certificate(&id).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "revoked": true})))
 }

@@ -48,7 +48,8 @@ pub(super) async fn get_restore(request: ApiRequest) -> Response {
     responses((status = 204, description = "The id is durable on this node")),
 )]
 pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (credential_admin(&request)?, request.read_body(MAX_RESTORE_REQUEST_BYTES).await?);
+    let admin = credential_admin(&request)?;
+    let body = request.read_body(MAX_RESTORE_REQUEST_BYTES).await?;
     let RestoreRequest { backup } = parse_json(&body.value)?;
     let change = json!({"restore": backup});
     admin.start_restore(backup).await?;
@@ -65,7 +66,8 @@ pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Probl
     responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
 )]
 pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let (admin, body) = (credential_admin(&request)?, request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?);
+    let admin = credential_admin(&request)?;
+    let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
     let credentials: StoredCredentials = parse_json(&body.value)?;
     let (users, tokens): (Vec<_>, Vec<_>) = (credentials.users.keys().collect(), credentials.tokens.keys().collect());
     let change = json!({"restored": {"users": users, "tokens": tokens}});

@@ -160,7 +160,8 @@ fn force(request: &ApiRequest) -> Result<Force, Problem> {
 }
 
 fn options(request: &ApiRequest, endpoint: &Endpoint) -> Result<(Force, AfterRemoval), Problem> {
-    let (mut force, mut after) = (Force::No, AfterRemoval::Revoke);
+    let mut force = Force::No;
+    let mut after = AfterRemoval::Revoke;
     endpoint.visit_query(request.head.uri.query(), |name, value| {
         match value.as_slice() {
             b"true" if name == KEEP.name => after = AfterRemoval::Keep,

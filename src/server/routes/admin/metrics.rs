@@ -14,7 +14,8 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
         content((String = PROMETHEUS_TEXT), (String = OPEN_METRICS))),
 ))]
 pub(super) async fn get_metrics(request: ApiRequest) -> Response {
-    let (service, tls) = (&request.state.service, &request.state.tls);
+    let service = &request.state.service;
+    let tls = &request.state.tls;
     let usage = service.namespace_usage().await;
     service.metrics().observe_namespaces(&service.authenticator().rules().namespaces, &usage);
     service.metrics().certificate("http", tls.as_ref().map(|tls| tls.expires_at()));
@@ -31,7 +32,8 @@ pub(super) async fn get_metrics(request: ApiRequest) -> Response {
 /// Converts the output of `prometheus-client`, which has only OpenMetrics and writes `HELP` before `TYPE`. The samples
 /// stay the same. The Prometheus format names a counter with its suffix, and has no `info` type, `UNIT` or `EOF`.
 fn to_prometheus_text(open_metrics: &str) -> String {
-    let (mut text, mut help) = (String::with_capacity(open_metrics.len()), "");
+    let mut text = String::with_capacity(open_metrics.len());
+    let mut help = "";
     for line in open_metrics.lines() {
         let comment = |keyword| line.strip_prefix(keyword)?.split_once(' ');
         if let Some((_, description)) = comment("# HELP ") {

@@ -38,7 +38,8 @@ pub(super) async fn get_liveness() -> Response {
     (status = 503, description = "The node is not ready, for the listed reasons", body = Ready),
 ))]
 pub(super) async fn get_readiness(request: ApiRequest) -> Response {
-    let (status, is_draining) = (request.state.service.core().status(), request.state.is_draining());
+    let status = request.state.service.core().status();
+    let is_draining = request.state.is_draining();
     let draining = is_draining.then(|| "the node is shutting down".to_owned());
     let reasons = draining.into_iter().chain(status.reasons.iter().cloned()).collect();
     if status.ready && !is_draining {
@@ -86,7 +87,8 @@ pub(super) async fn get_node_reports(request: ApiRequest) -> Result<Response, Pr
     (status = 200, description = "One sample for every 10 seconds", body = History),
 ))]
 pub(super) async fn get_history(request: ApiRequest) -> Result<Response, Problem> {
-    let (status, mut node) = (request.state.service.core().status(), None);
+    let status = request.state.service.core().status();
+    let mut node = None;
     HISTORY.visit_query(request.head.uri.query(), |_, value| {
         let value = String::from_utf8_lossy(&value);
         let named = status.members.iter().filter(|member| member.name == value || member.id.to_string() == value);
@@ -138,13 +140,16 @@ pub(super) async fn get_ring(request: ApiRequest) -> Response {
     (status = 200, description = "The primaries and fallbacks of the key, with their reachability", body = KeyPlacement),
 ))]
 pub(super) async fn get_key_placement(request: ApiRequest) -> Result<Response, Problem> {
-    let (key, status) = (path::decode_key(request.raw_path_parameter())?, request.state.service.core().status());
+    let key = path::decode_key(request.raw_path_parameter())?;
+    let status = request.state.service.core().status();
     let found = status.partition_of(&key).and_then(|partition| Some((partition, status.rows.get(partition)?)));
     let (partition, row) =
         found.ok_or_else(|| Problem::new(Code::NotReady, "this node has no layout yet").retryable())?;
     let (key, key_b64) = text_or_base64(key.as_bytes());
-    let (primaries, fallbacks) = (status.preferred(&row.primaries), status.preferred(&row.fallbacks));
-    let (shard, layout_version) = (row.group.clone(), status.layout_version);
+    let primaries = status.preferred(&row.primaries);
+    let fallbacks = status.preferred(&row.fallbacks);
+    let shard = row.group.clone();
+    let layout_version = status.layout_version;
     let placement = KeyPlacement { key, key_b64, partition, shard, layout_version, primaries, fallbacks };
     Ok(response::json(StatusCode::OK, &placement))
 }

@@ -106,7 +106,8 @@ pub(super) fn check_removal(service: &KeyValueService, prefix: &KeyPrefix) -> Re
 
 /// Rejects the settings that apply only to eventual keys.
 fn check_settings(prefix: &KeyPrefix, settings: &Namespace) -> Result<(), Problem> {
-    let (majority, no_siblings) = ("always use a majority of the replicas", "have no siblings");
+    let majority = "always use a majority of the replicas";
+    let no_siblings = "have no siblings";
     let given = [
         ("r", settings.r.is_some(), majority),
         ("w", settings.w.is_some(), majority),

@@ -54,7 +54,8 @@ async fn check_requests(harness: &mut Harness, client: &Client) -> Result<(), St
 async fn median_latency(client: &Client, build: Build) -> Result<Duration, String> {
     let mut latencies = Vec::new();
     for number in 0..KEYS {
-        let (key, node) = (key(number), number % SITES.nodes);
+        let key = key(number);
+        let node = number % SITES.nodes;
         let read = send(client, node, Request::get(&key).query("r", "all")).await?;
         let started = Instant::now();
         send(client, node, build(&key, &read)).await?;
@@ -81,7 +82,8 @@ async fn check_reads_stay_in_zone(harness: &mut Harness, client: &Client) -> Res
 /// Sends all requests to one node, so that they compete for the same links.
 async fn put_beside_uploads(harness: &mut Harness, client: &Client) -> Result<(), String> {
     let value = bytes::Bytes::from_iter((0..UPLOAD_BYTES).map(|_| harness.random.below(256) as u8));
-    let (started, duration) = (Instant::now(), harness.fault_duration());
+    let started = Instant::now();
+    let duration = harness.fault_duration();
     let write = async |keys: std::ops::Range<usize>, bytes: usize| {
         let mut count = 0;
         for number in keys.cycle().take_while(|_| started.elapsed() < duration) {

@@ -99,9 +99,10 @@ impl Application {
             self.cluster.delete(key.as_bytes()).await.map(|()| balance).map_err(|error| error.to_string())
         };
         for role in [Role::OneShotTransfer, Role::InteractiveTransfer] {
-            let ([from, to], count) =
-                (role.accounts(), self.successes.borrow().get(&role).copied().unwrap_or_default());
-            let (from, to) = (take(from).await?, take(to).await?);
+            let [from, to] = role.accounts();
+            let count = self.successes.borrow().get(&role).copied().unwrap_or_default();
+            let from = take(from).await?;
+            let to = take(to).await?;
             if (from, to) != (-count, count) {
                 return Err(format!("the accounts of {role:?} hold {from} and {to} after {count} transfers"));
             }
@@ -118,7 +119,8 @@ impl Application {
             Role::StrongRead => Request::get(Role::OneShotTransfer.accounts()[0].as_bytes()),
             Role::OneShotTransfer => {
                 let then = [(from, -1), (to, 1)].map(|(key, by)| json!({"op": "increment", "key": key, "by": by}));
-                let (mut conditions, mut then) = (Vec::new(), Vec::from(then));
+                let mut conditions = Vec::new();
+                let mut then = Vec::from(then);
                 if let Some(key) = markers.map(|prefix| format!("{prefix}{}", random.u64())) {
                     conditions.push(json!({"key": key, "exists": false}));
                     then.push(json!({"op": "put", "key": key, "value": "committed"}));

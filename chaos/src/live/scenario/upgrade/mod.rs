@@ -59,17 +59,21 @@ pub(super) fn adjust(options: &Options) -> Result<Options, RunError> {
     let mut adjusted = options.clone();
     adjusted.old_binary = Some(find_binary(Some(old))?);
     adjusted.duration.get_or_insert(options.fault_duration());
-    (adjusted.nodes, adjusted.records, adjusted.input) = (NODES as u64, None, None);
+    adjusted.nodes = NODES as u64;
+    adjusted.records = None;
+    adjusted.input = None;
     Ok(adjusted)
 }
 
 /// Runs all phases on a cluster of the old binary, and then ends the load. Returns the run time at that point.
 pub(super) async fn upgrade(harness: &mut Harness, options: &Options) -> Result<u64, String> {
-    let (old, new) = (find_binary(options.old_binary.as_deref())?, find_binary(options.binary.as_deref())?);
+    let old = find_binary(options.old_binary.as_deref())?;
+    let new = find_binary(options.binary.as_deref())?;
     let (cluster_version, newest) = harness.probe().versions(0).await?;
     let mut rollout = Rollout { old, new, cluster_version, newest };
     let cluster = Cluster::connect(harness.cluster.urls()).await.map_err(|error| error.to_string())?;
-    let (watchers, application) = (Watchers::start(&cluster, NODES).await?, Application::new(cluster));
+    let watchers = Watchers::start(&cluster, NODES).await?;
+    let application = Application::new(cluster);
     harness.load.end_at(None);
     for phase in PHASES {
         // A clean restart must not cause even an unknown outcome.
@@ -144,7 +148,8 @@ impl Rollout {
     }
 
     async fn wait_for_status(&self, harness: &Harness) -> Result<(), String> {
-        let (begun, expected) = (Instant::now(), (self.cluster_version, self.newest.clone()));
+        let begun = Instant::now();
+        let expected = (self.cluster_version, self.newest.clone());
         for (node, process) in harness.cluster.nodes.iter().enumerate() {
             while let found = harness.probe().versions(node).await?
                 && found != expected
@@ -166,7 +171,8 @@ impl Rollout {
         process.set_binary(&self.old);
         process.start()?;
         process.wait_for_exit(REFUSED).await?;
-        let (message, after) = (process.log_since_start(), hash_files(&process.data_dir())?);
+        let message = process.log_since_start();
+        let after = hash_files(&process.data_dir())?;
         if !message.contains("cluster version") {
             return Err(format!("the old binary exited without naming the cluster version: {message}"));
         }

@@ -130,7 +130,8 @@ impl Registers {
     ) -> Registers {
         let (registers, additions_drawn, sets, gets, report, violations) = Default::default();
         let inner = Inner { random, now: 0, drawn: 0, registers, additions_drawn, sets, gets, report, violations };
-        let (client, inner) = (client.with_timeout(RESPONSE_TIMEOUT), Mutex::new(inner));
+        let client = client.with_timeout(RESPONSE_TIMEOUT);
+        let inner = Mutex::new(inner);
         let halted = AtomicBool::new(false);
         Registers { client, tracker, history, prefix, secret: None, max_padding: MAX_PADDING, halted, inner }
     }
@@ -386,10 +387,12 @@ impl Registers {
 
     /// Reads every register and set through every node from all replicas. Call it after convergence.
     pub(crate) async fn read_back(self: &Arc<Self>, clients: usize) {
-        let (next, count) = (Arc::new(AtomicUsize::new(0)), self.inner().registers.len());
+        let next = Arc::new(AtomicUsize::new(0));
+        let count = self.inner().registers.len();
         let mut running = JoinSet::new();
         for _ in 0..clients {
-            let (registers, next) = (Arc::clone(self), Arc::clone(&next));
+            let registers = Arc::clone(self);
+            let next = Arc::clone(&next);
             running.spawn(async move {
                 // Read through the nodes sequentially, so that the checker can require equal results.
                 while let Some(register) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|next| *next < count) {

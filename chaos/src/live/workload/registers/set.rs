@@ -38,7 +38,8 @@ pub(super) fn value_of(set: usize, elements: &BTreeSet<usize>) -> Bytes {
 
 /// Returns the union of the elements in `values`. Fails if a value is corrupt or belongs to another key.
 pub(super) fn merged<'a>(set: usize, values: impl Iterator<Item = &'a Bytes>) -> Result<BTreeSet<usize>, String> {
-    let (mut elements, name) = (BTreeSet::new(), format!("set {set}: "));
+    let mut elements = BTreeSet::new();
+    let name = format!("set {set}: ");
     for value in values {
         let text = String::from_utf8_lossy(strip_hash(value));
         let words = text.strip_prefix(&name).filter(|_| has_valid_hash(value));

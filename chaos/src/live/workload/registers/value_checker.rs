@@ -53,7 +53,8 @@ impl fmt::Display for Violation {
 
 /// Returns all violations in a register's history.
 pub(super) fn check(register: &Register, disks: Disks) -> Vec<Violation> {
-    let (pasts, gone) = (register.pasts(), gone(register));
+    let pasts = register.pasts();
+    let gone = gone(register);
     let mut wrong = Vec::new();
     for read in &register.reads {
         let refused = read.shown.iter().filter(|id| register.write(**id).status == WriteStatus::NotWritten);

@@ -47,7 +47,8 @@ pub(super) async fn step(session: &mut Session) -> Result<(), Failure> {
 
 /// Reads all accounts in one transaction. Returns how many of them have a value.
 pub(super) async fn audit(session: &Session, group: Group) -> Result<usize, Failure> {
-    let (mut operation, accounts) = (session.begin(group), Vec::from_iter(0..ACCOUNTS));
+    let mut operation = session.begin(group);
+    let accounts = Vec::from_iter(0..ACCOUNTS);
     let body = execute(session, &Txn { then: gets(group, &accounts), ..Txn::default() }).await?;
     operation.reads = values_in(session, &body, &accounts)?;
     let live_keys = operation.reads.iter().filter(|(_, value)| value.is_some()).count();
@@ -130,7 +131,8 @@ async fn transfer_in_one_shot(session: &mut Session, group: Group, accounts: [us
             if found == operation.reads {
                 return Err(session.violation(format!("true comparisons failed: {transaction:?} returned {body:?}")));
             }
-            (operation.reads, operation.writes) = (found, Vec::new());
+            operation.reads = found;
+            operation.writes = Vec::new();
         }
         Ok(())
     });

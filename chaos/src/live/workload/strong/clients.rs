@@ -54,7 +54,8 @@ pub(crate) struct StrongClients {
 impl StrongClients {
     /// Starts the clients. The strong namespace must exist.
     pub(crate) fn start(workload: StrongWorkload, client: Client, random: Random) -> StrongClients {
-        let (client, history) = (Arc::new(client), Arc::new(Mutex::new(History::new())));
+        let client = Arc::new(client);
+        let history = Arc::new(Mutex::new(History::new()));
         let mut clients = StrongClients { client, history, random, is_halted: Arc::default(), tasks: JoinSet::new() };
         match workload {
             StrongWorkload::Bank => (0..BANK_CLIENTS).for_each(|index| clients.spawn(Role::Bank, index)),
@@ -72,7 +73,8 @@ impl StrongClients {
     }
 
     fn spawn(&mut self, role: Role, index: usize) {
-        let (mut session, is_halted) = (self.session(index), Arc::clone(&self.is_halted));
+        let mut session = self.session(index);
+        let is_halted = Arc::clone(&self.is_halted);
         self.tasks.spawn(async move {
             while !is_halted.load(Ordering::Relaxed) {
                 let result = match role {
@@ -106,7 +108,8 @@ impl StrongClients {
         let groups: Vec<Group> = lock(&self.history).groups.keys().copied().collect();
         let mut live_keys = 0;
         for (index, group) in groups.into_iter().enumerate() {
-            let (session, begun) = (self.session(index), Instant::now());
+            let session = self.session(index);
+            let begun = Instant::now();
             live_keys += loop {
                 match count_values(&session, group).await {
                     Ok(count) => break count as u64,

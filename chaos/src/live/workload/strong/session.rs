@@ -142,7 +142,8 @@ impl Session {
 
     /// Writes or deletes the first key of a group. With `expected`, the write is a compare-and-set.
     pub(super) async fn write(&self, group: Group, value: ValueId, expected: Option<Read>) -> Result<(), Failure> {
-        let (key, mut operation) = (group.key(0), self.begin(group));
+        let key = group.key(0);
+        let mut operation = self.begin(group);
         let mut request = match value {
             Some(value) => Request::put(key.as_bytes(), value.to_string()),
             None => Request::delete(key.as_bytes()),

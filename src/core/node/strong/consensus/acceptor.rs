@@ -181,7 +181,8 @@ fn report<T: Default>(vote: &RegisterVote, detail: impl FnOnce(&Register) -> T) 
 /// Returns the number of partitions that this node owns in all live layouts without being one of their voters.
 /// In in-memory mode, any live layout counts, because a restart loses the votes in arriving and leaving partitions too.
 pub(crate) fn missing_votes(cx: &Context, store: &LocalStore) -> usize {
-    let (me, layouts) = (cx.me.node, &cx.view.layouts);
+    let me = cx.me.node;
+    let layouts = &cx.view.layouts;
     if layouts.newest().strong_generation().is_none() {
         return 0;
     }

@@ -149,7 +149,8 @@ impl Edit {
         }
         let revision = self.next_revision();
         let change = KeyChange { revision, content: content.map(|content| stamp(content, before.as_ref(), self.wall)) };
-        let (acks, replicas) = (self.register.head.quorum(), self.register.head.voters.len());
+        let acks = self.register.head.quorum();
+        let replicas = self.register.head.voters.len();
         let written = write_result(before.as_ref(), &change, self.wall);
         self.add_pending(key, revision, Some(change));
         StepResult::Written(Outcome::Written(WriteResult { acks, replicas, ..written }))

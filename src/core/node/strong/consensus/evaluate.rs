@@ -25,7 +25,9 @@ pub(crate) fn evaluate(
     wall: WallTime,
 ) -> Result<(StrongOutcome, BTreeMap<Key, KeyChange>), TransactionError> {
     let succeeded = transaction.comparisons.iter().all(|(key, comparison)| holds(comparison, values.get(key)));
-    let (mut changes, mut results, mut read_bytes) = (BTreeMap::<Key, KeyChange>::new(), Vec::new(), 0);
+    let mut changes = BTreeMap::<Key, KeyChange>::new();
+    let mut results = Vec::new();
+    let mut read_bytes = 0;
     for (key, operation) in if succeeded { &transaction.then } else { &transaction.otherwise } {
         let earlier = changes.get(key);
         let before = earlier.map_or_else(|| values.get(key).cloned(), KeyChange::version);
@@ -61,7 +63,8 @@ pub(crate) fn content_after(
         (KeyOperation::Delete, _) => return Ok(Some(None)),
         (KeyOperation::Put(content), _) => stamp(content.clone(), before, wall),
         (KeyOperation::Increment { by, ttl_ms }, None) => {
-            let (value, content_type) = (by.to_string().into(), COUNTER_CONTENT_TYPE.into());
+            let value = by.to_string().into();
+            let content_type = COUNTER_CONTENT_TYPE.into();
             stamp(
                 NewContent { value, content_type, expiry: NewExpiry::Ttl(*ttl_ms), ..NewContent::default() },
                 None,
@@ -71,7 +74,8 @@ pub(crate) fn content_after(
         (KeyOperation::Increment { by, .. }, Some(Version { content, .. })) => {
             let sum = str::from_utf8(&content.value).ok().and_then(|text| text.parse::<i64>().ok()?.checked_add(*by));
             let sum = sum.ok_or_else(|| TransactionError::NotIncrementable(KeyPrefix::new(key.as_bytes())))?;
-            let (value, written_at) = (sum.to_string().into(), HybridTime::from_wall(wall));
+            let value = sum.to_string().into();
+            let written_at = HybridTime::from_wall(wall);
             Arc::new(Content { value, written_at, mode: WriteMode::WithContext, ..Content::clone(content) })
         }
         (KeyOperation::Touch(ttl_ms), Some(version)) => {
@@ -136,7 +140,8 @@ pub(crate) fn read_result(version: Option<Version>) -> ReadResult {
 /// Returns the result of a write that replaced `before`, without acknowledgement counts.
 pub(crate) fn write_result(before: Option<&Version>, change: &KeyChange, wall: WallTime) -> WriteResult {
     let revision = change.version().map_or(change.revision, |version| revision_of(Some(&version)));
-    let (content, context) = (change.content.as_ref(), DotSet::from(revision_dot(revision)));
+    let content = change.content.as_ref();
+    let context = DotSet::from(revision_dot(revision));
     WriteResult {
         created: before.is_none(),
         live: if content.is_some() { context.clone() } else { DotSet::EMPTY },

@@ -99,7 +99,8 @@ impl Wake for TaskWaker {
 
 impl Executor {
     pub(crate) fn new(cx: &Context) -> Self {
-        let (mut random, shards) = (cx.random.clone().fork(), cx.me.shards as u64);
+        let mut random = cx.random.clone().fork();
+        let shards = cx.me.shards as u64;
         let environment = Environment {
             now: cx.now,
             view: Arc::clone(&cx.view),
@@ -132,7 +133,8 @@ impl Executor {
     pub(crate) fn enter(&mut self, cx: &mut Context, action: impl FnOnce(&Io)) {
         {
             let mut environment = self.io.lock();
-            (environment.now, environment.view) = (cx.now, Arc::clone(&cx.view));
+            environment.now = cx.now;
+            environment.view = Arc::clone(&cx.view);
         }
         action(&self.io);
         while let Some(id) = self.next_woken() {
@@ -233,7 +235,8 @@ impl Io {
 
     /// Records a loss that was found under `view`, unless a recovery was in progress then.
     pub(crate) fn report_loss(&self, view: &View, partition: PartitionId, loss: Loss) {
-        let (now, generation) = (self.now().time, view.layouts.oldest().strong_generation());
+        let now = self.now().time;
+        let generation = view.layouts.oldest().strong_generation();
         self.lock().losses.record(now, generation, partition, loss);
     }
 
@@ -301,7 +304,8 @@ impl Io {
         let (sender, responses) = unbounded();
         let mut environment = self.lock();
         environment.last_call += environment.shards;
-        let (id, waiting) = (environment.last_call, nodes.iter().map(|node| (*node, ())).collect());
+        let id = environment.last_call;
+        let waiting = nodes.iter().map(|node| (*node, ())).collect();
         environment.calls.insert(id, OpenCall { waiting, deadline, responses: sender, traces: Vec::new() });
         environment.deadlines.insert((deadline, id));
         Call { io: self.clone(), id, responses }

@@ -209,7 +209,8 @@ impl Proposer {
                 continue;
             }
             if let Err(failure) = self.run_round().await {
-                (self.register, self.maintenance) = (None, Maintenance::None);
+                self.register = None;
+                self.maintenance = Maintenance::None;
                 self.responders.clear();
                 self.io.emit(NodeEvent::StrongRoundFailed);
                 // After a rejection the steps get another round. Without a quorum, waiting would not help.
@@ -289,7 +290,8 @@ impl Proposer {
 
     /// Fails if too few of the register's voters are up. Nothing is proposed then, so no outcome becomes unknown.
     fn check_reachable(&self, register: &Register) -> Result<(), Failure> {
-        let (view, required) = (self.io.view(), register.head.quorum());
+        let view = self.io.view();
+        let required = register.head.quorum();
         let reachable = register.head.voters.keys().filter(|node| view.is_up(**node)).count();
         if reachable < required { Err(Failure::TooFewReplicas { required, reachable }) } else { Ok(()) }
     }
@@ -297,7 +299,8 @@ impl Proposer {
     /// Runs Paxos phase 1, and returns the register to continue from (prepare rule).
     async fn prepare(&mut self) -> Result<Register, Failure> {
         let view = self.io.view();
-        let (layouts, owners) = (&view.layouts, view.layouts.replicas(self.partition));
+        let layouts = &view.layouts;
+        let owners = view.layouts.replicas(self.partition);
         let generation = layouts.newest().strong_generation().ok_or(Failure::NotReady)?;
         // In memory, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
         let in_memory = self.config.durability == Durability::Memory;
@@ -313,8 +316,11 @@ impl Proposer {
         }
         self.highest_ballot = ballot;
         let request = StrongRequest::Prepare(self.partition, ballot);
-        let (mut call, mut is_repeated) = (self.io.call(&owners, request.clone(), self.phase_deadline()), false);
-        let (mut voters, mut highest, mut all_stored) = (Voters::new(), None::<Arc<Register>>, Some(DotSet::EMPTY));
+        let mut call = self.io.call(&owners, request.clone(), self.phase_deadline());
+        let mut is_repeated = false;
+        let mut voters = Voters::new();
+        let mut highest = None::<Arc<Register>>;
+        let mut all_stored = Some(DotSet::EMPTY);
         while let Some((node, response)) = call.next().await {
             let Some((vote, stored)) = self.promise_in(response)? else { continue };
             voters.extend(vote.voter.map(|voter| (node, voter)));
@@ -340,7 +346,8 @@ impl Proposer {
                 // An owner may have stored a write after its promise, and a later promise may have a register that has
                 // dropped that write. It would count as lost, so ask again now that no earlier register can be accepted.
                 if highest.is_some() && !std::mem::replace(&mut is_repeated, true) {
-                    (voters, all_stored) = (Voters::new(), Some(DotSet::EMPTY));
+                    voters = Voters::new();
+                    all_stored = Some(DotSet::EMPTY);
                     call = self.io.call(&owners, request.clone(), self.phase_deadline());
                     continue;
                 }
@@ -391,10 +398,12 @@ impl Proposer {
             return Ok(register);
         }
         let register = Arc::new(self.prepare().await?);
-        let (head, (ballot, voters)) = (&register.head, &self.unchanged_since);
+        let head = &register.head;
+        let (ballot, voters) = &self.unchanged_since;
         if (head.generation(), &head.voters) != (ballot.generation, voters) {
             self.unchanged_since = (head.stamp.ballot, head.voters.clone());
-            (self.storing, self.stored) = (DotSet::EMPTY, DotSet::EMPTY);
+            self.storing = DotSet::EMPTY;
+            self.stored = DotSet::EMPTY;
         }
         self.register = Some(Arc::clone(&register));
         self.responders.clear();
@@ -411,8 +420,8 @@ impl Proposer {
         let needs_round = !only_opens || !self.in_doubt.is_empty() || self.maintenance != Maintenance::None;
         let is_usable = |register: &Arc<Register>| !needs_round && self.check_reachable(register).is_ok();
         let Some(current) = self.held_register().filter(is_usable) else { return false };
-        let (mut edit, batch) =
-            (Edit::new(Register::clone(&current), &DotSet::EMPTY, self.io.now().wall), self.take_batch(0));
+        let mut edit = Edit::new(Register::clone(&current), &DotSet::EMPTY, self.io.now().wall);
+        let batch = self.take_batch(0);
         for proposal in self.load_values(&current, &mut edit, batch).await {
             self.reply(&proposal, Ok(edit.apply(proposal.step.clone())));
         }
@@ -455,10 +464,12 @@ impl Proposer {
         if stamp.round > 1 {
             let layouts = Arc::clone(&self.io.view().layouts);
             let voters = next_voters(&next, &layouts, self.partition, &self.responders);
-            (next.voters_chosen, next.layout) = (voters.is_none(), next.layout.max(layouts.newest().version));
+            next.voters_chosen = voters.is_none();
+            next.layout = next.layout.max(layouts.newest().version);
             if let Some(voters) = voters {
                 self.io.emit(NodeEvent::VotersChanged);
-                (next.head.voters, maintenance) = (voters, Maintenance::ChangeVoters);
+                next.head.voters = voters;
+                maintenance = Maintenance::ChangeVoters;
             }
         }
         self.accept(Arc::new(next), maintenance).await
@@ -555,7 +566,8 @@ impl Proposer {
             } else if line().any(|last| last.ballot <= stamp.ballot) {
                 self.queue.push_back(proposal);
             } else {
-                let (required, coordinator) = (chosen.head.quorum(), None);
+                let required = chosen.head.quorum();
+                let coordinator = None;
                 self.reply(&proposal, Err(Failure::OutcomeUnknown { required, acks: 0, coordinator }));
             }
         }
@@ -568,8 +580,12 @@ impl Proposer {
                 continue;
             }
             self.storing.union(&write.dots);
-            let (io, handle, partition) = (self.io.clone(), self.handle.clone(), self.partition);
-            let (key, write, stamp) = (key.clone(), write.clone(), chosen.head.stamp);
+            let io = self.io.clone();
+            let handle = self.handle.clone();
+            let partition = self.partition;
+            let key = key.clone();
+            let write = write.clone();
+            let stamp = chosen.head.stamp;
             let large_bytes = self.config.slow_transfer_bytes;
             self.io.spawn(async move {
                 let is_stored = replicate::store(&io, partition, stamp, key, &write, large_bytes).await;

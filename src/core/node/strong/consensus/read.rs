@@ -81,9 +81,11 @@ pub(crate) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time
     if let Some(change) = register.pending.get(key).and_then(|write| write.change.as_ref()) {
         return Ok(change.version());
     }
-    let (view, irrelevant) = (io.view(), register.revisions_irrelevant_to(key));
+    let view = io.view();
+    let irrelevant = register.revisions_irrelevant_to(key);
     let partition = view.layout().partitioning.of(key);
-    let (owners, mut states) = (view.layouts.replicas(partition), Vec::new());
+    let owners = view.layouts.replicas(partition);
+    let mut states = Vec::new();
     for nodes in [&[view.me], owners.as_slice()] {
         states.clear();
         let mut call = io.call(nodes, StrongRequest::Read(key.clone()), deadline);

@@ -31,7 +31,8 @@ pub(super) async fn store(
     large_bytes: usize,
 ) -> bool {
     let layouts = Arc::clone(&io.view().layouts);
-    let (owners, layout) = (layouts.replicas(partition), layouts.newest().version);
+    let owners = layouts.replicas(partition);
+    let layout = layouts.newest().version;
     let row = |layout: &Arc<Layout>| {
         let replicas = Nodes::from_slice(layout.primaries(partition));
         TallyRow {
@@ -46,7 +47,9 @@ pub(super) async fn store(
     for attempt in 0..ATTEMPTS + usize::from(is_large) {
         let unconfirmed: Vec<_> = tally.unconfirmed().collect();
         let message = |id| {
-            let (key, state, dots) = (key.clone(), write.state(), write.dots.clone());
+            let key = key.clone();
+            let state = write.state();
+            let dots = write.dots.clone();
             let request = Some(RequestId::Strong(id));
             let write = ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout };
             if is_large && attempt == 0 {

@@ -62,7 +62,8 @@ impl Request {
 
     /// Returns a request that serves both: it has the later deadline and the higher priority.
     pub(crate) fn merged_with(self, other: Request) -> Request {
-        let (started, waits_until) = (self.started.min(other.started), self.waits_until.min(other.waits_until));
+        let started = self.started.min(other.started);
+        let waits_until = self.waits_until.min(other.waits_until);
         Request { started, waits_until, ..if other.deadline > self.deadline { other } else { self } }
     }
 
@@ -94,7 +95,8 @@ impl Request {
 
     /// Returns a new attempt whose record is in the partition of `key`, or in any partition.
     pub(crate) fn new_attempt(&self, key: Option<&Key>) -> Attempt {
-        let (random, mask) = (self.io.random(), u64::MAX >> self.io.view().layout().partitioning.count().ilog2());
+        let random = self.io.random();
+        let mask = u64::MAX >> self.io.view().layout().partitioning.count().ilog2();
         Attempt { started: self.started, id: key.map_or(random, |key| (key.hash64() & !mask) | (random & mask)) }
     }
 
@@ -110,7 +112,8 @@ impl Request {
     /// Checks that all keys with `prefix` are strong, and that no node can still treat them as eventual (switch rule).
     pub(crate) fn check_strong(&self, prefix: &[u8]) -> Result<(), Failure> {
         let view = self.io.view();
-        let (oldest, newest) = (view.layouts.oldest(), view.layouts.newest());
+        let oldest = view.layouts.oldest();
+        let newest = view.layouts.newest();
         if !newest.is_strong(prefix) {
             return Err(TransactionError::NotStrong(KeyPrefix::new(prefix)).into());
         }
@@ -143,7 +146,8 @@ impl Request {
                 continue;
             }
             let timeout = if step.is_repeatable() { self.half_the_time() } else { self.remaining() };
-            let (timeout_ms, explain) = (timeout.as_millis() as u64, self.io.explain());
+            let timeout_ms = timeout.as_millis() as u64;
+            let explain = self.io.explain();
             let request = StrongRequest::Propose { partition, step: step.clone(), timeout_ms, explain };
             let response = self.io.call(&[owner], request, self.io.after(timeout)).next().await;
             failure = match response {

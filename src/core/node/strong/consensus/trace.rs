@@ -106,7 +106,8 @@ impl Traces {
         let Some(trace) = self.0.get_mut(&origin) else { return };
         let elapsed_us = trace.elapsed_us(now);
         let Some(call) = trace.own.get_mut(&id).into_iter().flatten().find(|call| call.node == from) else { return };
-        (call.responded_us, call.result) = (Some(elapsed_us), response.into());
+        call.responded_us = Some(elapsed_us);
+        call.result = response.into();
         let StrongResponse::Explained(_, remote) = response else { return };
         // The clocks of the nodes are unrelated, so assume that the request and the response took equally long.
         let offset_us = call.sent_us + elapsed_us.saturating_sub(call.sent_us).saturating_sub(remote.took_us) / 2;
@@ -123,7 +124,8 @@ impl Traces {
     /// Ends a trace. If it has too many calls, this node's own rounds take precedence, because they outline the request.
     pub(super) fn finish(&mut self, origin: Origin, me: NodeId, now: Time) -> Option<Explanation> {
         let trace = self.0.remove(&origin)?;
-        let (took_us, mut count) = (trace.elapsed_us(now), 0);
+        let took_us = trace.elapsed_us(now);
+        let mut count = 0;
         let fits = |round: &Vec<ReplicaCall>| {
             count += round.len();
             count <= Explanation::MAX_CALLS

@@ -22,7 +22,8 @@ pub(super) fn next_voters(
     if layouts.newest().version < register.layout {
         return None;
     }
-    let (owners, mut voters) = (layouts.newest().primaries(partition), register.head.voters.clone());
+    let owners = layouts.newest().primaries(partition);
+    let mut voters = register.head.voters.clone();
     let is_gone = |node: NodeId, voter: &VoterId| {
         responders.get(&node).is_some_and(|current| current != voter)
             || layouts.declared_dead(node)
@@ -95,8 +96,10 @@ pub(super) fn first_register(
         register.locks.retain(|_, lock| !lock.reserved().any(|dot| stored.contains(dot)));
     }
     register.head.revision = register.head.revision.max(last_stored).max(base_revision);
-    (register.head.voters, register.voters_chosen) = (voters.clone(), false);
-    (register.layout, register.ancestry) = (0, Vec::new());
+    register.head.voters = voters.clone();
+    register.voters_chosen = false;
+    register.layout = 0;
+    register.ancestry = Vec::new();
 
     let mut accounted: DotSet = register.locks.values().flat_map(|lock| lock.reserved()).collect();
     register.pending.values().map(|write| &write.dots).chain([stored]).for_each(|dots| accounted.union(dots));

@@ -217,7 +217,9 @@ impl Locked {
 
     /// Returns the combined effect of `members`, and the result and the changed keys of each.
     fn evaluate(&self, io: &Io, members: &[Member]) -> (Decision, Vec<(Executed, Vec<Key>)>) {
-        let (mut values, mut decision, mut results) = (self.values.clone(), self.unchanged(), Vec::new());
+        let mut values = self.values.clone();
+        let mut decision = self.unchanged();
+        let mut results = Vec::new();
         for member in members {
             let next_revision = |key: &Key| match (decision.get(key), self.revisions.get(key)) {
                 (Some(Some(earlier)), _) => earlier.revision.saturating_add(1),
@@ -240,7 +242,8 @@ impl Locked {
 
 /// Commits if the record is still open. This also proves that all locks were held until now (decision rule).
 async fn decide(request: &Request, attempt: Attempt, decision: Decision) -> Result<(), Failure> {
-    let (partition, step) = (request.record_partition(attempt), Step::Record(attempt, RecordStep::Decide(decision)));
+    let partition = request.record_partition(attempt);
+    let step = Step::Record(attempt, RecordStep::Decide(decision));
     let unknown = loop {
         let sent_at = request.io().now().time;
         match request.with_half_the_time().step(partition, step.clone()).await {

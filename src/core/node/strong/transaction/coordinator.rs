@@ -143,7 +143,8 @@ impl Coordinator {
         if transaction.written_keys().is_empty() {
             return self.snapshots.execute(request, transaction).await;
         }
-        let (io, keys) = (request.io(), transaction.keys());
+        let io = request.io();
+        let keys = transaction.keys();
         let mut partitions: BTreeSet<_> = keys.iter().map(|key| request.partition_of(key)).collect();
         if let Some(partition) =
             partitions.pop_first().filter(|_| partitions.is_empty() && fits_in_message(transaction))
@@ -178,7 +179,8 @@ impl Coordinator {
 
     /// Queues a transaction at the first node of the layout that responds, or else at this node.
     async fn forward(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
-        let (io, view) = (request.io(), request.io().view());
+        let io = request.io();
+        let view = request.io().view();
         if request.before_last_step().remaining().is_zero() {
             return CONTENDED;
         }
@@ -223,7 +225,8 @@ impl Coordinator {
 
 /// Checks the size limits, that all keys are strong, and that there is space for the values.
 fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
-    let (keys, view) = (transaction.keys(), request.io().view());
+    let keys = transaction.keys();
+    let view = request.io().view();
     if keys.len() > MAX_TRANSACTION_KEYS {
         return Err(TransactionError::TooManyKeys.into());
     }

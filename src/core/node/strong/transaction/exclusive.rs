@@ -58,7 +58,8 @@ impl Exclusive {
         prefix: &KeyPrefix,
         writers: OtherWriters,
     ) -> Result<Exclusive, Failure> {
-        let (io, view) = (request.io(), request.io().view());
+        let io = request.io();
+        let view = request.io().view();
         // A pause may span several strong namespaces. It does not affect the eventual keys between them.
         let inner = view
             .layouts
@@ -113,7 +114,8 @@ async fn step_each(
     partitions: &[PartitionId],
     step: impl Fn(PartitionId) -> Step,
 ) -> Result<(), Failure> {
-    let (io, mut groups) = (request.io(), Vec::new());
+    let io = request.io();
+    let mut groups = Vec::new();
     for group in partitions.chunks(PARTITIONS_PER_GROUP) {
         let steps: Vec<_> = group.iter().map(|partition| request.step(*partition, step(*partition))).collect();
         let mut steps = Box::pin(maybe_done(join_all(steps)));
@@ -141,7 +143,8 @@ async fn hold(
     releaser: PrefixReleaser,
 ) {
     while let Either::Right(_) = select(&mut released, pin!(io.sleep_until(io.after(TRANSACTION_LEASE / 4)))).await {
-        let (request, lease) = (Request::new(&io, TRANSACTION_LEASE), Arc::clone(&lease));
+        let request = Request::new(&io, TRANSACTION_LEASE);
+        let lease = Arc::clone(&lease);
         // Renewals overlap, so that one lost message does not use up the lease.
         io.spawn(async move { drop(renew(&request, attempt, &lease).await) });
     }

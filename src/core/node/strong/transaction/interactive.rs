@@ -109,7 +109,8 @@ pub(crate) async fn begin(
         }
         None => None,
     };
-    let (expires_at, prefix) = (expiry(&io, ttl), prefix.map(|(prefix, _)| prefix));
+    let expires_at = expiry(&io, ttl);
+    let prefix = prefix.map(|(prefix, _)| prefix);
     let (summary, operations) = table.add(|id| OpenTransaction {
         id,
         user,
@@ -120,7 +121,10 @@ pub(crate) async fn begin(
         exclusive: prefix,
         expires_at,
     })?;
-    let (id, snapshot, reads, levels) = (summary.id, BTreeMap::new(), BTreeMap::new(), vec![BTreeMap::new()]);
+    let id = summary.id;
+    let snapshot = BTreeMap::new();
+    let reads = BTreeMap::new();
+    let levels = vec![BTreeMap::new()];
     let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
     let mut transaction =
         Interactive { io, coordinator, table, summary, ttl, exclusive, reads, levels, prefetch, snapshot, writes };
@@ -132,7 +136,8 @@ pub(crate) async fn begin(
 /// Fails if this node reaches no partition's majority, so that the client tries another node.
 pub(crate) fn check_reachable(io: &Io) -> Result<(), Failure> {
     let view = io.view();
-    let (layout, required) = (view.layout(), view.layout().copies() / 2 + 1);
+    let layout = view.layout();
+    let required = view.layout().copies() / 2 + 1;
     let mut up = layout
         .partitioning
         .all()
@@ -227,7 +232,8 @@ impl Interactive {
         if self.has_lost_prefix() {
             committed.get_or_insert(Outcome::Failed(TransactionError::Conflict.into()));
         }
-        let (id, user) = (self.summary.id, self.summary.user.clone());
+        let id = self.summary.id;
+        let user = self.summary.user.clone();
         self.table.end(id, committed);
         // The table no longer holds the sender, so the queue ends after the operations that are already in it.
         while let Some(Waiting { request, caller, operation }) = operations.next().await {

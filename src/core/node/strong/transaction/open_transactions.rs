@@ -65,7 +65,8 @@ fn unknown(node: NodeId) -> Failure {
 
 /// Sends a request to the node that holds its transaction, which may be this node.
 pub(crate) async fn forward(request: &Request, interactive: InteractiveRequest) -> Result<Outcome, Failure> {
-    let (io, node) = (request.io(), interactive.id.node);
+    let io = request.io();
+    let node = interactive.id.node;
     let view = io.view();
     if node != view.me && !view.peers.contains_key(&node) && !view.layouts.members().contains(&node) {
         return Err(unavailable(&interactive, TransactionError::NotFound));
@@ -86,7 +87,8 @@ pub(crate) async fn forward(request: &Request, interactive: InteractiveRequest) 
 pub(crate) async fn list_all(request: &Request) -> Outcome {
     let view = request.io().view();
     let nodes: Vec<NodeId> = view.peers.keys().copied().chain([view.me]).collect();
-    let (mut call, mut all) = (request.io().call(&nodes, StrongRequest::ListOpen, request.deadline()), Vec::new());
+    let mut call = request.io().call(&nodes, StrongRequest::ListOpen, request.deadline());
+    let mut all = Vec::new();
     while let Some((_, response)) = call.next().await {
         if let StrongResponse::Outcome(Outcome::Strong(StrongOutcome::Open(open))) = response {
             all.extend(open);
@@ -144,8 +146,10 @@ impl OpenTransactions {
         bytes: usize,
         commit: impl Future<Output = Result<(), Failure>>,
     ) -> Result<(), Failure> {
-        let (tenant, bytes, waiting, mut retry) =
-            (Tenant::named(user), bytes.min(MAX_COMMITTING_BYTES), request.with_half_the_time(), 0);
+        let tenant = Tenant::named(user);
+        let bytes = bytes.min(MAX_COMMITTING_BYTES);
+        let waiting = request.with_half_the_time();
+        let mut retry = 0;
         while lock(&self.0).committing.shortfall(tenant, bytes) > 0 {
             if !waiting.pause_for_retry(retry).await {
                 return Err(Failure::Overloaded);
@@ -159,7 +163,8 @@ impl OpenTransactions {
     }
 
     pub(super) fn update(&self, summary: &OpenTransaction, memory_bytes: usize) {
-        let (table, tenant) = (&mut *lock(&self.0), Tenant::named(&summary.user));
+        let table = &mut *lock(&self.0);
+        let tenant = Tenant::named(&summary.user);
         if let Some((stored, _, bytes)) = table.open.get_mut(&summary.id.number) {
             table.memory.remove(tenant, std::mem::replace(bytes, memory_bytes));
             table.memory.add(tenant, memory_bytes);
@@ -187,7 +192,8 @@ impl OpenTransactions {
     pub(crate) fn submit(&self, request: Request, caller: StrongCaller, interactive: InteractiveRequest) {
         let io = request.io().clone();
         let table = &mut *lock(&self.0);
-        let (id, is_commit) = (interactive.id, matches!(interactive.operation, InteractiveOperation::Commit { .. }));
+        let id = interactive.id;
+        let is_commit = matches!(interactive.operation, InteractiveOperation::Commit { .. });
         let is_allowed = |owner: &String| interactive.user.as_ref().is_none_or(|user| user == owner);
         let outcome = match (table.open.get_mut(&id.number), table.ended.get(&id.number)) {
             _ if id.process != table.last.process => {

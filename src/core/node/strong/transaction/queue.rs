@@ -60,7 +60,9 @@ struct Batch {
 impl Member {
     /// Passes a new member to `start`, and waits for its result. Fails as contended if no batch claims it in time.
     pub(super) async fn run(request: &Request, transaction: &Arc<Transaction>, start: impl FnOnce(Member)) -> Executed {
-        let (io, is_claimed, (result, mut received)) = (request.io(), Arc::default(), oneshot::channel());
+        let io = request.io();
+        let is_claimed = Arc::default();
+        let (result, mut received) = oneshot::channel();
         start(Member {
             request: request.clone(),
             transaction: Arc::clone(transaction),
@@ -108,9 +110,11 @@ impl Queue {
 
     /// Starts those of `members` whose keys are free. The others wait.
     fn dispatch(&self, members: Vec<Member>) {
-        let (state, mut batch) = (&mut *lock(&self.state), Batch::default());
+        let state = &mut *lock(&self.state);
+        let mut batch = Batch::default();
         for member in members.into_iter().filter(|member| !member.result.is_canceled()) {
-            let (keys, bytes) = (member.transaction.keys(), member.transaction.new_bytes().unwrap_or_default());
+            let keys = member.transaction.keys();
+            let bytes = member.transaction.new_bytes().unwrap_or_default();
             if state.are_free(&keys) && !batch.has_room(&keys, bytes) {
                 self.start(state, std::mem::take(&mut batch));
             }

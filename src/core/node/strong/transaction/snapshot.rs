@@ -18,7 +18,8 @@ pub(super) async fn run_batch(request: Request, members: Vec<Member>) {
     let collect = || join_all(keys.iter().map(|key| request.get(key)).collect::<Vec<_>>());
     let first = collect().await;
     let mut second = if keys.len() > 1 { collect().await } else { Vec::new() }.into_iter();
-    let (mut values, mut unstable) = (Values::new(), BTreeSet::new());
+    let mut values = Values::new();
+    let mut unstable = BTreeSet::new();
     for (key, first) in keys.iter().zip(first) {
         let second = second.next();
         match first
