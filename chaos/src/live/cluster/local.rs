@@ -203,7 +203,7 @@ pub(crate) fn find_binary(named: Option<&Path>) -> Result<PathBuf, String> {
     if binary.is_file() {
         return binary.canonicalize().map_err(|error| format!("{}: {error}", binary.display()));
     }
-    let release = if cfg!(debug_assertions) { "" } else { " --release" };
+    let release = if binary.ends_with("release/dunlin") { " --release" } else { "" };
     Err(format!("{} does not exist; build it with: cargo build{release} --bin dunlin", binary.display()))
 }
 
