@@ -14,6 +14,11 @@ pub fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
 
 /// Consumes a varint from the front of `bytes`. Returns `None` if it is truncated or exceeds 64 bits.
 pub fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    // Most varints of a key file have one byte.
+    if let [byte @ ..0x80, rest @ ..] = *bytes {
+        *bytes = rest;
+        return Some(u64::from(*byte));
+    }
     let mut number = 0;
     for (at, byte) in bytes.iter().enumerate().take(MAX_VARINT_BYTES) {
         let seven = u64::from(byte & 0x7f);

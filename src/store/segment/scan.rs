@@ -147,7 +147,7 @@ impl<'a, D: Disk> Window<'a, D> {
     fn zeros_at(&mut self, offset: u64) -> Result<u64, DiskError> {
         for length in [PAGE_BYTES, FRAME_ALIGNMENT] {
             let bytes = self.get(offset, length)?;
-            if bytes.len() == length && bytes.iter().all(|byte| *byte == 0) {
+            if bytes.len() == length && [0; PAGE_BYTES].starts_with(bytes) {
                 return Ok(length as u64);
             }
         }
