@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{dunlin, wait_for};
-use dunlin_client::Request;
+use dunlin_client::{Request, Response};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -19,11 +19,18 @@ fn start(home: &Path, nodes: usize) -> Cluster {
 }
 
 fn get(cluster: &Cluster, key: &str) -> Option<Vec<u8>> {
-    let response = cluster.send(Request::get(key.as_bytes()).query("r", "all"));
+    value_in(&cluster.send(read_request(key)))
+}
+
+fn read_request(key: &str) -> Request {
+    Request::get(key.as_bytes()).query("r", "all")
+}
+
+fn value_in(response: &Response) -> Option<Vec<u8>> {
     match response.status.as_u16() {
         200 => Some(response.body.to_vec()),
         404 => None,
-        other => panic!("{key}: {other}"),
+        _ => panic!("{response:?}"),
     }
 }
 
@@ -127,11 +134,13 @@ struct Expected(std::collections::BTreeMap<usize, Option<Vec<u8>>>);
 
 impl Expected {
     fn put(&mut self, cluster: &Cluster, numbers: Range<usize>, round: u8) {
+        let mut writes = Vec::new();
         for number in numbers {
             let value = vec![round; 100 + number];
-            cluster.put(key(number).as_bytes(), &value);
+            writes.push(Request::put(key(number).as_bytes(), value.clone()));
             self.0.insert(number, Some(value));
         }
+        cluster.write_all(writes);
     }
 
     fn delete(&mut self, cluster: &Cluster, numbers: Range<usize>) {
@@ -142,8 +151,9 @@ impl Expected {
     }
 
     fn compare(&self, cluster: &Cluster) {
-        for (number, value) in &self.0 {
-            assert_eq!(get(cluster, &key(*number)), *value, "{number}");
+        let responses = cluster.send_all(self.0.keys().map(|number| read_request(&key(*number))));
+        for ((number, value), response) in self.0.iter().zip(&responses) {
+            assert_eq!(value_in(response), *value, "{number}");
         }
     }
 }

@@ -96,9 +96,9 @@ fn bootstrapping(node: &Node) -> BTreeSet<u64> {
 /// Writes every record with `w=all`.
 #[track_caller]
 fn write_everything(node: &Node) {
-    for number in 0..RECORDS {
-        let request = Request::put(&key(number), format!("value {number}")).query("w", "all");
-        assert!(node.send(request).status.is_success());
+    let writes = (0..RECORDS).map(|number| Request::put(&key(number), format!("value {number}")).query("w", "all"));
+    for response in BlockingClient::new([node.url()]).send_all(writes) {
+        assert!(response.status.is_success(), "{response:?}");
     }
 }
 
@@ -106,10 +106,8 @@ fn write_everything(node: &Node) {
 #[track_caller]
 fn read_everything(nodes: &[&Node]) {
     for node in nodes {
-        let client = BlockingClient::new([node.url()]);
-        for number in 0..RECORDS {
-            let request = Request::get(&key(number)).query("r", "all").query("sloppy", "false");
-            let response = client.send(request);
+        let reads = (0..RECORDS).map(|number| Request::get(&key(number)).query("r", "all").query("sloppy", "false"));
+        for (number, response) in BlockingClient::new([node.url()]).send_all(reads).iter().enumerate() {
             let value = String::from_utf8_lossy(&response.body).into_owned();
             assert_eq!((response.status.as_u16(), value), (200, format!("value {number}")), "record {number}");
         }

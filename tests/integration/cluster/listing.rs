@@ -71,7 +71,7 @@ fn export(cluster: &Cluster) -> (Vec<u8>, BTreeMap<String, Vec<Value>>) {
 fn every_node_lists_the_same_keys_without_deleted_ones() {
     let cluster = cluster(3);
     let keys: Vec<String> = (0..300).map(|number| format!("user/{number:03}")).collect();
-    keys.iter().for_each(|key| cluster.put(key.as_bytes(), key.as_bytes()));
+    cluster.write_all(keys.iter().map(|key| Request::put(key.as_bytes(), key.clone())));
     cluster.put(b"other", b"x");
     for key in &keys[100..110] {
         assert_eq!(cluster.send(Request::delete(key.as_bytes())).status, 204);

@@ -47,6 +47,18 @@ impl Cluster {
         self.client.send(request)
     }
 
+    /// See [`BlockingClient::send_all`].
+    pub(crate) fn send_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
+        self.client.send_all(requests)
+    }
+
+    /// Sends independent writes concurrently, and asserts that all succeeded.
+    pub(crate) fn write_all(&self, requests: impl IntoIterator<Item = Request>) {
+        for response in self.send_all(requests) {
+            assert!(response.status.is_success(), "{response:?}");
+        }
+    }
+
     /// Writes a value and asserts that the write succeeded.
     pub(crate) fn put(&self, key: &[u8], value: &[u8]) {
         let response = self.send(Request::put(key, value.to_vec()));

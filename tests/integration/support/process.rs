@@ -1,6 +1,8 @@
 //! Runs the `dunlin` binary and waits for conditions. All tests that start nodes build on this module.
 
+use super::requests::with_long_timeout;
 use dunlin_client::{Client, Request, Response};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use rustix::fs::{Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty;
@@ -14,6 +16,9 @@ use tempfile::NamedTempFile;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Number of requests that [`BlockingClient::send_all`] has in flight.
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// Number of log lines printed per process when a test fails.
 const LOG_TAIL_LINES: usize = 8;
@@ -73,6 +78,14 @@ impl BlockingClient {
     #[track_caller]
     pub(crate) fn send(&self, request: Request) -> Response {
         self.runtime.block_on(self.client.send(request)).unwrap()
+    }
+
+    /// Sends independent requests concurrently, so that the nodes share packets and syncs among them. Returns the
+    /// responses in the order of the requests. Panics if one does not arrive.
+    #[track_caller]
+    pub(crate) fn send_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
+        let responses = stream::iter(requests).map(|request| self.client.send(with_long_timeout(request)));
+        self.runtime.block_on(responses.buffered(MAX_CONCURRENT_REQUESTS).try_collect()).unwrap()
     }
 }
 
