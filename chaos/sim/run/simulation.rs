@@ -324,10 +324,13 @@ mod tests {
     /// simulation and the arrival time of the data.
     fn with_late_data(seed: u64) -> Option<(Simulation, Time)> {
         let mut random = Random::from_seed(seed);
-        let config = Reduction::default().draw(&mut random);
-        if config.survivors == Survivors::All || config.network.tail == 0.0 {
+        let mut config = Reduction::default().draw(&mut random);
+        if config.survivors == Survivors::All {
             return None;
         }
+        // Many messages are delayed, and the phase ends while the clients are still writing.
+        config.network.tail = 0.1;
+        config.max_safety_phase = Duration::from_secs(2);
         let mut simulation = Simulation::new(config, random, &DunlinMachine::build, Verbosity::Quiet);
         simulation.run_safety_phase();
         simulation.faults.heal(&mut simulation.world);
@@ -338,7 +341,7 @@ mod tests {
         (arrival > simulation.now()).then_some((simulation, arrival))
     }
 
-    /// About one seed in 100 has such data, so the test searches for four of them.
+    /// Not every seed has such data, so the test searches for four of them.
     #[test]
     fn final_reads_wait_for_messages_from_nodes_that_stay_down() {
         let mut runs = (0..3000).filter_map(with_late_data);
