@@ -6,6 +6,7 @@
 # Needs Python 3 and a package index, and installs its tools in target/python.
 # The console, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
 # The proxies suite also needs nginx and HAProxy, and installs them in the same way.
+# The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
@@ -41,15 +42,31 @@ install_packages() {
     fi
 }
 
-# Prints the path of Chromium or Chrome, after installing it if that is possible.
-find_chromium() {
-    command -v chromium || command -v chromium-browser || command -v google-chrome && return
-    install_packages chromium
-    command -v chromium || { echo "install Chromium, or set CHROMIUM to its path" >&2; return 1; }
+# Installs Playwright, and a browser if that is possible. Sets `CHROMIUM`. The headless shell needs much less CPU time
+# than the whole browser.
+prepare_browser() {
+    install 'playwright>=1.48,<2'
+    if [ -z "${CHROMIUM:-}" ]; then
+        hash chromium-headless-shell 2> /dev/null || install_packages chromium-headless-shell ||
+            echo "cannot install the headless shell; looking for another browser" >&2
+        CHROMIUM=$(command -v chromium-headless-shell || command -v chromium || command -v chromium-browser ||
+            command -v google-chrome) || { echo "install Chromium, or set CHROMIUM to its path" >&2; exit 1; }
+    fi
+    export CHROMIUM
+}
+
+prepare_proxies() {
+    PATH=$PATH:/usr/sbin
+    hash nginx haproxy 2> /dev/null || install_packages nginx haproxy
+    hash nginx haproxy || { echo "install nginx and HAProxy" >&2; exit 1; }
 }
 
 run() (
     case $1 in
+    tools)
+        prepare_browser
+        prepare_proxies
+        ;;
     conformance)
         start_cluster
         "$tools/python" -m pytest --quiet -r s tests/conformance --url "$url" --token "$token"
@@ -72,19 +89,13 @@ run() (
         "$tools/python" -m pytest --quiet
         ;;
     console)
-        install 'playwright>=1.48,<2'
-        CHROMIUM=${CHROMIUM:-$(find_chromium)}
-        export CHROMIUM
+        prepare_browser
         "$tools/ruff" check --quiet tests/console
         "$tools/python" -m pytest --quiet tests/console
         ;;
     proxies)
-        install 'playwright>=1.48,<2'
-        CHROMIUM=${CHROMIUM:-$(find_chromium)}
-        export CHROMIUM
-        PATH=$PATH:/usr/sbin
-        hash nginx haproxy 2> /dev/null || install_packages nginx haproxy
-        hash nginx haproxy || { echo "install nginx and HAProxy" >&2; exit 1; }
+        prepare_browser
+        prepare_proxies
         "$tools/ruff" check --quiet tests/proxies
         "$tools/python" -m pytest --quiet tests/proxies
         ;;
@@ -102,9 +113,7 @@ run() (
         ;;
     typescript)
         command -v npm > /dev/null || { echo "install Node.js 20 or later, with npm" >&2; exit 1; }
-        install 'playwright>=1.48,<2'
-        CHROMIUM=${CHROMIUM:-$(find_chromium)}
-        export CHROMIUM
+        prepare_browser
         "$tools/ruff" check --quiet tests/typescript
         "$tools/python" -m pytest --quiet tests/typescript
         ;;

@@ -31,7 +31,8 @@ def cluster() -> Iterator[Cluster]:
 def page(browser: Browser) -> Iterator[Page]:
     """Fails the test on an exception, a violation of the security policy, an alert, or a request to another host."""
     problems: list[str] = []
-    with browser.new_context() as context:
+    # Without a GPU, drawing animations takes CPU time from the nodes.
+    with browser.new_context(reduced_motion="reduce") as context:
         context.set_default_timeout(TIMEOUT_SECONDS * 1000)
         page = context.new_page()
         page.on("pageerror", lambda error: problems.append(error.stack))
