@@ -43,7 +43,7 @@ pub fn measure<'a>(
     client: &'a Client,
     command: Vec<String>,
 ) -> Pin<Box<dyn Future<Output = Result<Report, BenchError>> + 'a>> {
-    // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
+    // Boxing compiles this large future once, instead of in each calling crate.
     Box::pin(async move {
         let target = Target::find(urls, plan, client.security(), client.cluster_id()).await?;
         let living_nodes = target.living_addresses.as_ref().map(Vec::len);

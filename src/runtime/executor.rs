@@ -14,7 +14,7 @@ pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     Ok(output.expect("the future has completed"))
 }
 
-/// Not generic, so that Tokio's scheduler is compiled once, and in this crate, which is optimized.
+/// Not generic, so that Tokio's scheduler is compiled once.
 fn run(future: Pin<&mut dyn Future<Output = ()>>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(future);

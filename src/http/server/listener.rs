@@ -58,7 +58,7 @@ pub fn serve(
     others: Vec<mpsc::Sender<AssignedConnection>>,
     mut shutdown: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, ()> {
-    // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
+    // Boxing compiles this large future once, instead of in each calling crate.
     Box::pin(async move {
         limit_unsent(&listener);
         let mut acceptor =

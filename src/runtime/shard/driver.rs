@@ -124,7 +124,7 @@ impl ShardDriver {
     ///
     /// The first shard's driver must be shut down last, because it closes the log and the transport.
     pub fn run(mut self, shutdown: LocalBoxFuture<'static, ()>) -> LocalBoxFuture<'static, DriverExit> {
-        // Boxing compiles the future in this crate, which is optimized, instead of in the caller's.
+        // Boxing compiles this large future once, instead of in each calling crate.
         Box::pin(async move {
             let result = self.drive(polled_when_woken(shutdown)).await;
             self.clients.close();

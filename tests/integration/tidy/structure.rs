@@ -2,6 +2,7 @@
 
 use super::{Source, assert_no_violations, read, sources};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::process::Command;
 
 const MAX_FILES_PER_FOLDER: usize = 15;
 
@@ -188,6 +189,24 @@ fn client_does_not_depend_on_the_storage_engine() {
             assert!(dependency.starts_with("api") || dependency.starts_with("model"), "{name} uses {dependency}");
         }
     }
+}
+
+/// Returns the packages that Cargo builds for the target platform, each with its features.
+fn packages_with_features(selection: &[&str]) -> BTreeSet<String> {
+    let mut tree = Command::new(env!("CARGO"));
+    tree.args(["tree", "--color", "never", "--prefix", "none", "--format", "{p} {f}"]).args(selection);
+    let output = tree.current_dir(super::root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn tests_reuse_the_dependencies_of_the_binary() {
+    let for_binary = packages_with_features(&["--edges", "normal,build"]);
+    let for_tests = packages_with_features(&["--workspace"]);
+    assert!(for_binary.iter().any(|package| package.starts_with("tokio ")), "{for_binary:?}");
+    let rebuilt: Vec<&String> = for_binary.difference(&for_tests).collect();
+    assert!(rebuilt.is_empty(), "the tests enable more features; add them in [workspace.dependencies]: {rebuilt:#?}");
 }
 
 fn crowded_folders(sources: &[Source]) -> Vec<String> {
