@@ -3,7 +3,7 @@
 # Start a local cluster of three nodes
 [group("run")]
 dev *args:
-    cargo run --release -- dev {{args}}
+    cargo run -- dev {{args}}
 
 # Benchmark a new local cluster and write a report to target/bench.html
 [group("run")]
@@ -33,7 +33,7 @@ test *args:
 # Run the simulator's seed sweeps and crash enumerations in full
 [group("test")]
 sweeps *args:
-    DUNLIN_EXHAUSTIVE=1 cargo test --profile sim -p dunlin-sim --test simulation {{args}}
+    DUNLIN_EXHAUSTIVE=1 cargo test --profile sim -p dunlin-sim --test simulation -- --include-ignored {{args}}
 
 # Test the release binary from outside: conformance, openapi, python-client, console, recipes, walkthrough (needs Python)
 [group("test")]

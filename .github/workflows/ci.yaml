@@ -41,7 +41,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
-      - run: DUNLIN_EXHAUSTIVE=1 cargo test --locked --profile sim -p dunlin-sim --test simulation
+      - run: DUNLIN_EXHAUSTIVE=1 cargo test --locked --profile sim -p dunlin-sim --test simulation -- --include-ignored
       - run: LAYOUT_SEEDS=400 cargo test --locked -p dunlin-core layouts
 
   dependencies:

@@ -92,7 +92,7 @@ jobs:
           - name: mutations
             run: cargo run --locked -p chaos -- mutants
           - name: placement
-            run: DUNLIN_EXHAUSTIVE=1 DUNLIN_PLACEMENT_SEEDS=30 cargo test --locked --profile sim -p dunlin-sim placement
+            run: DUNLIN_EXHAUSTIVE=1 DUNLIN_PLACEMENT_SEEDS=30 cargo test --locked --profile sim -p dunlin-sim placement -- --include-ignored
           - name: model
             run: python3 chaos/model/forced_recovery.py
           - name: porcupine

@@ -60,7 +60,7 @@ impl Scratch {
     /// The exit status is not enough: a compile error also fails, and a filter that matches no test passes.
     fn run_test(&self, package: &[String], test: &str, result: &str, message: &str) -> io::Result<()> {
         let mut command = self.cargo("test");
-        command.arg("--package").args(package).args(["--", "--exact", test]);
+        command.arg("--package").args(package).args(["--", "--include-ignored", "--exact", test]);
         let output = command.env("DUNLIN_EXHAUSTIVE", "1").env_remove("RUST_TEST_NOCAPTURE").output()?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
