@@ -56,7 +56,7 @@ fn addresses(settings: &Settings) -> Vec<Finding> {
     if !http.ip().is_loopback() && tls.http_certificate.is_none() && tls.require_https && !tls.allow_insecure_http {
         let why = "is not a loopback address, and without TLS passwords and tokens would be sent in clear text. Set \
          tls.http_certificate and tls.http_key, use 127.0.0.1 or [::1], or set tls.require_https = false (or \
-         tls.allow_insecure_http = true, which also admits anonymous clients)";
+         tls.allow_insecure_http = true, which also allows anonymous clients)";
         found.push(("node.http_address", format!("{http} {why}")));
     }
     if tls.http_certificate.is_some() != tls.http_key.is_some() {

@@ -72,7 +72,7 @@ impl ConnectionTable {
     }
 
     /// Adds a connection from `address`, shedding others if the table is full. Returns `None` if none closes in time.
-    pub(crate) async fn admit(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Arc<Connection>> {
+    pub(crate) async fn register(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Arc<Connection>> {
         let permits = || Arc::clone(&self.permits);
         let permit = match permits().try_acquire_owned() {
             Ok(permit) => permit,

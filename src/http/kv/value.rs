@@ -44,7 +44,7 @@ pub(crate) fn key_endpoint(head: &Parts) -> Option<Endpoint> {
     }
 }
 
-/// Handles an admitted request for `/kv/<raw_key>`. For HEAD, hyper drops the body of the response.
+/// Handles an authorized request for `/kv/<raw_key>`. For HEAD, hyper drops the body of the response.
 pub(crate) async fn handle_key(
     state: &HttpState,
     caller: &Caller,

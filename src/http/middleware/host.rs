@@ -16,7 +16,7 @@ const PROBES: [&str; 2] = ["/livez", "/readyz"];
 /// Rejects a request for an unknown host name while the node serves clients without credentials. A request without
 /// `Host` passes, because browsers always send one.
 pub(crate) fn check_host(state: &HttpState, head: &Parts) -> Result<(), Problem> {
-    if !state.service.authenticator().admits_anonymous_clients() || PROBES.contains(&head.uri.path()) {
+    if !state.service.authenticator().allows_anonymous_clients() || PROBES.contains(&head.uri.path()) {
         return Ok(());
     }
     let is_known = |value: &HeaderValue| value.to_str().is_ok_and(|value| is_allowed(state, without_port(value)));

@@ -24,7 +24,7 @@ pub struct Endpoint {
 pub enum Scope {
     /// The grant must not be limited to a prefix.
     AllKeys,
-    /// A grant for any prefix admits the request. The service then authorizes each key.
+    /// A grant for any prefix allows the request. The service then authorizes each key.
     PerKey,
     /// Like `PerKey`, but the body may carry the credentials. A request without others reaches the handler, which must
     /// authenticate it.

@@ -1,4 +1,4 @@
-//! The extractor that gives a handler its admitted request.
+//! The extractor that gives a handler its authorized request.
 
 use crate::protocol::body::Received;
 use crate::protocol::problem::Problem;
@@ -18,7 +18,7 @@ const MAX_JSON_ELEMENTS: usize = 1 << 17;
 /// A request body that the server keeps a reference to, so that it can drain the part that the handler did not read.
 pub(crate) type SharedBody = Arc<Mutex<Incoming>>;
 
-/// A request that has passed admission.
+/// A request that has passed the access check.
 ///
 /// Handlers must read the body with [`ApiRequest::read_body`], which enforces the size, time and memory limits. The body that
 /// axum's own extractors see is empty.
@@ -65,7 +65,10 @@ impl<S: Sync> FromRequestParts<S> for ApiRequest {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ApiRequest, Problem> {
-        parts.extensions.remove().ok_or_else(|| Problem::new(Code::Forbidden, "the request has not passed admission"))
+        parts
+            .extensions
+            .remove()
+            .ok_or_else(|| Problem::new(Code::Forbidden, "the request has not passed the access check"))
     }
 }
 

@@ -1,9 +1,9 @@
-//! The axum router, with admission in front of every handler.
+//! The axum router, with the access check in front of every handler.
 
 use super::request::{ApiRequest, SharedBody};
 use super::route::Route;
 use crate::connections;
-use crate::middleware::{admission, cors};
+use crate::middleware::{access, cors};
 use crate::peer::Peer;
 use crate::protocol::accept;
 use crate::protocol::endpoint::Endpoint;
@@ -30,16 +30,16 @@ pub struct Api {
     permissions: Vec<(&'static str, String, Role)>,
 }
 
-/// The request extension that [`Api::call`] passes to [`admit`].
+/// The request extension that [`Api::call`] passes to [`check_access`].
 #[derive(Debug, Clone)]
-struct Unadmitted {
+struct Unchecked {
     state: Arc<HttpState>,
     peer: Peer,
     head: Arc<Parts>,
     body: SharedBody,
 }
 
-/// The properties of a route that [`admit`] needs.
+/// The properties of a route that [`check_access`] needs.
 #[derive(Debug)]
 struct Signature {
     endpoint: Endpoint,
@@ -82,7 +82,7 @@ impl Api {
                 response_types: route.negotiated_types(),
             };
             let Some(handler) = route.handler else { continue };
-            let handler = handler.route_layer(from_fn_with_state(Arc::new(signature), admit));
+            let handler = handler.route_layer(from_fn_with_state(Arc::new(signature), check_access));
             if is_segment(&route.path, templates.iter()) {
                 router = router.route(&route.path, handler);
                 continue;
@@ -110,9 +110,8 @@ impl Api {
         body: SharedBody,
     ) -> (Response, Option<Endpoint>) {
         let mut request = Request::from_parts(head.clone(), Body::empty());
-        let unadmitted =
-            Unadmitted { state: Arc::clone(state), peer: peer.clone(), head: Arc::new(head.clone()), body };
-        request.extensions_mut().insert(unadmitted);
+        let unchecked = Unchecked { state: Arc::clone(state), peer: peer.clone(), head: Arc::new(head.clone()), body };
+        request.extensions_mut().insert(unchecked);
         // A router is always ready, so `poll_ready` is not needed.
         let Ok(mut response) = self.router.clone().call(request).await;
         match response.extensions_mut().remove::<Endpoint>() {
@@ -124,7 +123,7 @@ impl Api {
     /// Answers a CORS preflight request. Otherwise returns 405 if the path has routes for other methods, or else 404.
     pub(crate) fn no_route(&self, state: &HttpState, head: &Parts) -> Response {
         connections::set_caller(&Caller::Unauthenticated);
-        if let Err(problem) = admission::check_site(state, head) {
+        if let Err(problem) = access::check_site(state, head) {
             return problem.into_response();
         }
         if let Some(response) = cors::preflight(head) {
@@ -180,19 +179,19 @@ fn is_segment<'a>(template: &str, mut all: impl Iterator<Item = &'a String>) -> 
         .is_some_and(|(prefix, _)| all.any(|other| other.starts_with(prefix) && other.contains("}/")))
 }
 
-/// Runs the admission checks of an endpoint and, if they pass, its handler.
-async fn admit(
+/// Runs the access checks of an endpoint and, if they pass, its handler.
+async fn check_access(
     State(signature): State<Arc<Signature>>,
-    Extension(Unadmitted { state, peer, head, body }): Extension<Unadmitted>,
+    Extension(Unchecked { state, peer, head, body }): Extension<Unchecked>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let Signature { endpoint, prefix_len, .. } = *signature;
-    let (caller, mut admitted) = admission::admit(&state, &endpoint, &head, &peer).await;
-    if admitted.is_ok() {
-        admitted = signature.check(&state, &head, &body).await;
+    let (caller, mut allowed) = access::check(&state, &endpoint, &head, &peer).await;
+    if allowed.is_ok() {
+        allowed = signature.check(&state, &head, &body).await;
     }
-    let mut response = match admitted {
+    let mut response = match allowed {
         Ok(()) => {
             request.extensions_mut().insert(ApiRequest { state, caller, origin: peer.origin, head, body, prefix_len });
             next.run(request).await

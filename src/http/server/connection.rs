@@ -55,7 +55,8 @@ enum Ending {
 /// Serves plain HTTP on an arbitrary stream until either side closes it. The stream does not count toward
 /// `max_connections`.
 pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, api: &Api, state: &Arc<HttpState>) {
-    let Some(connection) = ConnectionTable::new(1, state.limits.max_buffered_response_bytes).admit(None).await else {
+    let Some(connection) = ConnectionTable::new(1, state.limits.max_buffered_response_bytes).register(None).await
+    else {
         return;
     };
     let peer = Peer { connected_while_closing: state.is_closing(), ..Peer::default() };

@@ -3,7 +3,7 @@
 use crate::audit::{AuditEntry, Change};
 #[cfg(feature = "otlp")]
 use crate::middleware::traces;
-use crate::middleware::{admission, cors};
+use crate::middleware::{access, cors};
 use crate::peer::Peer;
 use crate::protocol::body;
 use crate::protocol::endpoint::Endpoint;
@@ -41,7 +41,7 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     cors::mark_request(&state.allowed_origins, &mut head, peer);
     // Nearly all requests are for one key. They bypass the router, which costs several allocations per request. The router's
     // future is boxed so that it does not enlarge theirs.
-    let (mut response, endpoint) = if let Err(problem) = admission::check_cluster(state, &head) {
+    let (mut response, endpoint) = if let Err(problem) = access::check_cluster(state, &head) {
         drain(&head, &mut body, problem.status()).await;
         (problem.into_response(), None)
     } else if let Some(raw_key) = head.uri.path().strip_prefix("/kv/") {
@@ -80,8 +80,8 @@ async fn dispatch_key(
 ) -> (Response, Option<Endpoint>) {
     let (response, endpoint) = match kv::key_endpoint(head) {
         Some(endpoint) => {
-            let (caller, admitted) = admission::admit(state, &endpoint, head, peer).await;
-            let result = match admitted {
+            let (caller, allowed) = access::check(state, &endpoint, head, peer).await;
+            let result = match allowed {
                 Ok(()) => kv::handle_key(state, &caller, head, raw_key, &mut body).await,
                 Err(problem) => Err(problem),
             };

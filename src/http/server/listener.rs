@@ -70,7 +70,7 @@ pub fn serve(
                 () = &mut shutdown => break,
                 () = connections.join_next() => {}
                 accepted = listener.accept() => match accepted {
-                    Ok((stream, _)) => acceptor.admit(stream, &mut connections).await,
+                    Ok((stream, _)) => acceptor.start_connection(stream, &mut connections).await,
                     Err(error) => acceptor.on_accept_failed(&error).await,
                 }
             }
@@ -105,12 +105,12 @@ struct Acceptor {
 impl Acceptor {
     /// Assigns a connection to the next thread. At the limit it displaces another connection, or is refused if all
     /// others are in the middle of long requests.
-    async fn admit(&mut self, stream: TcpStream, connections: &mut Connections) {
+    async fn start_connection(&mut self, stream: TcpStream, connections: &mut Connections) {
         if self.table.is_full() && self.warnings.allows(Instant::now().into_std()) {
             let limit = connections.state.limits.max_connections;
-            tracing::warn!(limit, "too many client connections; closing idle and slow ones to admit new ones");
+            tracing::warn!(limit, "too many client connections; closing idle and slow ones to accept new ones");
         }
-        let Some(connection) = self.table.admit(stream.peer_addr().ok().map(|address| address.ip())).await else {
+        let Some(connection) = self.table.register(stream.peer_addr().ok().map(|address| address.ip())).await else {
             connections.state.service.metrics().connection_shed();
             return refuse(&stream);
         };
@@ -151,7 +151,7 @@ impl Acceptor {
                 () = connections.join_next() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => {
-                        self.admit(stream, connections).await;
+                        self.start_connection(stream, connections).await;
                         if is_idle {
                             quiet_at = end.min(Instant::now() + QUIET_PERIOD);
                         }
@@ -169,7 +169,7 @@ impl Acceptor {
                 if stream.set_nonblocking(true).is_ok()
                     && let Ok(stream) = TcpStream::from_std(stream)
                 {
-                    self.admit(stream, connections).await;
+                    self.start_connection(stream, connections).await;
                 }
             }
         }

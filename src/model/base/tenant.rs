@@ -43,7 +43,7 @@ impl Shares {
     }
 
     /// Returns whether `tenant` may take one unit of a resource of which each item of `holders` has one.
-    pub fn admits_one(limit: usize, holders: impl Iterator<Item = Tenant>, tenant: Tenant) -> bool {
+    pub fn allows_one(limit: usize, holders: impl Iterator<Item = Tenant>, tenant: Tenant) -> bool {
         let mut shares = Shares::new(limit);
         holders.for_each(|holder| shares.add(holder, 1));
         shares.shortfall(tenant, 1) == 0

@@ -35,7 +35,7 @@ pub struct Authenticator {
     uses_saved_rules: AtomicBool,
 }
 
-/// Whether clients without credentials are admitted while authentication is off.
+/// Whether clients without credentials are allowed while authentication is off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnonymousAccess {
     /// They have all permissions. Used for a loopback listener or with `tls.allow_insecure_http`.
@@ -132,7 +132,7 @@ impl Authenticator {
         }
     }
 
-    fn admits_anonymous(&self, rules: &AccessRules) -> bool {
+    fn allows_anonymous(&self, rules: &AccessRules) -> bool {
         self.anonymous_access == AnonymousAccess::Allowed && !rules.requires_authentication
     }
 
@@ -147,11 +147,11 @@ impl Authenticator {
     }
 
     /// Returns whether a client without credentials can use more than the public endpoints.
-    pub fn admits_anonymous_clients(&self) -> bool {
-        self.admits_anonymous(&self.rules.load())
+    pub fn allows_anonymous_clients(&self) -> bool {
+        self.allows_anonymous(&self.rules.load())
     }
 
-    /// Returns whether this node admits clients without credentials while authentication is off.
+    /// Returns whether this node allows clients without credentials while authentication is off.
     pub fn anonymous_access(&self) -> AnonymousAccess {
         self.anonymous_access
     }
@@ -159,7 +159,7 @@ impl Authenticator {
     /// Returns whether every client has all permissions, regardless of its credentials.
     pub fn is_open(&self) -> bool {
         // The flag must be read before the rules, because the rules are published before the flag is set.
-        self.freshness() == RulesFreshness::Synchronized && self.admits_anonymous(&self.rules.load())
+        self.freshness() == RulesFreshness::Synchronized && self.allows_anonymous(&self.rules.load())
     }
 
     /// Identifies the caller. A token or a cached password costs one BLAKE3 hash; any other password costs an Argon2
@@ -171,7 +171,7 @@ impl Authenticator {
         let rejection = if is_unsynchronized { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
         let token = credentials.bearer.map(|text| self.authenticate_token(text, now, freshness).ok_or(rejection));
         // Like an open cluster, saved rules without users ignore all credentials except the node's admin token.
-        if freshness == RulesFreshness::Saved && self.admits_anonymous(&self.rules.load()) {
+        if freshness == RulesFreshness::Saved && self.allows_anonymous(&self.rules.load()) {
             return Ok(token.and_then(Result::ok).unwrap_or(Caller::Unrestricted));
         }
         if let Some(caller) = token {
@@ -199,7 +199,7 @@ impl Authenticator {
             });
         Ok(match holder {
             Some(caller) => caller,
-            None if self.admits_anonymous(&rules) => {
+            None if self.allows_anonymous(&rules) => {
                 if is_unsynchronized {
                     Caller::Unsynchronized
                 } else {

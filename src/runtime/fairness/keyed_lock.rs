@@ -6,7 +6,7 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::OwnedMutexGuard;
 
-/// In front of a shared queue, it admits one waiter per key. The queue then serves the keys in rotation.
+/// In front of a shared queue, it allows one waiter per key. The queue then serves the keys in rotation.
 #[derive(Debug, Default)]
 pub(crate) struct KeyedLock<K>(Mutex<HashMap<K, Weak<tokio::sync::Mutex<()>>>>);
 

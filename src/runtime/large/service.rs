@@ -105,7 +105,7 @@ impl LargeValues {
         put: &PreparedPut<'_>,
         attributes: ValueAttributes,
     ) -> Result<(StreamedUpload, ChunkWriter), ServiceError> {
-        let settings = self.admit_upload(put.caller(), put.key().clone(), put.empty_content(attributes)?).await?;
+        let settings = self.check_upload(put.caller(), put.key().clone(), put.empty_content(attributes)?).await?;
         let settings = UploadSettings { idle_ms: STREAM_LEASE.as_millis() as u64, retention_ms: 0, ..settings };
         let upload = Upload::begin(self.store.clone(), settings).await?;
         let writer = self.writer(put.caller(), &upload, put.options().w);
@@ -135,7 +135,7 @@ impl LargeValues {
     ) -> Result<UploadId, ServiceError> {
         caller.authorize(Role::Write, key.as_bytes())?;
         let attributes = service.empty_content(&key, attributes)?;
-        let settings = self.admit_upload(caller, key, attributes).await?;
+        let settings = self.check_upload(caller, key, attributes).await?;
         Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings).await?.id())
     }
 
@@ -153,12 +153,12 @@ impl LargeValues {
 
     /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
     pub fn writer(&self, caller: &Caller, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
-        let admission = (Arc::clone(&self.quotas), caller.clone(), upload.settings().key.clone());
+        let quota = (Arc::clone(&self.quotas), caller.clone(), upload.settings().key.clone());
         ChunkWriter::new(
             upload.writer(w),
             self.store.clone(),
             self.chunk_writes.clone(),
-            admission,
+            quota,
             self.metrics.large_values().clone(),
         )
     }
@@ -194,7 +194,7 @@ impl LargeValues {
         let named = match self.find_named(caller, name, key).await? {
             Some(named) => named,
             None => {
-                let settings = self.admit_upload(caller, key.clone(), NewContent::default()).await?;
+                let settings = self.check_upload(caller, key.clone(), NewContent::default()).await?;
                 NamedUpload::begin(self.store.clone(), name.as_bytes(), settings).await?
             }
         };
@@ -283,14 +283,14 @@ impl LargeValues {
     }
 
     /// Returns the settings of a new upload, unless its namespace is full.
-    async fn admit_upload(
+    async fn check_upload(
         &self,
         caller: &Caller,
         key: Key,
         attributes: NewContent,
     ) -> Result<UploadSettings, ServiceError> {
         // The open record is stored under an internal key.
-        self.quotas.admit(caller, &[(&key, MAX_STORED_KEY_BYTES + attributes.bytes())]).await?;
+        self.quotas.charge(caller, &[(&key, MAX_STORED_KEY_BYTES + attributes.bytes())]).await?;
         let chunk_bytes = const { NonZeroU32::new(CHUNK_BYTES as u32).expect("a chunk is not empty") };
         let owner = self.authenticator.upload_owner(caller);
         Ok(UploadSettings {

@@ -56,8 +56,8 @@ impl ChunkWriter {
 
     /// Starts to write the next chunk. All but the last must have [`CHUNK_BYTES`] bytes.
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), ServiceError> {
-        // An empty part also needs admission, because it stores a record.
-        let charges = self.writer.alongside(self.quotas.admit(&self.caller, &[(&self.key, chunk.len())])).await??;
+        // An empty part is also charged, because it stores a record.
+        let charges = self.writer.alongside(self.quotas.charge(&self.caller, &[(&self.key, chunk.len())])).await??;
         if chunk.is_empty() {
             return Ok(());
         }

@@ -55,7 +55,7 @@ pub enum ServiceError {
     /// A request for an upload or for the chunks of a value failed.
     #[error(transparent)]
     Upload(#[from] UploadError),
-    /// The quota of a namespace does not admit the write.
+    /// The quota of a namespace does not allow the write.
     #[error(transparent)]
     Quota(#[from] QuotaError),
     /// The condition of a write is false. Nothing was written.

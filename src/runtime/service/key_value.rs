@@ -470,7 +470,7 @@ impl PreparedPut<'_> {
             Ok(empty) => NewContent { value, ..empty },
             Err(error) => return error.into(),
         };
-        let _charges = match self.service.quotas.admit(&self.caller, &[(self.key(), content.bytes())]).await {
+        let _charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
             Ok(charges) => charges,
             Err(error) => return ServiceError::from(error).into(),
         };

@@ -96,7 +96,7 @@ impl<'a> Transactions<'a> {
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let branches = [&transaction.then, &transaction.otherwise];
         let writes: Vec<_> = branches.into_iter().flatten().filter_map(stored_bytes).collect();
-        let _charges = self.service.quotas().admit(self.caller, &writes).await?;
+        let _charges = self.service.quotas().charge(self.caller, &writes).await?;
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
         let outcome = self.run(StrongOperation::Execute(transaction), timeout_ms).await;
         self.service.metrics().count_quorum("transaction", &outcome);
@@ -162,7 +162,7 @@ impl<'a> Transactions<'a> {
 
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
-        let _charges = if step == TransactionStep::Commit { self.admit_commit(id).await? } else { Vec::new() };
+        let _charges = if step == TransactionStep::Commit { self.charge_commit(id).await? } else { Vec::new() };
         let operation = match step {
             TransactionStep::Validate => InteractiveOperation::Validate,
             TransactionStep::Begin => InteractiveOperation::Begin,
@@ -197,8 +197,8 @@ impl<'a> Transactions<'a> {
         }
     }
 
-    /// Admits the buffered writes of a transaction, which no measurement includes.
-    async fn admit_commit(&self, id: TransactionId) -> Result<Vec<Charge>, ServiceError> {
+    /// Charges the quotas for the buffered writes of a transaction, which no measurement includes.
+    async fn charge_commit(&self, id: TransactionId) -> Result<Vec<Charge>, ServiceError> {
         if !self.service.authenticator().rules().has_quotas {
             return Ok(Vec::new());
         }
@@ -207,7 +207,7 @@ impl<'a> Transactions<'a> {
         match session.run(core, InteractiveOperation::ListSizes, self.timeout_ms()).await {
             Outcome::Strong(StrongOutcome::Sizes(sizes)) => {
                 let writes: Vec<_> = sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
-                Ok(self.service.quotas().admit(self.caller, &writes).await?)
+                Ok(self.service.quotas().charge(self.caller, &writes).await?)
             }
             // The transaction has ended. A repeated commit returns the first outcome.
             Outcome::Failed(Failure::Transaction(_)) => Ok(Vec::new()),

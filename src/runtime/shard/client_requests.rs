@@ -1,7 +1,7 @@
 //! Tracks a shard's client requests from arrival to response.
 
-use super::admission::AdmissionQueue;
 use super::request_cost::{RecordSizes, RequestCosts};
+use super::request_queue::RequestQueue;
 use crate::service::{ClientRequest, CoreRequest};
 use crate::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
 use dunlin_core::node::Input;
@@ -15,10 +15,10 @@ use tokio::sync::{mpsc, oneshot};
 /// handshakes, and three quarters of the default timeout remain.
 const RECONNECT_TIME: Duration = Duration::from_millis(500);
 
-/// Receives client requests, passes them through admission control, and returns each outcome to its client.
+/// Receives client requests, passes them through the request queue, and returns each outcome to its client.
 pub(super) struct ClientRequests {
     incoming: mpsc::Receiver<CoreRequest>,
-    queue: AdmissionQueue,
+    queue: RequestQueue,
     /// The response channels of the started requests, by request number.
     in_flight: BTreeMap<u64, (oneshot::Sender<Outcome>, Tenant)>,
     costs: RequestCosts,
@@ -29,7 +29,7 @@ pub(super) struct ClientRequests {
 
 impl ClientRequests {
     pub(super) fn new(incoming: mpsc::Receiver<CoreRequest>, max_in_flight: usize) -> Self {
-        let queue = AdmissionQueue::new(max_in_flight);
+        let queue = RequestQueue::new(max_in_flight);
         Self {
             incoming,
             queue,
@@ -40,24 +40,24 @@ impl ClientRequests {
         }
     }
 
-    /// Waits for the next request, which must then be passed to [`Self::admit`]. Cancel-safe.
+    /// Waits for the next request, which must then be passed to [`Self::offer`]. Cancel-safe.
     pub(super) async fn recv(&mut self) -> Option<CoreRequest> {
         self.incoming.recv().await
     }
 
     /// Starts a request by adding it to `inputs`, or queues or sheds it.
-    pub(super) fn admit(&mut self, request: CoreRequest, now: Time, sizes: RecordSizes<'_>, inputs: &mut Vec<Input>) {
+    pub(super) fn offer(&mut self, request: CoreRequest, now: Time, sizes: RecordSizes<'_>, inputs: &mut Vec<Input>) {
         self.hold_after_suspension(now);
         // A watch spends its time waiting. It must not occupy a slot or count toward the typical latency.
         if matches!(request.0, ClientRequest::Changes(_)) {
             self.submit(request, inputs);
-        } else if let Some(request) = self.queue.admit(request, now) {
+        } else if let Some(request) = self.queue.offer(request, now) {
             self.start(request, now, sizes, inputs);
         }
     }
 
-    /// Starts up to `max_queued` queued requests, then admits all newly arrived ones.
-    pub(super) fn admit_ready(
+    /// Starts up to `max_queued` queued requests, then offers all newly arrived ones to the queue.
+    pub(super) fn start_ready(
         &mut self,
         max_queued: usize,
         now: Time,
@@ -72,7 +72,7 @@ impl ClientRequests {
         }
         // Empty the channel, so that a burst within one turn does not overflow it and get refused.
         while let Ok(request) = self.incoming.try_recv() {
-            self.admit(request, now, sizes, inputs);
+            self.offer(request, now, sizes, inputs);
         }
     }
 
@@ -84,7 +84,7 @@ impl ClientRequests {
         }
     }
 
-    /// Returns the latest time at which to call [`Self::admit_ready`]. Regular calls distinguish an idle shard from a
+    /// Returns the latest time at which to call [`Self::start_ready`]. Regular calls distinguish an idle shard from a
     /// suspended process.
     pub(super) fn deadline(&self) -> Time {
         self.queue.deadline().min(self.awake_at.map_or(Time::NEVER, |awake_at| awake_at + KEEP_ALIVE))
@@ -112,7 +112,7 @@ impl ClientRequests {
         }
     }
 
-    pub(super) fn queue(&self) -> &AdmissionQueue {
+    pub(super) fn queue(&self) -> &RequestQueue {
         &self.queue
     }
 
@@ -155,18 +155,18 @@ mod tests {
         let (mut clients, mut inputs) = (ClientRequests::new(mpsc::channel(1).1, 8), Vec::new());
         let mut now = Time(0);
         while now.since(Time(0)) < 3 * IDLE_TIMEOUT {
-            clients.admit_ready(8, now, &|_| 0, &mut inputs);
+            clients.start_ready(8, now, &|_| 0, &mut inputs);
             now = clients.deadline();
         }
-        clients.admit(get().0, now, &|_| 0, &mut inputs);
+        clients.offer(get().0, now, &|_| 0, &mut inputs);
         assert_eq!(inputs.len(), 1);
 
         let (resumed, (request, _outcome)) = (now + IDLE_TIMEOUT, get());
-        clients.admit(request, resumed, &|_| 0, &mut inputs);
-        clients.admit_ready(8, resumed, &|_| 0, &mut inputs);
+        clients.offer(request, resumed, &|_| 0, &mut inputs);
+        clients.start_ready(8, resumed, &|_| 0, &mut inputs);
         assert_eq!((inputs.len(), clients.queue().is_ready()), (1, false));
         assert_eq!(clients.deadline(), resumed + RECONNECT_TIME);
-        clients.admit_ready(8, resumed + RECONNECT_TIME, &|_| 0, &mut inputs);
+        clients.start_ready(8, resumed + RECONNECT_TIME, &|_| 0, &mut inputs);
         assert_eq!(inputs.len(), 2);
     }
 }

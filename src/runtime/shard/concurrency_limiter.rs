@@ -15,7 +15,7 @@ const MIN_STALL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Each sample moves the median estimate by one part in this many, so it adapts within about a hundred responses.
 const MEDIAN_STEP_DIVISOR: u32 = 16;
 
-/// A tenant is not busy until it has more than one in this many slots. Requests with any timeout are admitted below
+/// A tenant is not busy until it has more than one in this many slots. Requests with any timeout are allowed below
 /// that, so the latency estimate can recover.
 const BUSY_DIVISOR: usize = 4;
 
@@ -162,8 +162,8 @@ mod tests {
     }
 
     #[test]
-    fn distance_admits_more_small_requests_but_not_more_bytes() {
-        let admitted = |(round_trip_ms, slots)| {
+    fn distance_allows_more_small_requests_but_not_more_bytes() {
+        let allowed = |(round_trip_ms, slots)| {
             let mut limiter = ConcurrencyLimiter::new(256);
             limiter.set_round_trip(Duration::from_millis(round_trip_ms));
             while limiter.has_capacity(ONE.tenant) {
@@ -171,7 +171,7 @@ mod tests {
             }
             limiter.taken()
         };
-        assert_eq!([(0, 1), (60, 1), (200, 1), (0, 33), (200, 33)].map(admitted), [256, 1024, 4096, 8, 8]);
+        assert_eq!([(0, 1), (60, 1), (200, 1), (0, 33), (200, 33)].map(allowed), [256, 1024, 4096, 8, 8]);
     }
 
     #[test]

@@ -153,7 +153,7 @@ impl ShardDriver {
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
                 Some(request) = self.clients.recv() => {
-                    self.clients.admit(request, self.context.now().time, &|key| self.node.record_bytes(key), &mut inputs);
+                    self.clients.offer(request, self.context.now().time, &|key| self.node.record_bytes(key), &mut inputs);
                 }
                 Some(batch) = self.messages.recv() => self.on_messages(batch, &mut inputs),
                 Some(message) = self.loopback.recv() => inputs.push(Input::Message { from: self.view.me, message }),
@@ -189,7 +189,7 @@ impl ShardDriver {
         }
     }
 
-    /// Returns the next deadline of the core or the admission queue.
+    /// Returns the next deadline of the core or the request queue.
     fn deadline(&self) -> Instant {
         let Time(micros) = self.node.deadline().min(self.clients.deadline());
         self.context.started + Duration::from_micros(micros)
@@ -209,7 +209,7 @@ impl ShardDriver {
         }
         let own_messages = std::iter::from_fn(|| self.loopback.try_recv().ok()).take(MAX_TURN_INPUTS);
         inputs.extend(own_messages.map(|message| Input::Message { from: self.view.me, message }));
-        self.clients.admit_ready(MAX_TURN_INPUTS, self.context.now().time, &|key| self.node.record_bytes(key), inputs);
+        self.clients.start_ready(MAX_TURN_INPUTS, self.context.now().time, &|key| self.node.record_bytes(key), inputs);
         Ok(())
     }
 

@@ -3,7 +3,6 @@
 //! A node divides its partitions among one or more shards. Each shard runs on its own thread, together with its share
 //! of the HTTP connections. The driver of the first shard also performs the node-wide duties.
 
-mod admission;
 pub mod builder;
 mod client_requests;
 mod concurrency_limiter;
@@ -13,6 +12,7 @@ pub mod driver;
 mod housekeeping;
 mod loopback;
 mod request_cost;
+mod request_queue;
 mod status_aggregator;
 mod status_builder;
 mod supervisor;

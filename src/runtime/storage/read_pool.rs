@@ -118,7 +118,7 @@ impl ReadPool {
             self.expanding.insert(location);
         }
         if let (StoreResponse::Read(record), Reuse::Likely) = (&response, reuse) {
-            self.cache.admit(location, record);
+            self.cache.insert(location, record);
         }
         response
     }

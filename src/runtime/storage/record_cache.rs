@@ -138,7 +138,7 @@ impl RecordCache {
     }
 
     /// Offers a record that was just read to the cache.
-    pub(crate) fn admit(&mut self, location: RecordLocation, record: &Arc<Record>) {
+    pub(crate) fn insert(&mut self, location: RecordLocation, record: &Arc<Record>) {
         // A compressed frame is smaller than the decoded record.
         let bytes = location.length.max(content_bytes(record).try_into().unwrap_or(u32::MAX));
         let Some(records) = self.records.as_mut().filter(|_| bytes <= MAX_RECORD_BYTES) else { return };
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn lookup_ignores_the_record_length() {
         let mut cache = RecordCache::new(1 << 20, Arc::default());
-        cache.admit(location(7), &record(7));
+        cache.insert(location(7), &record(7));
         assert_eq!(cache.get(RecordLocation { length: 248, ..location(7) }), Some(record(7)));
         assert_eq!((cache.get(location(8)), cache.get(RecordLocation { segment: 9, ..location(7) })), (None, None));
     }
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn zero_sized_cache_stores_nothing() {
         let mut cache = RecordCache::new(0, Arc::default());
-        cache.admit(location(7), &record(7));
+        cache.insert(location(7), &record(7));
         assert_eq!(cache.get(location(7)), None);
     }
 
@@ -204,12 +204,12 @@ mod tests {
         const BYTES: u64 = 60_000;
         let mut cache = RecordCache::new(BYTES, Arc::default());
         for number in 0..1000 {
-            cache.admit(location(number), &record(number));
+            cache.insert(location(number), &record(number));
             assert!(cache.records.as_ref().unwrap().weight() <= BYTES);
         }
         assert!(cache.records.as_ref().unwrap().weight() > BYTES / 2);
         let long = RecordLocation { length: MAX_RECORD_BYTES + 8, ..location(1000) };
-        cache.admit(long, &record(0));
+        cache.insert(long, &record(0));
         assert_eq!(cache.get(long), None);
     }
 
@@ -218,7 +218,7 @@ mod tests {
         let mut cache = RecordCache::new(60_000, Arc::default());
         let read = |cache: &mut RecordCache, number| {
             if cache.get(location(number)).is_none() {
-                cache.admit(location(number), &record(number));
+                cache.insert(location(number), &record(number));
             }
         };
         for number in 100..5000 {
@@ -247,7 +247,7 @@ mod tests {
             let body = Body::Object { key: Key::new("k").unwrap(), object, dots: dot.into() };
             let record = Arc::new(Record { partition: PartitionId(0), body });
             let mut cache = RecordCache::new(1 << 20, Arc::default());
-            cache.admit(location(0), &record);
+            cache.insert(location(0), &record);
             assert_eq!(cache.get(location(0)), Some(record));
             assert!(weights.contains(&cache.reported_bytes), "{length}: {}", cache.reported_bytes);
         }
@@ -259,7 +259,7 @@ mod tests {
         for (shrink, left) in [(0, 160_000), (50_000, 110_000), (u64::MAX, 40_000), (0, 160_000)] {
             cache.shrink_by(shrink);
             assert!(cache.reported_bytes <= left, "the cache shrinks immediately");
-            (0..1000).for_each(|number| cache.admit(location(number), &record(number)));
+            (0..1000).for_each(|number| cache.insert(location(number), &record(number)));
             assert!((left - 1_000..=left).contains(&cache.reported_bytes), "{shrink}: {}", cache.reported_bytes);
         }
     }

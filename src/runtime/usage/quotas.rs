@@ -1,4 +1,4 @@
-//! Admits writes within the quotas of their namespaces.
+//! Charges writes to the quotas of their namespaces.
 
 use super::exchange::UsageExchange;
 use crate::auth::{Authenticator, Caller};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-/// Between two measurements, all nodes together admit one part in this many of the remaining quota.
+/// Between two measurements, all nodes together accept one part in this many of the remaining quota.
 const ALLOWANCE_DIVISOR: u64 = 4;
 
 /// A write waits for a new measurement if the last one is this old. From half this age, it starts one without waiting.
@@ -25,13 +25,13 @@ const SLOW_MEASUREMENT: Duration = Duration::from_millis(500);
 /// The least time between the starts of two measurements of a namespace.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long a write waits for admission to one namespace.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a write waits to be charged to one namespace.
+const CHARGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For display, a measurement is reused for this many times as long as its duration exceeded [`MAX_AGE`].
 const DISPLAY_REUSE_FACTOR: u32 = 20;
 
-/// Why a write was not admitted. Nothing was written.
+/// Why a write was refused. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuotaError {
     /// The namespace is full, or the write is larger than the whole quota.
@@ -55,7 +55,7 @@ pub struct Quotas {
     accounts: Mutex<BTreeMap<KeyPrefix, Arc<Account>>>,
 }
 
-/// Bytes that were admitted to a namespace. Drop it when the write has ended.
+/// Bytes that were charged to a namespace. Drop it when the write has ended.
 #[derive(Debug)]
 pub(crate) struct Charge {
     account: Arc<Account>,
@@ -66,7 +66,7 @@ pub(crate) struct Charge {
 struct Account {
     prefix: KeyPrefix,
     exchange: Arc<UsageExchange>,
-    /// Admits writes in the order of their arrival.
+    /// Charges writes in the order of their arrival.
     queue: tokio::sync::Mutex<()>,
     state: Mutex<State>,
     measured: Notify,
@@ -81,26 +81,26 @@ struct State {
     /// When the last measurement ran.
     last: Option<Range<Instant>>,
     measuring_since: Option<Instant>,
-    /// The admitted bytes that `used` may not include.
+    /// The charged bytes that `used` may not include.
     charged: u64,
     /// The part of `charged` whose writes have ended, so that the next measurement includes them.
     ended: u64,
 }
 
 impl Quotas {
-    /// Without an `exchange`, nothing is measured and every write is admitted.
+    /// Without an `exchange`, nothing is measured and every write is accepted.
     pub(crate) fn new(authenticator: Arc<Authenticator>, exchange: Option<Arc<UsageExchange>>) -> Quotas {
         Quotas { authenticator, exchange, accounts: Mutex::default() }
     }
 
-    /// Admits writes of the given sizes in bytes to every namespace that contains their keys and has a quota.
-    pub(crate) async fn admit(&self, caller: &Caller, writes: &[(&Key, usize)]) -> Result<Vec<Charge>, QuotaError> {
+    /// Charges writes of the given sizes in bytes to every namespace that contains their keys and has a quota.
+    pub(crate) async fn charge(&self, caller: &Caller, writes: &[(&Key, usize)]) -> Result<Vec<Charge>, QuotaError> {
         let mut charges = Vec::new();
         // All requests take the namespaces in the same order, so they cannot deadlock.
         for ((prefix, limit), bytes) in self.bytes_by_quota(caller, writes) {
             let Some(account) = self.account(&prefix) else { continue };
-            let admitted = Box::pin(timeout(ADMISSION_TIMEOUT, account.admit(limit, bytes))).await;
-            charges.push(admitted.map_err(|_| QuotaError::Unmeasured(prefix))??);
+            let charged = Box::pin(timeout(CHARGE_TIMEOUT, account.charge(limit, bytes))).await;
+            charges.push(charged.map_err(|_| QuotaError::Unmeasured(prefix))??);
         }
         Ok(charges)
     }
@@ -142,12 +142,12 @@ impl Quotas {
 }
 
 impl Account {
-    async fn admit(self: &Arc<Self>, limit: u64, bytes: u64) -> Result<Charge, QuotaError> {
+    async fn charge(self: &Arc<Self>, limit: u64, bytes: u64) -> Result<Charge, QuotaError> {
         let arrived = Instant::now();
         let _turn = self.queue.lock().await;
         loop {
             let measured = self.measured.notified();
-            if let Some(result) = self.try_admit(limit, bytes, arrived) {
+            if let Some(result) = self.try_charge(limit, bytes, arrived) {
                 return result;
             }
             let _ = timeout(SLOW_MEASUREMENT, measured).await;
@@ -155,7 +155,7 @@ impl Account {
     }
 
     /// Returns `None` if the write must wait for the measurement in progress.
-    fn try_admit(self: &Arc<Self>, limit: u64, bytes: u64, arrived: Instant) -> Option<Result<Charge, QuotaError>> {
+    fn try_charge(self: &Arc<Self>, limit: u64, bytes: u64, arrived: Instant) -> Option<Result<Charge, QuotaError>> {
         let mut state = lock(&self.state);
         let is_slow = state.measuring_since.is_some_and(|since| since.elapsed() >= SLOW_MEASUREMENT);
         let includes_earlier_deletes = state.last.as_ref().is_some_and(|last| last.start >= arrived);

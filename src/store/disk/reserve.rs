@@ -5,7 +5,7 @@
 //! | Below 2 | Compaction runs at full speed, and accepts fuller segments |
 //! | Below 1 | [`DiskSpace::CopiesOnly`]. Compaction takes any segment with garbage |
 //! | Below 3/4 | [`DiskSpace::ReserveOnly`] |
-//! | Below 1/2 | The log starts no segment for values, which may have been admitted before the last measurement |
+//! | Below 1/2 | The log starts no segment for values, which may have been accepted before the last measurement |
 //! | Below 5/16 | The log starts no segment for deletes. The rest holds the output of one compaction |
 
 use super::Disk;

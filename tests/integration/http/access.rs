@@ -200,7 +200,7 @@ fn admin_requests_wait_until_policies_are_synchronized() {
         assert_eq!(
             status(&token, "/kv/k").await,
             (503, false),
-            "key requests are admitted; the 503 comes from the missing core"
+            "key requests are allowed; the 503 comes from the missing core"
         );
         assert_eq!(
             status(&own.reveal(), "/admin/users").await.0,

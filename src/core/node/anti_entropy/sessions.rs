@@ -131,7 +131,7 @@ impl SyncSessions {
             // An incomplete source may hold versions without their full contexts (clock-reset rule). Their dots would
             // enter this clock without their full effect, and no later session would fix that.
             let has_work = report.complete && (kind == SyncKind::Diverged || !missing.is_empty());
-            (has_work && self.admit_repair(cx, partition, peer)).then_some(kind)
+            (has_work && self.request_repair_slot(cx, partition, peer)).then_some(kind)
         } else if rebalance.may_bootstrap(cx, partition) && cx.primaries(partition).contains(&peer) {
             self.bootstrap.on_report(&report);
             // Listings fail until a partition without a surviving owner is complete, so it must not wait for larger ones.
@@ -161,7 +161,7 @@ impl SyncSessions {
     }
 
     /// Returns whether a repair session may start. Adds the partition to the backlog if all slots are taken.
-    fn admit_repair(&mut self, cx: &Context, partition: PartitionId, peer: NodeId) -> bool {
+    fn request_repair_slot(&mut self, cx: &Context, partition: PartitionId, peer: NodeId) -> bool {
         self.backlog.remove(&partition);
         if cx.now.time < self.yields_to_hints_until {
             return self.repair_slots.len() < MIN_SESSIONS;

@@ -130,7 +130,7 @@ impl Listings {
             return cx.fail(request, Failure::QuorumTooLarge { replicas });
         };
         let required = if is_served_by_one_of_two(cx.view, &options) { 1 } else { required };
-        if !Shares::admits_one(MAX_OPEN_LISTINGS, self.open.values().map(|listing| listing.query.tenant), query.tenant)
+        if !Shares::allows_one(MAX_OPEN_LISTINGS, self.open.values().map(|listing| listing.query.tenant), query.tenant)
         {
             return cx.fail(request, Failure::Overloaded);
         }
@@ -294,7 +294,7 @@ impl Listings {
         let (partitions, refused): (Vec<_>, Vec<_>) =
             partitions.into_iter().partition(|partition| cx.is_readable(*partition));
         let holders = self.local_pages.values().map(|page| page.tenant);
-        if partitions.is_empty() || !Shares::admits_one(MAX_LOCAL_PAGES, holders, query.tenant) {
+        if partitions.is_empty() || !Shares::allows_one(MAX_LOCAL_PAGES, holders, query.tenant) {
             return self.deliver(cx, requester, None, refused);
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);

@@ -54,7 +54,7 @@ impl ReplicaService {
     ) {
         let partition = cx.partition_of(&request.key);
         let ack = pending_ack(cx, from, &request);
-        if let Err(refusal) = admit(cx, store, partition, from, &request) {
+        if let Err(refusal) = check_request(cx, store, partition, from, &request) {
             return refuse(cx, ack, refusal);
         }
         let ReplicateRequest { key, state, dots, hint_for, .. } = request;
@@ -117,7 +117,7 @@ pub(crate) fn refuse(cx: &mut Context, ack: PendingAck, refusal: Refusal) {
 }
 
 /// Checks whether this node may store a replicated state.
-fn admit(
+fn check_request(
     cx: &Context,
     store: &LocalStore,
     partition: PartitionId,

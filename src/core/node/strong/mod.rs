@@ -162,7 +162,7 @@ impl Strong {
             StrongRequest::Read(key) => acceptor::read(cx, store, caller, &key),
             StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
             StrongRequest::Propose { partition, step, timeout_ms, explain } => {
-                if let Err(failure) = proposer::admit(cx, store, partition, &step) {
+                if let Err(failure) = proposer::check_step(cx, store, partition, &step) {
                     return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure)));
                 }
                 let promised = store.replica(partition).pending_vote().promised;

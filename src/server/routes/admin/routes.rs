@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 const HEALTH: Endpoint = Endpoint::new("health", Role::Public);
 const METRICS: Endpoint = Endpoint::new("metrics", Role::Metrics);
 const CLUSTER: Endpoint = Endpoint::new("cluster", Role::Metrics);
-/// Clients need these routes to find the nodes of a key, so any grant admits them.
+/// Clients need these routes to find the nodes of a key, so any grant allows them.
 const DISCOVERY: Endpoint = Endpoint { scope: Scope::PerKey, ..CLUSTER };
 const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
 

@@ -128,7 +128,7 @@ impl Edit {
                 PrefixLock::Full(_, tenant) if is_pause(holder) == is_pause(&attempt) => Some(*tenant),
                 _ => None,
             });
-            if !Shares::admits_one(MAX_PREFIX_LOCKS, holders, *tenant) {
+            if !Shares::allows_one(MAX_PREFIX_LOCKS, holders, *tenant) {
                 return StepResult::Written(Outcome::Failed(TransactionError::TooManyOpen.into()));
             }
         }

@@ -123,7 +123,7 @@ struct Proposer {
 }
 
 /// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
-pub(crate) fn admit(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
+pub(crate) fn check_step(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
     let has_strong_keys = cx.view.layouts.newest().strong_generation().is_some();
     // The proposer's clock decides when a key expires (strong-expiry rule).
     if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {

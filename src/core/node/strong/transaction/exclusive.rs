@@ -44,7 +44,7 @@ pub(crate) struct PrefixReleaser(Arc<Mutex<Releases>>);
 
 #[derive(Debug, Default)]
 struct Releases {
-    /// Bounded by the limit on prefix locks: the first partition admits new ones only as fast as it is visited.
+    /// Bounded by the limit on prefix locks: the first partition grants new ones only as fast as it is visited.
     waiting: BTreeMap<PartitionId, BTreeSet<Attempt>>,
     is_running: bool,
 }

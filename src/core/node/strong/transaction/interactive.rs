@@ -488,7 +488,7 @@ impl Interactive {
         let bytes =
             self.buffered().values().flat_map(|write| &write.version).map(|version| version.content.bytes()).sum();
         let commit = self.run_commit(request, writes, self.exclusive.as_ref());
-        let result = match self.table.admit_commit(request, &self.summary.user, bytes, commit).await {
+        let result = match self.table.throttle_commit(request, &self.summary.user, bytes, commit).await {
             Err(Failure::Transaction(TransactionError::Contended | TransactionError::Conflict)) => {
                 Err(TransactionError::Conflict.into())
             }

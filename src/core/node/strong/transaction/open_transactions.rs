@@ -139,7 +139,7 @@ impl OpenTransactions {
     }
 
     /// Runs the commit of `bytes` once they fit into the user's share. Fails as overloaded after half of the timeout.
-    pub(super) async fn admit_commit(
+    pub(super) async fn throttle_commit(
         &self,
         request: &Request,
         user: &str,

@@ -20,18 +20,18 @@ use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
 
 /// Identifies the caller, records it in the connection, and decides whether the request may reach its handler.
-pub(crate) async fn admit(
+pub(crate) async fn check(
     state: &HttpState,
     endpoint: &Endpoint,
     head: &Parts,
     peer: &Peer,
 ) -> (Caller, Result<(), Problem>) {
-    let (caller, admitted) = decide(state, endpoint, head, peer).await;
+    let (caller, allowed) = decide(state, endpoint, head, peer).await;
     connections::set_caller(&caller);
     if state.service.authenticator().is_open() {
         set_tenant(Tenant::SYSTEM);
     }
-    (caller, admitted.and_then(|()| request_headers::check(endpoint, head)))
+    (caller, allowed.and_then(|()| request_headers::check(endpoint, head)))
 }
 
 async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Peer) -> (Caller, Result<(), Problem>) {

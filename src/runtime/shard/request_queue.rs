@@ -1,4 +1,4 @@
-//! Admission control: queues or sheds client requests while a shard is at its concurrency limit.
+//! Load shedding: queues or sheds client requests while a shard is at its concurrency limit.
 
 use super::concurrency_limiter::{Claim, ConcurrencyLimiter};
 use crate::service::CoreRequest;
@@ -17,7 +17,7 @@ const OVERLOADED_FOR: Duration = Duration::from_secs(2);
 
 /// Requests waiting to start, ordered by queue deadline and then by arrival.
 #[derive(Debug)]
-pub(super) struct AdmissionQueue {
+pub(super) struct RequestQueue {
     /// A request needs the shard's thread about ten times, and waits behind all runnable work each time. More than a
     /// few hundred concurrent requests only increase latency.
     limiter: ConcurrencyLimiter,
@@ -35,7 +35,7 @@ struct QueuedRequest {
     since: Time,
 }
 
-impl AdmissionQueue {
+impl RequestQueue {
     /// Creates a queue for a shard that runs at most the given number of requests concurrently.
     pub(super) fn new(max_in_flight: usize) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl AdmissionQueue {
     /// A request is queued for at most half its timeout, or less while latency is high. An overloaded shard sheds
     /// requests that are unlikely to finish in time, because their outcome would be unknown and they would delay other
     /// requests.
-    pub(super) fn admit(&mut self, mut request: CoreRequest, now: Time) -> Option<CoreRequest> {
+    pub(super) fn offer(&mut self, mut request: CoreRequest, now: Time) -> Option<CoreRequest> {
         let timeout = Duration::from_millis(*request.0.timeout_ms_mut());
         let tenant = request.2;
         let waiting = self.waiting.get(&request.2).map_or(0, BTreeMap::len);
@@ -198,10 +198,10 @@ mod tests {
     }
 
     /// Returns a queue whose only slot is occupied.
-    fn full() -> AdmissionQueue {
-        let mut queue = AdmissionQueue::new(1);
+    fn full() -> RequestQueue {
+        let mut queue = RequestQueue::new(1);
         let (request, _outcome) = client("first", 2_000);
-        assert!(queue.admit(request, NOW).is_some(), "a request starts immediately if a slot is free");
+        assert!(queue.offer(request, NOW).is_some(), "a request starts immediately if a slot is free");
         queue.on_start(1, ONE, NOW);
         queue
     }
@@ -211,7 +211,7 @@ mod tests {
         let (mut queue, mut outcomes) = (full(), Vec::new());
         for (key, timeout_ms) in [("a", 2_000), ("gone", 2_000), ("b", 2_000), ("short", 1_000)] {
             let (request, outcome) = client(key, timeout_ms);
-            assert!(queue.admit(request, NOW).is_none());
+            assert!(queue.offer(request, NOW).is_none());
             outcomes.extend((key != "gone").then_some(outcome));
         }
         assert!(!queue.is_ready() && queue.next(after(50)).is_none());
@@ -225,16 +225,16 @@ mod tests {
     #[test]
     fn other_tenant_passes_a_full_queue() {
         let mut queue = full();
-        (0..MAX_WAITING).for_each(|_| assert!(queue.admit(client("k", 1_000).0, NOW).is_none()));
+        (0..MAX_WAITING).for_each(|_| assert!(queue.offer(client("k", 1_000).0, NOW).is_none()));
         let ((request, client, _), _outcome) = client("k", 1_000);
-        assert!(queue.admit((request, client, Tenant::named("bob")), NOW).is_some());
+        assert!(queue.offer((request, client, Tenant::named("bob")), NOW).is_some());
     }
 
     #[test]
     fn request_is_shed_after_half_its_timeout() {
         let mut queue = full();
         let ((short, mut short_outcome), (long, _long_outcome)) = (client("short", 100), client("long", 300));
-        assert!(queue.admit(short, NOW).or(queue.admit(long, NOW)).is_none());
+        assert!(queue.offer(short, NOW).or(queue.offer(long, NOW)).is_none());
         queue.advance(after(49));
         assert!(short_outcome.try_recv().is_err());
         queue.advance(after(50));
@@ -246,9 +246,8 @@ mod tests {
 
     #[test]
     fn short_timeout_is_shed_despite_free_slot_only_during_overload() {
-        let begins =
-            |queue: &mut AdmissionQueue, timeout_ms, now| queue.admit(client("k", timeout_ms).0, now).is_some();
-        let mut queue = AdmissionQueue::new(8);
+        let begins = |queue: &mut RequestQueue, timeout_ms, now| queue.offer(client("k", timeout_ms).0, now).is_some();
+        let mut queue = RequestQueue::new(8);
         for number in 0..400 {
             queue.on_start(number, ONE, NOW);
             queue.on_finish(number, after(300));
@@ -262,7 +261,7 @@ mod tests {
         (403..408).for_each(|number| queue.on_finish(number, after(300)));
 
         let (short, mut outcome) = client("short", 500);
-        assert!(queue.admit(short, after(1_999)).is_none());
+        assert!(queue.offer(short, after(1_999)).is_none());
         assert_eq!(outcome.try_recv(), Ok(Outcome::Failed(Failure::Overloaded)));
         assert!(begins(&mut queue, 2_000, after(1_999)), "the timeout is long enough");
         assert!(begins(&mut queue, 500, after(2_000)), "shedding does not extend the overload period");
@@ -274,10 +273,10 @@ mod tests {
     fn full_queue_sheds_new_requests_and_drops_cancelled_ones() {
         let mut queue = full();
         for _ in 0..MAX_WAITING {
-            assert!(queue.admit(client("k", 1_000).0, NOW).is_none());
+            assert!(queue.offer(client("k", 1_000).0, NOW).is_none());
         }
         let (request, mut outcome) = client("k", 1_000);
-        assert!(queue.admit(request, NOW).is_none());
+        assert!(queue.offer(request, NOW).is_none());
         assert_eq!(outcome.try_recv(), Ok(Outcome::Failed(Failure::Overloaded)));
         assert_eq!(queue.counts(), (1, MAX_WAITING));
         queue.remove_cancelled();
