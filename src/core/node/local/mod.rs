@@ -14,7 +14,7 @@ mod pending_keys;
 mod readable;
 mod replica;
 mod replicas;
-mod restore_fence;
+mod restore_check;
 mod version_cache;
 
 pub(crate) use commit::{Change, Commit, Completion, PendingAck, StrongCaller, VotePhase};
@@ -27,7 +27,7 @@ pub(crate) use operations::{
 };
 pub(crate) use readable::ReadablePartitions;
 pub(crate) use replica::Replica;
-pub(crate) use restore_fence::RestoredClock;
+pub(crate) use restore_check::RestoredClock;
 
 use crate::control::{LayoutFreshness, StoreCheck};
 use crate::large::Entry;
@@ -44,7 +44,7 @@ use dunlin_store::{
 use hash_range::FullSyncRanges;
 use loads::Loads;
 use replicas::Replicas;
-use restore_fence::RestoreFence;
+use restore_check::RestoreCheck;
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
 use std::hint::black_box;
@@ -62,7 +62,7 @@ pub(crate) struct LocalStore {
     appends: VecDeque<Append>,
     loads: Loads,
     full_syncs: FullSyncRanges,
-    restore_fence: RestoreFence,
+    restore_check: RestoreCheck,
     space: DiskSpace,
     /// Set from the discovery of corruption until the actor has been rotated. No dots are allocated meanwhile.
     awaits_rotation: bool,
@@ -84,14 +84,14 @@ impl LocalStore {
             appends: VecDeque::new(),
             loads: Loads::default(),
             full_syncs: FullSyncRanges::default(),
-            restore_fence: RestoreFence::new(recovered),
+            restore_check: RestoreCheck::new(recovered),
             space: DiskSpace::default(),
             awaits_rotation: false,
         }
     }
 
     pub(crate) fn recover_partition(&mut self, partition: PartitionId, table: PartitionTable) {
-        self.restore_fence.recover(partition, &table);
+        self.restore_check.recover(partition, &table);
         self.replicas.recover(partition, table);
     }
 
@@ -355,11 +355,11 @@ impl LocalStore {
     }
 
     /// Returns whether a partition may acknowledge writes: the disk is not stalled, and the partition is not waiting for
-    /// a clock reset or fenced after a restore.
+    /// a clock reset or for the restore check.
     fn accepts_writes(&self, cx: &Context, partition: PartitionId) -> bool {
         !cx.disk.is_stalled()
             && self.get(partition).is_none_or(|replica| !replica.needs_reset())
-            && !self.restore_fence.blocks(cx, &self.replicas, partition)
+            && !self.restore_check.blocks(cx, &self.replicas, partition)
     }
 
     /// Returns whether this node may allocate a dot in a partition.
@@ -507,7 +507,7 @@ impl LocalStore {
         // A reset discards the voter id, but a stale clock is no sign of a lost vote: a restore has already discarded
         // the id, and a node that was merely isolated may be the register's only voter (lost-vote rule). Nor is
         // corruption that a running node finds, because the vote is still in memory.
-        let is_stale = self.restore_fence.lift(partition);
+        let is_stale = self.restore_check.cancel(partition);
         let replica = self.replicas.get_or_create(partition);
         // A node that regains a partition may already have become a voter again.
         let is_regained =
@@ -521,7 +521,7 @@ impl LocalStore {
         }
     }
 
-    /// Gives a partition the state that it has after a restore: it keeps its clock, bootstraps and is fenced.
+    /// Treats a partition as restored: it keeps its clock, bootstraps and must pass the restore check.
     pub(crate) fn mark_restored(&mut self, cx: &mut Context, partition: PartitionId) {
         let replica = self.replicas.get_or_create(partition);
         // The clock of a corrupt replica is about to be cleared.
@@ -537,7 +537,7 @@ impl LocalStore {
         // The reset also discards the voter id (lost-vote rule).
         let needs_reset = is_complete || replica.pending_vote().voter.is_some();
         if !clock.is_empty() {
-            self.restore_fence.raise(partition);
+            self.restore_check.require(partition);
         }
         if needs_reset {
             self.append(cx, partition, Body::Reset { clock }, Completion::None);
@@ -546,7 +546,7 @@ impl LocalStore {
 
     /// Compares a peer's clock with the local one, if the local one may come from a backup.
     pub(crate) fn compare_restored(&mut self, cx: &Context, peer: NodeId, report: &ClockReport) -> RestoredClock {
-        self.restore_fence.compare(cx, &self.replicas, peer, report)
+        self.restore_check.compare(cx, &self.replicas, peer, report)
     }
 
     /// Records that partitions have lost records, and stops allocating dots until the actor is rotated.

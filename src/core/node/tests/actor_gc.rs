@@ -412,7 +412,7 @@ fn assert_backup_yields_to_gc(write: Command) {
 
 /// The provisional actor is persisted, which is how the restarted node recognizes the backup.
 #[test]
-fn restore_fence_survives_a_restart() {
+fn restore_check_survives_a_restart() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));

@@ -17,15 +17,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The bootstrapping partitions whose clock may come from a backup.
 #[derive(Debug)]
-pub(super) struct RestoreFence {
+pub(super) struct RestoreCheck {
     /// Whether the store was restored, by this process or by an earlier one that did not finish bootstrapping.
     restored: bool,
-    partitions: BTreeMap<PartitionId, Checks>,
+    partitions: BTreeMap<PartitionId, Comparisons>,
 }
 
 /// The owners that a restored clock has been compared with.
 #[derive(Debug, Default)]
-struct Checks {
+struct Comparisons {
     owners: BTreeSet<NodeId>,
     any_complete: bool,
     is_stale: bool,
@@ -39,7 +39,7 @@ pub(crate) enum RestoredClock {
     Stale,
 }
 
-impl RestoreFence {
+impl RestoreCheck {
     pub(super) fn new(recovered: &Recovered) -> Self {
         let restored = recovered.outcome == OpenOutcome::NewActor { reason: RotationReason::Restored };
         Self { restored: restored || recovered.actor.is_provisional(), partitions: BTreeMap::new() }
@@ -47,16 +47,16 @@ impl RestoreFence {
 
     pub(super) fn recover(&mut self, partition: PartitionId, table: &PartitionTable) {
         if self.restored && !table.complete {
-            self.raise(partition);
+            self.require(partition);
         }
     }
 
-    pub(super) fn raise(&mut self, partition: PartitionId) {
-        self.partitions.insert(partition, Checks::default());
+    pub(super) fn require(&mut self, partition: PartitionId) {
+        self.partitions.insert(partition, Comparisons::default());
     }
 
-    /// Removes the fence from a partition whose clock is being reset. Returns whether that clock was found stale.
-    pub(super) fn lift(&mut self, partition: PartitionId) -> bool {
+    /// Cancels the check of a partition whose clock is being reset. Returns whether that clock was found stale.
+    pub(super) fn cancel(&mut self, partition: PartitionId) -> bool {
         self.partitions.remove(&partition).is_some_and(|checks| checks.is_stale)
     }
 
@@ -80,7 +80,7 @@ impl RestoreFence {
         RestoredClock::Usable
     }
 
-    /// Returns whether a partition must refuse writes. A comparison with one complete owner lifts the fence. If all
+    /// Returns whether a partition must refuse writes. A comparison with one complete owner passes the check. If all
     /// owners were restored, it takes a comparison with each of them.
     pub(super) fn blocks(&self, cx: &Context, replicas: &Replicas, partition: PartitionId) -> bool {
         let Some(checks) = self.partitions.get(&partition) else { return false };
