@@ -293,7 +293,7 @@ fn compare_with_all_tables(from: &Layout, to: &Layout) -> (usize, usize) {
     let all = fewest_transfers(from, to);
     let loads: Vec<usize> = to.nodes.iter().map(|node| load(to, node.id)).collect();
     let moved = moves(from, to).len();
-    assert_eq!(Some(&moved), all.get(&loads), "transfers are not minimal for these quotas: {from:?} to {to:?}");
+    assert_eq!(Some(&moved), all.get(&loads), "transfers are not minimal for these targets: {from:?} to {to:?}");
     let shares = fair_shares(to);
     let fair = |load: &[usize]| {
         load.iter().zip(shares.values()).all(|(&assigned, share)| assigned >= (share + EPSILON) as usize)

@@ -26,7 +26,7 @@ pub enum ShardCount {
 
 impl ShardCount {
     /// Returns the number of shards for each of `nodes` nodes that share the cores available to this process. On Linux
-    /// that respects the CPU affinity and the cgroup quota.
+    /// that respects the CPU affinity and the cgroup's CPU limit.
     pub fn per_node(self, nodes: usize) -> usize {
         self.for_cores(std::thread::available_parallelism().map_or(1, usize::from) / nodes.max(1))
     }

@@ -1,9 +1,9 @@
-//! Balances the placement table by moving copies until every node holds its quota.
+//! Balances the placement table by moving copies until every node reaches its target load.
 //!
 //! This is minimum-cost flow by successive shortest paths on a graph of nodes. An arc a → b of cost c means that some
 //! partition's copy can move from a to b, which adds c transfers. The initial table keeps as many old copies as
 //! possible and so has no negative cycle. Moving along a cheapest path creates none, so the result needs the fewest
-//! transfers for its quotas.
+//! transfers for its targets.
 
 #![allow(clippy::indexing_slicing, reason = "all indices are nodes or partitions of the table being planned")]
 
@@ -50,7 +50,7 @@ impl Arcs {
         (-1..).zip(counts).find(|(_, count)| **count > 0).map(|(cost, _)| cost)
     }
 
-    /// Returns the cheapest path from a node above its quota to one below it. Ties go to fewer steps, because a longer
+    /// Returns the cheapest path from a node above its target to one below it. Ties go to fewer steps, because a longer
     /// path could move one partition twice. Uses Bellman-Ford, since costs can be negative.
     fn shortest_chain(&self, over: &[bool], under: &[bool]) -> Option<Vec<usize>> {
         let start = |&over: &bool| over.then_some(Reach { length: (0, 0), before: None });
@@ -90,24 +90,24 @@ impl Arcs {
     }
 }
 
-/// Moves copies until every node holds its quota. All rows must be complete.
+/// Moves copies until every node reaches its target load. All rows must be complete.
 ///
 /// # Errors
-/// [`LayoutError::Stuck`] if the quotas conflict with the zone constraints, which [`super::quota`] prevents.
-pub(super) fn even_out(table: &mut Table<'_>, quotas: &[usize], order: &RingOrder) -> Result<(), LayoutError> {
+/// [`LayoutError::Stuck`] if the targets conflict with the zone constraints, which [`super::target`] prevents.
+pub(super) fn even_out(table: &mut Table<'_>, targets: &[usize], order: &RingOrder) -> Result<(), LayoutError> {
     let mut arcs = Arcs::of(table);
     loop {
-        let over: Vec<bool> = table.load().iter().zip(quotas).map(|(load, quota)| load > quota).collect();
-        let under: Vec<bool> = table.load().iter().zip(quotas).map(|(load, quota)| load < quota).collect();
+        let over: Vec<bool> = table.load().iter().zip(targets).map(|(load, target)| load > target).collect();
+        let under: Vec<bool> = table.load().iter().zip(targets).map(|(load, target)| load < target).collect();
         if !over.contains(&true) {
             return Ok(());
         }
         let chain = arcs.shortest_chain(&over, &under).ok_or(LayoutError::Stuck)?;
         let first = chain[0];
         let last = chain[chain.len() - 1];
-        // A direct arc remains the shortest path until one of its ends reaches its quota.
+        // A direct arc remains the shortest path until one of its ends reaches its target.
         let times = match chain.len() {
-            2 => (table.load()[first] - quotas[first]).min(quotas[last] - table.load()[last]),
+            2 => (table.load()[first] - targets[first]).min(targets[last] - table.load()[last]),
             _ => 1,
         };
         for step in chain.windows(2) {

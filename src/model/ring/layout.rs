@@ -200,7 +200,7 @@ impl Layout {
     }
 
     /// Plans the next version with a new node list and replication factor. The result transfers the fewest copies
-    /// possible for the new quotas. It has no replica groups.
+    /// possible for the new target loads. It has no replica groups.
     pub fn change(&self, nodes: Vec<LayoutNode>, replicas: usize) -> Result<Self, LayoutError> {
         self.change_replacing(nodes, replicas, Vec::new(), &[])
     }

@@ -4,7 +4,7 @@
 //! placement table is stored data: the node that stages a change plans it once, and all other nodes only validate it.
 //! Every row contains distinct nodes, spread over the zones as evenly as possible.
 //!
-//! The planner computes a `quota` per node, fills the `table` in ring `order`, runs `balance`, and picks each `leader`.
+//! The planner computes a `target` per node, fills the `table` in ring `order`, runs `balance`, and picks each `leader`.
 //! With static shards, it assigns whole partitions to each replica `group` instead. See docs/internals/placement.md.
 
 mod balance;
@@ -17,11 +17,11 @@ mod order;
 mod partition;
 mod placement;
 mod preference;
-mod quota;
 mod record;
 mod spread;
 mod strong;
 mod table;
+mod target;
 
 pub use change::{
     ALL_COPIES, BeforeAfter, Change, ChangeError, ChangePlan, DataAtRisk, Departure, Estimates, FailureImpact, Impact,

@@ -2,9 +2,9 @@
 
 use super::group::{self, ReplicaGroup};
 use super::order::RingOrder;
-use super::quota::quotas;
 use super::spread::Spread;
 use super::table::Table;
+use super::target::targets;
 use super::{LayoutError, LayoutNode, PartitionId, Partitioning, balance, leader};
 use crate::base::NodeId;
 
@@ -82,11 +82,11 @@ impl Placement {
         let spread = Spread::of(nodes, replicas);
         let before = previous_rows(partitioning, nodes, before);
         let rows = if groups.is_empty() {
-            let quotas = quotas(partitioning.count() as usize, nodes, &spread, &load_of(nodes.len(), &before.rows));
+            let targets = targets(partitioning.count() as usize, nodes, &spread, &load_of(nodes.len(), &before.rows));
             let mut table = Table::new(&spread, &before.rows);
-            keep(&mut table, &before.rows, &quotas);
-            fill(&mut table, &quotas, &order);
-            balance::even_out(&mut table, &quotas, &order)?;
+            keep(&mut table, &before.rows, &targets);
+            fill(&mut table, &targets, &order);
+            balance::even_out(&mut table, &targets, &order)?;
             table.rows().to_vec()
         } else {
             let index = |id: &NodeId| nodes.binary_search_by_key(id, |node| node.id).ok();
@@ -133,9 +133,9 @@ fn load_of(nodes: usize, rows: &[Vec<usize>]) -> Vec<usize> {
 
 /// Keeps as many old copies per row as the zone constraints allow, dropping those of overloaded nodes first. The greedy
 /// choice is optimal because the valid rows form a matroid.
-fn keep(table: &mut Table<'_>, before: &[Vec<usize>], quotas: &[usize]) {
-    let load = load_of(quotas.len(), before);
-    let crowding: Vec<i64> = load.iter().zip(quotas).map(|(&load, &quota)| load as i64 - quota as i64).collect();
+fn keep(table: &mut Table<'_>, before: &[Vec<usize>], targets: &[usize]) {
+    let load = load_of(targets.len(), before);
+    let crowding: Vec<i64> = load.iter().zip(targets).map(|(&load, &target)| load as i64 - target as i64).collect();
     for (partition, row) in before.iter().enumerate() {
         let mut row = row.clone();
         row.sort_by_key(|&node| crowding.get(node).copied());
@@ -147,13 +147,13 @@ fn keep(table: &mut Table<'_>, before: &[Vec<usize>], quotas: &[usize]) {
     }
 }
 
-/// Fills each empty slot with the first eligible node in ring order, preferring nodes below their quota.
-fn fill(table: &mut Table<'_>, quotas: &[usize], order: &RingOrder) {
+/// Fills each empty slot with the first eligible node in ring order, preferring nodes below their target.
+fn fill(table: &mut Table<'_>, targets: &[usize], order: &RingOrder) {
     for partition in 0..table.rows().len() {
         while table.lacks(partition) {
             let fitting = || order.nodes_of(partition).filter(|&node| table.fits(partition, node));
-            let under_quota = |node: &usize| table.load().get(*node) < quotas.get(*node);
-            let Some(node) = fitting().find(under_quota).or_else(|| fitting().next()) else { break };
+            let under_target = |node: &usize| table.load().get(*node) < targets.get(*node);
+            let Some(node) = fitting().find(under_target).or_else(|| fitting().next()) else { break };
             table.put(partition, node);
         }
     }

@@ -2,8 +2,8 @@
 
 use super::impact::{FailureAnalysis, Quorums, Transition};
 use crate::base::NodeId;
-use crate::ring::quota::fair_shares;
 use crate::ring::spread::Spread;
+use crate::ring::target::fair_shares;
 use crate::ring::{FailureImpact, Layout, LayoutNode, PartitionId, moves};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Computes each node's quota: the number of partitions that it should hold according to its capacity.
+//! Computes each node's target load: the number of partitions that it should hold according to its capacity.
 
 use super::LayoutNode;
 use super::spread::Spread;
@@ -37,9 +37,9 @@ struct Claim {
     max: usize,
 }
 
-/// Returns each node's quota. Copies are divided among the zones first and then among each zone's nodes. Every quota is
+/// Returns each node's target. Copies are divided among the zones first and then among each zone's nodes. Every target is
 /// the exact share rounded up or down. Rounding up is preferred where it lets a node keep a copy in `load`.
-pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, load: &[usize]) -> Vec<usize> {
+pub(super) fn targets(partitions: usize, nodes: &[LayoutNode], spread: &Spread, load: &[usize]) -> Vec<usize> {
     let zone_shares = zone_shares(partitions, nodes, spread);
     let zones: Vec<Zone> = zone_shares
         .iter()
@@ -53,17 +53,17 @@ pub(super) fn quotas(partitions: usize, nodes: &[LayoutNode], spread: &Spread, l
         })
         .collect();
     let retains: Vec<bool> = zone_shares.iter().zip(&zones).map(|(share, zone)| zone.keeps_one_more(*share)).collect();
-    let zone_quotas = round(&zone_shares, partitions * spread.copies(), &retains);
+    let zone_targets = round(&zone_shares, partitions * spread.copies(), &retains);
 
-    let mut quotas = vec![0; nodes.len()];
-    for (zone, quota) in zones.iter().zip(zone_quotas) {
-        for (&node, rounded) in zone.members.iter().zip(round(&zone.shares, quota, &zone.retains)) {
-            if let Some(quota) = quotas.get_mut(node) {
-                *quota = rounded;
+    let mut targets = vec![0; nodes.len()];
+    for (zone, target) in zones.iter().zip(zone_targets) {
+        for (&node, rounded) in zone.members.iter().zip(round(&zone.shares, target, &zone.retains)) {
+            if let Some(target) = targets.get_mut(node) {
+                *target = rounded;
             }
         }
     }
-    quotas
+    targets
 }
 
 /// The nodes of a zone, their shares, and whether each currently holds more than its share rounded down.
@@ -159,8 +159,8 @@ fn round(shares: &[Share], total: usize, retains: &[bool]) -> Vec<usize> {
     // The fractions are comparable: all have the same denominator, because a share at a bound is whole.
     claims.sort_by(|a, b| (b.0, b.1).cmp(&(a.0, a.1)).then(a.2.cmp(&b.2)));
     for (_, _, index) in claims.into_iter().take(missing) {
-        if let Some(quota) = rounded.get_mut(index) {
-            *quota += 1;
+        if let Some(target) = rounded.get_mut(index) {
+            *target += 1;
         }
     }
     rounded
@@ -172,44 +172,44 @@ mod tests {
     use crate::ring::layout::testing::{nodes, zoned};
     use proptest::prelude::*;
 
-    fn quotas_of(partitions: usize, nodes: &[LayoutNode], replicas: usize) -> Vec<usize> {
-        quotas(partitions, nodes, &Spread::of(nodes, replicas), &vec![0; nodes.len()])
+    fn targets_of(partitions: usize, nodes: &[LayoutNode], replicas: usize) -> Vec<usize> {
+        targets(partitions, nodes, &Spread::of(nodes, replicas), &vec![0; nodes.len()])
     }
 
     #[test]
-    fn equal_nodes_get_equal_quotas() {
-        assert_eq!(quotas_of(1024, &nodes(4), 3), [768; 4]);
+    fn equal_nodes_get_equal_targets() {
+        assert_eq!(targets_of(1024, &nodes(4), 3), [768; 4]);
     }
 
     #[test]
-    fn quota_never_exceeds_the_partition_count() {
+    fn target_never_exceeds_the_partition_count() {
         let mut nodes = nodes(4);
         nodes[2].capacity = u32::MAX;
-        assert_eq!(quotas_of(300, &nodes, 3), [200, 200, 300, 200]);
+        assert_eq!(targets_of(300, &nodes, 3), [200, 200, 300, 200]);
     }
 
     #[test]
     fn copies_are_divided_among_zones_before_nodes() {
         // Each of the three zones gets one copy, so the node that is alone in its zone holds every partition.
-        assert_eq!(quotas_of(60, &zoned(&[1, 2, 3]), 3), [60, 30, 30, 20, 20, 20]);
+        assert_eq!(targets_of(60, &zoned(&[1, 2, 3]), 3), [60, 30, 30, 20, 20, 20]);
     }
 
     #[test]
     fn remainder_goes_to_the_node_that_already_holds_more() {
         let nodes = nodes(3);
-        assert_eq!(quotas(1, &nodes, &Spread::of(&nodes, 1), &[0, 1, 0]), [0, 1, 0]);
+        assert_eq!(targets(1, &nodes, &Spread::of(&nodes, 1), &[0, 1, 0]), [0, 1, 0]);
     }
 
     #[test]
     fn zone_is_rounded_up_if_that_keeps_a_copy() {
         // Both zones hold 2 copies and have a share of 1.5, but in the first zone one node holds both.
         let nodes = zoned(&[2, 2]);
-        assert_eq!(quotas(3, &nodes, &Spread::of(&nodes, 1), &[2, 0, 1, 1]), [1, 0, 1, 1]);
+        assert_eq!(targets(3, &nodes, &Spread::of(&nodes, 1), &[2, 0, 1, 1]), [1, 0, 1, 1]);
     }
 
     proptest! {
         #[test]
-        fn quotas_fill_every_row_and_round_the_exact_share(
+        fn targets_fill_every_row_and_round_the_exact_share(
             members in prop::collection::vec((0usize..5, 1u32..=u32::MAX), 1..24),
             replicas in 1usize..7,
             bits in 0u32..17,
@@ -221,19 +221,19 @@ mod tests {
             }
             let partitions = 1 << bits;
             let spread = Spread::of(&nodes, replicas);
-            let quotas = quotas(partitions, &nodes, &spread, &vec![0; nodes.len()]);
-            prop_assert_eq!(quotas.iter().sum::<usize>(), partitions * spread.copies());
+            let targets = targets(partitions, &nodes, &spread, &vec![0; nodes.len()]);
+            prop_assert_eq!(targets.iter().sum::<usize>(), partitions * spread.copies());
             let zone_shares = zone_shares(partitions, &nodes, &spread);
             for (zone, &share) in zone_shares.iter().enumerate() {
                 let members: Vec<usize> = (0..nodes.len()).filter(|&n| spread.zone_of(n) == zone).collect();
-                let load: usize = members.iter().map(|&n| quotas[n]).sum();
+                let load: usize = members.iter().map(|&n| targets[n]).sum();
                 prop_assert!((spread.floor(zone) * partitions..=spread.ceiling(zone) * partitions).contains(&load));
                 prop_assert!(load == share.floor() || load == share.floor() + 1);
                 let shares = node_shares(partitions, share, members.iter().map(|&n| &nodes[n]));
                 for (&node, share) in members.iter().zip(shares) {
                     let up = usize::from(share.remainder() > 0);
-                    prop_assert!(quotas[node] <= partitions);
-                    prop_assert!((share.floor()..=share.floor() + up).contains(&quotas[node]));
+                    prop_assert!(targets[node] <= partitions);
+                    prop_assert!((share.floor()..=share.floor() + up).contains(&targets[node]));
                 }
             }
         }
