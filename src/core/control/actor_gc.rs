@@ -62,7 +62,9 @@ impl ActorGcProposer {
             self.quiet = None;
             return LayoutInput::Tick;
         };
-        self.quiet.take_if(|quiet| quiet.version != newest.version || quiet.actors != actors);
+        if self.quiet.as_ref().is_some_and(|quiet| quiet.version != newest.version || quiet.actors != actors) {
+            self.quiet = None;
+        }
         let since = self.quiet.get_or_insert(QuietPeriod { version: newest.version, actors, since: now }).since;
         if now < since + QUIET_PERIOD + STAGGER * position.min(MAX_STAGGER_STEPS) as u32 {
             return LayoutInput::Tick;

@@ -303,7 +303,10 @@ impl Control {
                 to_layouts = LayoutInput::Apply { request, expected, layout };
             }
             ControlInput::SetTransfers { request, mode } => to_layouts = LayoutInput::SetTransfers { request, mode },
-            ControlInput::Persisted => (to_layouts, to_runs) = (LayoutInput::Persisted, RunInput::LayoutsSaved),
+            ControlInput::Persisted => {
+                to_layouts = LayoutInput::Persisted;
+                to_runs = RunInput::LayoutsSaved;
+            }
             ControlInput::Policies(PolicyInput::Message { from, .. }) if self.view.layouts.is_fenced(from) => {}
             ControlInput::Policies(input) => to_policies = input,
             ControlInput::Drained { shard, revision } => to_layouts = self.drained(shard, revision),
@@ -331,7 +334,9 @@ impl Control {
             self.run_policies(now, PolicyInput::Peers(self.runs.connected()), effects);
         }
         if let Some((to, message)) = self.time_sync.start_round(now.time, &self.view) {
-            effects.extend((!to.is_empty()).then_some(ControlEffect::SendTime { to, message }));
+            if !to.is_empty() {
+                effects.push(ControlEffect::SendTime { to, message });
+            }
             self.update_time(uncorrected, effects);
         }
     }
@@ -355,7 +360,9 @@ impl Control {
     fn update_time(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
         let voters: Vec<NodeId> = self.view.layout().nodes.iter().map(|node| node.id).collect();
         if let Some(time) = self.time_sync.estimate(now, &self.view.time, self.view.me, &voters) {
-            if let Some(skew_ms) = time.skews_ms.get(&self.view.me).filter(|_| time.is_confirmed(now.time)) {
+            if let Some(skew_ms) = time.skews_ms.get(&self.view.me)
+                && time.is_confirmed(now.time)
+            {
                 // Rounding avoids a disk write for each measurement.
                 let lag_ms = (*skew_ms).min(0).unsigned_abs();
                 self.runs.save_clock_lag(now.time, lag_ms - lag_ms % MAX_SKEW_MS);

@@ -126,8 +126,14 @@ impl TimeSync {
             // Without peers, assume that a slow clock is still slow, or new values would expire when the peers return.
             // A fast clock gets no correction: it may have been fixed, and correcting it twice would have that effect.
             let saved = offset_of(now.wall, now.time).saturating_add_unsigned(self.saved_lag_ms);
-            let fallback = if measured_at.is_some() { median } else { Some(saved).filter(|_| self.saved_lag_ms > 0) };
-            in_use.or(fallback.filter(|_| has_waited))
+            let fallback = if measured_at.is_some() {
+                median
+            } else if self.saved_lag_ms > 0 {
+                Some(saved)
+            } else {
+                None
+            };
+            if has_waited { in_use.or(fallback) } else { in_use }
         };
         let confirmed_at = measured_at.unwrap_or(now.time).0;
         let confirmed_until = Time(confirmed_at - confirmed_at % CONFIRMATION_STEP_US) + MAX_AGE;

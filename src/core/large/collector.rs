@@ -116,10 +116,12 @@ impl<S: ObjectStore> Collector<S> {
         let mut waiting = BTreeMap::new();
         loop {
             let page = objects::list(&self.store, Keyspace::Uploads.prefix(&[]), after, PAGE_KEYS).await?;
-            page.keys.iter().for_each(|key| self.add_found(&mut found, key));
+            for key in &page.keys {
+                self.add_found(&mut found, key);
+            }
             after = page.reach.through().map(last_of_part);
             // The last upload may continue on the next page.
-            let unfinished = found.pop_if(|_| after.is_some());
+            let unfinished = if after.is_some() { found.pop() } else { None };
             for uploads in found.chunks(CONCURRENCY) {
                 let visits: Vec<_> = uploads.iter().map(|(id, entries)| self.visit(*id, entries)).collect();
                 let results = join_all(visits).await;
@@ -127,7 +129,11 @@ impl<S: ObjectStore> Collector<S> {
                     pass.uploads = pass.uploads.saturating_add(1);
                     match progress {
                         Ok(Progress::Nothing) => _ = self.waiting.remove(id),
-                        Ok(Progress::Open(left)) => pass.active += u32::from(left <= ACTIVE_TIME),
+                        Ok(Progress::Open(left)) => {
+                            if left <= ACTIVE_TIME {
+                                pass.active += 1;
+                            }
+                        }
                         Ok(Progress::Deleted(count)) => {
                             self.waiting.remove(id);
                             pass.deleted += count;
@@ -154,7 +160,12 @@ impl<S: ObjectStore> Collector<S> {
             other => other,
         };
         match found.last_mut() {
-            Some((last, entries)) if *last == id => entries.extend((entries.last() != Some(&entry)).then_some(entry)),
+            Some((last, entries)) if *last == id => {
+                let is_repeated = entries.last() == Some(&entry);
+                if !is_repeated {
+                    entries.push(entry);
+                }
+            }
             _ if self.store.collection_duty(key).is_some() => found.push((id, vec![entry])),
             _ => {}
         }
@@ -165,7 +176,9 @@ impl<S: ObjectStore> Collector<S> {
         let waiting = self.waiting.get(&id).copied();
         let Some(duty) = store.collection_duty(&Entry::Open.key(id)) else { return Ok(Progress::Nothing) };
         let in_grace = waiting.filter(|waiting| store.now().time < waiting.until);
-        if let Some(waiting) = in_grace.filter(|_| !duty.needs_space) {
+        if let Some(waiting) = in_grace
+            && !duty.needs_space
+        {
             return Ok(Progress::Waiting(waiting));
         }
         let (usage, completions) = self.usage(id).await?;
@@ -245,7 +258,10 @@ impl<S: ObjectStore> Collector<S> {
     async fn time_to_close(&self, id: UploadId, completions: &Completions) -> Result<Option<Duration>, UploadError> {
         let store = &self.store;
         let open = read(store, Attempts::Few, Entry::Open.key(id), Quorum::Majority).await?;
-        let Some(opened) = newest(&open).filter(|_| completions.result().is_none()) else { return Ok(None) };
+        let Some(opened) = newest(&open) else { return Ok(None) };
+        if completions.result().is_some() {
+            return Ok(None);
+        }
         let activity = read(store, Attempts::Few, Entry::Activity.key(id), Quorum::Majority).await?;
         let (settings, started_at): (UploadSettings, WallTime) = decode(opened)?;
         let last: WallTime = newest(&activity).map_or(Ok(started_at), decode)?;

@@ -42,8 +42,8 @@ impl Iterator for ChunkRanges {
             let part = self.list.parts.get(self.part)?;
             let offset = self.remaining.start - self.part_start;
             if offset >= part.size {
-                self.part = self.part + 1;
-                self.part_start = self.part_start + part.size;
+                self.part += 1;
+                self.part_start += part.size;
                 continue;
             }
             let chunk_bytes = u64::from(self.list.chunk_bytes.get());

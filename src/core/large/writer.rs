@@ -54,8 +54,8 @@ impl<S: ObjectStore> PartWriter<S> {
     /// than the chunk size of the upload. `guard` is dropped when the write has ended.
     pub async fn write(&mut self, chunk: Bytes, guard: impl Send + 'static) -> Result<(), UploadError> {
         let key = Entry::Chunk { part: self.part.id, index: self.next_index }.key(self.upload);
-        self.part.size = self.part.size + chunk.len() as u64;
-        self.next_index = self.next_index + 1;
+        self.part.size += chunk.len() as u64;
+        self.next_index += 1;
         let store = self.store.clone();
         let quorum = self.quorum;
         let chunk = content(chunk);

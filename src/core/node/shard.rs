@@ -112,7 +112,11 @@ impl Shard {
             Input::Message { from, message } => self.on_message(from, message),
             Input::Store { id, response, .. } => self.on_store_response(id, response),
             Input::View(view) => self.on_view(view),
-            Input::Relocated(moved) => moved.iter().for_each(|moved| store.relocate(moved)),
+            Input::Relocated(moved) => {
+                for moved in moved.iter() {
+                    store.relocate(moved);
+                }
+            }
             Input::Corrupted(partitions) => store.mark_corrupt(&partitions),
             Input::ActorRotated { actor } => self.on_actor_rotated(actor),
             Input::Lost(lost) => discard_lost_records(cx, store, &lost),
@@ -495,7 +499,9 @@ impl Shard {
         // The node may have owned further partitions after the snapshot, under voter ids that it still has.
         let voting = store.replicas().filter(|(_, replica)| replica.pending_vote().voter.is_some());
         let voting: Vec<PartitionId> = voting.map(|(partition, _)| partition).collect();
-        voting.into_iter().for_each(|partition| store.mark_restored(cx, partition));
+        for partition in voting {
+            store.mark_restored(cx, partition);
+        }
     }
 
     /// Aborts the sessions in which this node pulls. Peers that pull from it abort theirs when a response carries the
@@ -520,7 +526,10 @@ impl Shard {
         let view = &self.cx.view;
         let epoch = if view.may_have_missed_epochs() { MAX_EPOCH } else { view.layouts.newest().epoch };
         let outdated = actor.epoch() < epoch || (actor.is_provisional() && self.actor_gc.knows_current_epoch());
-        (outdated && !self.store.awaits_rotation()).then(|| (actor, actor.successor(epoch)))
+        if !outdated || self.store.awaits_rotation() {
+            return None;
+        }
+        Some((actor, actor.successor(epoch)))
     }
 
     /// Draws the actor that replaces the current one after corruption.

@@ -133,7 +133,10 @@ impl Message {
             deserializer.set_max_depth(Message::MAX_DEPTH);
             T::deserialize(&mut deserializer)
         }
-        match bytes.split_first().filter(|_| newest >= ClusterVersion::V2) {
+        if newest < ClusterVersion::V2 {
+            return value(bytes);
+        }
+        match bytes.split_first() {
             Some((&READ, fields)) => value(fields).map(Message::Read),
             Some((&READ_RESPONSE, fields)) => {
                 value(fields).map(|(request, reply)| Message::ReadResponse { request, reply })

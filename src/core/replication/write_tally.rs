@@ -60,8 +60,14 @@ pub struct UnconfirmedCopy {
 impl WriteTally {
     /// Creates a tally that needs a quorum in each of `rows`, which must not be empty.
     pub fn new(rows: Vec<TallyRow>, sloppiness: Sloppiness) -> Self {
-        let (copies, hint_targets, rebuilt, in_order) = Default::default();
-        Self { rows, sloppiness, copies, hint_targets, rebuilt, in_order }
+        Self {
+            rows,
+            sloppiness,
+            copies: NodeMap::default(),
+            hint_targets: BTreeMap::new(),
+            rebuilt: BTreeSet::new(),
+            in_order: BTreeSet::new(),
+        }
     }
 
     /// Records that `fallback` was asked to hold a hint for `targets`.

@@ -59,8 +59,12 @@ impl UsageScan {
             cache.fill(start, range.clone());
         }
         *start = range.end;
-        self.remaining.pop_if(|(start, end)| start >= end);
-        range.totals.inspect(|totals| self.add(totals));
+        if self.remaining.last().is_some_and(|(start, end)| start >= end) {
+            self.remaining.pop();
+        }
+        if let Some(totals) = &range.totals {
+            self.add(totals);
+        }
         Ok(())
     }
 
@@ -72,7 +76,9 @@ impl UsageScan {
             let own = upload.settings.clone().filter(|open| open.key.as_bytes().starts_with(self.prefix.as_bytes()));
             self.uploads.extend(own.map(|settings| OpenUpload { id: upload.id, settings }));
             // The chunks of a completed upload count as part of the value.
-            self.uploads.pop_if(|open| open.id == upload.id && upload.is_complete);
+            if upload.is_complete && self.uploads.last().is_some_and(|open| open.id == upload.id) {
+                self.uploads.pop();
+            }
             if self.uploads.last().is_some_and(|open| open.id == upload.id) {
                 *self.bytes.entry(upload.partition).or_default() += upload.bytes;
             }

@@ -70,9 +70,10 @@ impl FreshnessCheck {
 
     /// Returns when to stop waiting for a current member. After a restore of the whole cluster there is none.
     pub(super) fn deadline(&self, me: NodeId, state: &LayoutState, timings: &LayoutTimings) -> Time {
-        let Some(since) = self.since.filter(|_| state.freshness() == LayoutFreshness::Unknown) else {
+        let Some(since) = self.since else { return Time::NEVER };
+        if state.freshness() != LayoutFreshness::Unknown {
             return Time::NEVER;
-        };
+        }
         let all_responded = state.members().iter().all(|member| *member == me || self.unknown.contains(member));
         if all_responded { since } else { since + timings.resolve_after }
     }

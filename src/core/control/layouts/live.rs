@@ -46,11 +46,10 @@ impl LiveLayouts {
     pub fn single(layout: Arc<Layout>) -> Self {
         let version = layout.version;
         let versions = vec![layout];
-        let ending = Vec::new();
         Self {
             revision: 1,
             versions,
-            ending,
+            ending: Vec::new(),
             read_version: version,
             settled: version,
             acknowledged: version,

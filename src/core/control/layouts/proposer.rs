@@ -196,7 +196,10 @@ impl Proposer {
     }
 
     pub(super) fn on_votes_lost(&mut self, cx: &mut Context<'_>, from: NodeId, version: u64, ballot: Ballot) {
-        let Some(proposal) = self.attempt(version, ballot).filter(|_| cx.is_voter(from)) else { return };
+        let Some(proposal) = self.attempt(version, ballot) else { return };
+        if !cx.is_voter(from) {
+            return;
+        }
         if let Phase::Preparing { lost_votes, .. } = &mut proposal.phase {
             lost_votes.insert(from);
             self.recover_votes(cx);

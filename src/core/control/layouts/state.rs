@@ -133,7 +133,9 @@ impl LayoutState {
     pub(super) fn note_caught_up(&mut self, own: LayoutTracker) {
         let oldest = self.oldest();
         let is_current = |lost: &&mut LostState| lost.freshness == LayoutFreshness::Current;
-        if let Some(lost) = self.lost.as_mut().filter(is_current).filter(|_| own.sync_acknowledged >= oldest) {
+        if let Some(lost) = self.lost.as_mut().filter(is_current)
+            && own.sync_acknowledged >= oldest
+        {
             lost.loss = DiskLoss::Restored;
         }
     }

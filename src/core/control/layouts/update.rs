@@ -43,7 +43,11 @@ pub(super) fn find_conflict(durable: &DurableState, digest: &LayoutDigest, versi
             || layout.partitioning != own.partitioning
     };
     let hash_differs = durable.hash_of(digest.newest).is_some_and(|hash| hash != digest.newest_hash);
-    versions.iter().find(differs).map(|layout| layout.version).or(hash_differs.then_some(digest.newest))
+    match versions.iter().find(differs) {
+        Some(layout) => Some(layout.version),
+        None if hash_differs => Some(digest.newest),
+        None => None,
+    }
 }
 
 /// Determines whether `me` was declared dead. Only newer layouts are considered, because messages can be delayed.

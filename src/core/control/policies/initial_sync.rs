@@ -82,7 +82,9 @@ impl InitialSync {
         }
         let mut held = std::mem::take(&mut self.held);
         let mut all = Policies::default();
-        held.values().filter_map(document_of).for_each(|document| all.merge(document));
+        for document in held.values().filter_map(document_of) {
+            all.merge(document);
+        }
         held.retain(|node, _| all.get(&PeerRules::revocation_name(*node)).is_none());
         held
     }

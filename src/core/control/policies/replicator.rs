@@ -217,7 +217,9 @@ impl PolicyReplicator {
                 if self.state != theirs {
                     self.defer(Deferred::SendDocument(from));
                 }
-                self.initial_sync.iter_mut().for_each(|sync| sync.on_starting_peer(now, from));
+                if let Some(sync) = &mut self.initial_sync {
+                    sync.on_starting_peer(now, from);
+                }
             }
         }
     }

@@ -35,7 +35,9 @@ impl ReadmissionCheck {
     }
 
     pub(super) fn on_links<T>(&mut self, links: &BTreeMap<NodeId, T>) {
-        self.has_disconnected |= self.removal.reporter.is_some_and(|reporter| !links.contains_key(&reporter));
+        if self.removal.reporter.is_some_and(|reporter| !links.contains_key(&reporter)) {
+            self.has_disconnected = true;
+        }
     }
 
     /// Returns whether the report of a connected peer shows that the reporter accepts this node again. A reporter whose

@@ -183,7 +183,7 @@ impl Saves {
     }
 
     fn deadline(&self) -> Time {
-        self.due.filter(|_| self.in_flight.is_none()).unwrap_or(Time::NEVER)
+        if self.in_flight.is_none() { self.due.unwrap_or(Time::NEVER) } else { Time::NEVER }
     }
 }
 
@@ -215,15 +215,19 @@ impl RunTracker {
     /// Creates the tracker of node `me`, which has `shards` shards. `history` is the durable result of
     /// [`RunHistory::start_run`].
     pub(crate) fn new(me: NodeId, history: RunHistory, shards: usize) -> Self {
-        let checked_by = BTreeSet::new();
-        let unreachable = BTreeSet::new();
         let check = StoreCheck::Pending;
         Self {
             me,
             shards: shards.max(1),
             durability: Durability::default(),
             links: BTreeMap::new(),
-            startup: Startup { check, checked_by, unreachable, started_at: None, first_report_at: None },
+            startup: Startup {
+                check,
+                checked_by: BTreeSet::new(),
+                unreachable: BTreeSet::new(),
+                started_at: None,
+                first_report_at: None,
+            },
             rollback: None,
             rollbacks: 0,
             readmission: None,
@@ -249,13 +253,18 @@ impl RunTracker {
         }
         self.readmission.insert(ReadmissionCheck::new(self.me, removal, policies)).on_links(&self.links);
         // This makes the retry timer tell the peers.
-        self.links.values_mut().for_each(|link| link.admits = false);
+        for link in self.links.values_mut() {
+            link.admits = false;
+        }
     }
 
     /// Ends a removal that `policies` have undone. Without a peer, this node cannot tell whether they are current.
     pub(crate) fn check_readmission(&mut self, policies: &Policies) {
-        if !self.links.is_empty() {
-            self.readmission.take_if(|check| check.is_passed_by_policies(policies));
+        if !self.links.is_empty()
+            && let Some(check) = &self.readmission
+            && check.is_passed_by_policies(policies)
+        {
+            self.readmission = None;
         }
     }
 
@@ -375,7 +384,9 @@ impl RunTracker {
             RunInput::Persisted => self.durable.layouts = self.saves.in_flight.take().unwrap_or(self.durable.layouts),
             RunInput::ResyncStarted { shard, rollback } => {
                 let shards = self.rollback.as_mut().and_then(|rollback| rollback.shards.as_mut());
-                if let Some(shards) = shards.filter(|_| rollback == self.rollbacks) {
+                if let Some(shards) = shards
+                    && rollback == self.rollbacks
+                {
                     shards.insert(shard);
                 }
             }
@@ -412,7 +423,9 @@ impl RunTracker {
         if report.serial <= link.serial {
             return None;
         }
-        self.readmission.take_if(|check| check.is_passed_by_report(from, report));
+        if self.readmission.as_ref().is_some_and(|check| check.is_passed_by_report(from, report)) {
+            self.readmission = None;
+        }
         if self.readmission.is_some() {
             return None;
         }
@@ -445,7 +458,8 @@ impl RunTracker {
                 startup.first_report_at.get_or_insert(now);
             }
         }
-        (startup.checked_by.insert(from) || report.wants_response).then_some(from)
+        let is_first_check = startup.checked_by.insert(from);
+        (is_first_check || report.wants_response).then_some(from)
     }
 
     fn record_peer(&mut self, now: Time, peer: NodeId, run: Run) {

@@ -53,14 +53,16 @@ impl MemberStates {
 
     /// Extends all suspicion timeouts.
     pub(crate) fn postpone(&mut self, by: Duration) {
-        self.suspicions.values_mut().for_each(|suspicion| suspicion.postpone(by));
+        for suspicion in self.suspicions.values_mut() {
+            suspicion.postpone(by);
+        }
     }
 
     /// Records the incarnations that the sender of a message reports for itself and for this node.
     pub(crate) fn note_header(&mut self, header: &Header) {
         let me = self.me();
         if let Some(contact) = self.roster.contact(header.sender) {
-            contact.known_incarnation = header.known_incarnation.filter(|_| header.addressee == Some(me));
+            contact.known_incarnation = if header.addressee == Some(me) { header.known_incarnation } else { None };
             contact.claimed_incarnation = Some(header.incarnation.min(MAX_INCARNATION));
         }
     }
@@ -126,7 +128,9 @@ impl MemberStates {
                 cx.events.extend(events(before.as_deref(), member));
                 cx.change = cx.change.max(Change::Received);
                 let was_reachable = before.as_ref().is_some_and(|before| before.state.is_reachable());
-                cx.circle_changed |= was_reachable != member.state.is_reachable();
+                if was_reachable != member.state.is_reachable() {
+                    cx.circle_changed = true;
+                }
                 if let Some(contact) = self.roster.existing_contact(member.node()) {
                     contact.lacks = Lacks::Nothing;
                 }

@@ -42,7 +42,7 @@ impl Record {
     }
 
     fn of(subject: Subject, member: &Member, accuser: Option<NodeId>) -> Self {
-        let accuser = accuser.filter(|_| member.state == MemberState::Suspect);
+        let accuser = if member.state == MemberState::Suspect { accuser } else { None };
         Self { subject, incarnation: member.incarnation, state: member.state, accuser }
     }
 

@@ -63,7 +63,9 @@ impl MemberTable {
                 None
             }
         };
-        before.iter().for_each(|before| self.fingerprints.toggle(before));
+        if let Some(before) = &before {
+            self.fingerprints.toggle(before);
+        }
         before
     }
 

@@ -100,7 +100,9 @@ impl Prober {
         let mut relays: Vec<NodeId> = circle.near(target).filter(|other| own.contains(other)).collect();
         cx.random.shuffle(&mut relays);
         relays.truncate(cx.config.indirect_probes);
-        if let Some(probe) = self.probe(target).filter(|_| !relays.is_empty()) {
+        if let Some(probe) = self.probe(target)
+            && !relays.is_empty()
+        {
             probe.set_relays(relays.len() as u32);
         }
         for relay in relays {

@@ -60,7 +60,9 @@ impl Watch {
 
     /// Delays all probes.
     pub(super) fn postpone(&mut self, by: Duration) {
-        self.0.iter_mut().for_each(|neighbor| neighbor.due = neighbor.due + by);
+        for neighbor in self.0.iter_mut() {
+            neighbor.due = neighbor.due + by;
+        }
     }
 }
 

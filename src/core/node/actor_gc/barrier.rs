@@ -37,7 +37,9 @@ impl Barrier {
         if self.closed == version {
             return;
         }
-        self.waiting.take_if(|snapshot| snapshot.version != version);
+        if self.waiting.as_ref().is_some_and(|snapshot| snapshot.version != version) {
+            self.waiting = None;
+        }
         let snapshot = self.waiting.get_or_insert_with(|| Snapshot {
             version,
             id: cx.next_id(),

@@ -136,7 +136,9 @@ impl ActorGc {
             self.agreeing.entry(partition).or_default();
             let clock_hash = store.replica(partition).reported_clock().hash64();
             let entry = ClockEntry { partition, clock_hash, data_hash: None, need: ClockNeed::Always };
-            cx.other_replicas(partition).into_iter().for_each(|node| by_peer.entry(node).or_default().push(entry));
+            for node in cx.other_replicas(partition) {
+                by_peer.entry(node).or_default().push(entry);
+            }
         }
         for (peer, clocks) in by_peer {
             let id = QueryId(cx.next_id());

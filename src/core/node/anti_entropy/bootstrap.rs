@@ -178,12 +178,9 @@ impl Bootstrap {
         let is_candidate = |node: &NodeId| {
             *node != cx.me.node && cx.view.is_up(*node) && self.source_state(partition, *node).is_none()
         };
-        cx.primaries(partition)
-            .iter()
-            .copied()
-            .filter(is_candidate)
-            .min_by_key(|node| cx.view.distance(*node))
-            .filter(|_| rebalance.may_bootstrap(cx, partition))
+        let nearest =
+            cx.primaries(partition).iter().copied().filter(is_candidate).min_by_key(|node| cx.view.distance(*node))?;
+        rebalance.may_bootstrap(cx, partition).then_some(nearest)
     }
 
     pub(super) fn complete_if_synced(

@@ -157,7 +157,9 @@ impl AntiEntropy {
         let first: Vec<_> = waiting.extract_if(.., goes_first).take(free_slots.div_ceil(2)).collect();
         let mut by_source: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
         let sources = first.into_iter().chain(waiting).filter_map(|partition| Some((source_of(partition)?, partition)));
-        sources.take(free_slots).for_each(|(peer, partition)| by_source.entry(peer).or_default().push(partition));
+        for (peer, partition) in sources.take(free_slots) {
+            by_source.entry(peer).or_default().push(partition);
+        }
         for (peer, partitions) in by_source {
             self.query(cx, store, bootstrap, rebalance, peer, &partitions);
         }

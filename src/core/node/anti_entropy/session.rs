@@ -290,9 +290,11 @@ impl Session {
     pub(super) fn delete_if_absent(&self, key: Key) -> Option<Merge> {
         let is_absent =
             self.page.checking.is_some_and(|range| range.covers(key.hash64())) && !self.page.keys.contains(&key);
-        is_absent.then(|| {
-            self.merge_of(key, Filled { versions: Versions::new(), context: self.report.clock.clone() }, DotSet::EMPTY)
-        })
+        if !is_absent {
+            return None;
+        }
+        let deleted = Filled { versions: Versions::new(), context: self.report.clock.clone() };
+        Some(self.merge_of(key, deleted, DotSet::EMPTY))
     }
 
     /// Counts one merge or key check as finished. After the last one, moves on to the page's next step.
@@ -325,7 +327,8 @@ impl Session {
     /// slot at either end of the range may hold a key outside of it.
     fn check_local_keys(&mut self, cx: &mut Context, store: &mut LocalStore, range: HashRange) -> Vec<Key> {
         let replica = store.replica(self.partition);
-        let (mut slots, mut rest): (Vec<(u64, RecordLocation)>, Option<u64>) = (Vec::new(), None);
+        let mut slots: Vec<(u64, RecordLocation)> = Vec::new();
+        let mut rest: Option<u64> = None;
         for (hash, location) in replica.table().index.from(range.from).take_while(|(hash, _)| range.ends_after(*hash)) {
             if slots.len() >= MAX_CHECKED_SLOTS && slots.last().is_none_or(|(last, _)| *last != hash) {
                 rest = Some(hash);
@@ -345,7 +348,9 @@ impl Session {
         if !self.has_skipped {
             store.full_syncs_mut().advance(self.partition, checking, self.report.clock.clone());
         }
-        slots.into_iter().for_each(|slot| store.read_slot(cx, self.partition, slot, ReadTag::AbsentKey(self.id)));
+        for slot in slots {
+            store.read_slot(cx, self.partition, slot, ReadTag::AbsentKey(self.id));
+        }
         pending_keys
     }
 

@@ -131,7 +131,7 @@ impl SyncSessions {
             // An incomplete source may hold versions without their full contexts (clock-reset rule). Their dots would
             // enter this clock without their full effect, and no later session would fix that.
             let has_work = report.complete && (kind == SyncKind::Diverged || !missing.is_empty());
-            (has_work && self.request_repair_slot(cx, partition, peer)).then_some(kind)
+            if has_work && self.request_repair_slot(cx, partition, peer) { Some(kind) } else { None }
         } else if rebalance.may_bootstrap(cx, partition) && cx.primaries(partition).contains(&peer) {
             self.bootstrap.on_report(&report);
             // Listings fail until a partition without a surviving owner is complete, so it must not wait for larger ones.
@@ -204,9 +204,11 @@ impl SyncSessions {
     /// Returns how many new bootstrap sessions may start. Aborts the queued ones if bootstrap is paused.
     pub(super) fn resume_bootstrap(&mut self, cx: &mut Context, store: &mut LocalStore) -> usize {
         if is_bootstrap_paused(cx) {
-            self.select(|session| store.is_bootstrapping(session.partition()) && self.pulls.is_waiting(session.id()))
-                .into_iter()
-                .for_each(|id| self.abort(cx, store, id));
+            let waiting = self
+                .select(|session| store.is_bootstrapping(session.partition()) && self.pulls.is_waiting(session.id()));
+            for id in waiting {
+                self.abort(cx, store, id);
+            }
         }
         self.free_bootstrap_slots(cx)
     }
@@ -267,7 +269,9 @@ impl SyncSessions {
         self.pull_queued(cx, store);
         match self.sessions.get_mut(&id).map(|session| session.advance(cx, response)) {
             Some(Ok(merges)) => {
-                merges.into_iter().for_each(|merge| self.merge(cx, store, id, merge));
+                for merge in merges {
+                    self.merge(cx, store, id, merge);
+                }
                 self.pulls.on_appended(cx, cost);
                 self.finish_one(cx, store, id);
             }
@@ -314,7 +318,9 @@ impl SyncSessions {
         match session.finish_one(cx, store) {
             SessionStep::Wait => {}
             SessionStep::CheckKeys(keys) => {
-                keys.into_iter().for_each(|key| self.on_local_key(cx, store, id, Some(key)));
+                for key in keys {
+                    self.on_local_key(cx, store, id, Some(key));
+                }
                 self.finish_one(cx, store, id);
             }
             SessionStep::PullNextPage => self.request_page(cx, store, id),
@@ -355,14 +361,16 @@ impl SyncSessions {
         }
         // The sessions that are queued for the same source would otherwise time out one after another.
         let queued = self.select(|session| session.peer() == peer && self.pulls.is_waiting(session.id()));
-        queued.into_iter().for_each(|queued| self.abort(cx, store, queued));
+        for queued in queued {
+            self.abort(cx, store, queued);
+        }
         self.fail(cx, store, id, TransferError::Timeout);
     }
 
     pub(crate) fn on_peer_down(&mut self, cx: &mut Context, store: &mut LocalStore, peer: NodeId) {
-        self.select(|session| session.peer() == peer)
-            .into_iter()
-            .for_each(|id| self.fail(cx, store, id, TransferError::Down));
+        for id in self.select(|session| session.peer() == peer) {
+            self.fail(cx, store, id, TransferError::Down);
+        }
     }
 
     /// Discards a partition's bootstrap progress and aborts its session.
@@ -381,11 +389,15 @@ impl SyncSessions {
     }
 
     pub(crate) fn abort_partition(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
-        self.select(|session| session.partition() == partition).into_iter().for_each(|id| self.abort(cx, store, id));
+        for id in self.select(|session| session.partition() == partition) {
+            self.abort(cx, store, id);
+        }
     }
 
     pub(crate) fn abort_all(&mut self, cx: &mut Context, store: &mut LocalStore) {
-        self.select(|_| true).into_iter().for_each(|id| self.abort(cx, store, id));
+        for id in self.select(|_| true) {
+            self.abort(cx, store, id);
+        }
     }
 
     fn select(&self, predicate: impl Fn(&Session) -> bool) -> Vec<SessionId> {

@@ -193,7 +193,8 @@ impl Page {
     /// never splits such a group, and it may include keys before `from`.
     fn read_range(&mut self, cx: &mut Context, store: &mut LocalStore, id: PageId, from: u64) {
         let partition = self.response.partition;
-        let (mut slots, mut cost): (Vec<(u64, RecordLocation)>, u64) = (Vec::new(), 0);
+        let mut slots: Vec<(u64, RecordLocation)> = Vec::new();
+        let mut cost: u64 = 0;
         for (hash, location) in store.replica(partition).table().index.from(from) {
             let starts_group = slots.last().is_none_or(|(last, _)| *last != hash);
             if starts_group && (slots.len() >= cx.config.page_objects || cost >= self.max_cost) {
@@ -204,7 +205,9 @@ impl Page {
             slots.push((hash, location));
         }
         self.pending_reads += slots.len();
-        slots.into_iter().for_each(|slot| store.read_slot(cx, partition, slot, ReadTag::Pull(id)));
+        for slot in slots {
+            store.read_slot(cx, partition, slot, ReadTag::Pull(id));
+        }
     }
 
     fn add(&mut self, found: Found) {
@@ -219,7 +222,9 @@ impl Page {
 
     fn send(self, cx: &mut Context, store: &mut LocalStore) {
         let Page { to, mut response, deleted, .. } = self;
-        response.failed |= deleted.len() > MAX_DELETED_KEYS;
+        if deleted.len() > MAX_DELETED_KEYS {
+            response.failed = true;
+        }
         if !response.failed {
             response.objects.extend(deleted.into_iter().map(|(key, state)| PulledObject {
                 key,

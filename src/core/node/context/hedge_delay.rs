@@ -29,13 +29,15 @@ impl HedgeDelay {
     /// Records the latency of a response.
     pub(super) fn record(&mut self, sent_at: Time, now: Time) {
         let latency = now.since(sent_at);
-        if let Some(slowest) = self.slowest.back_mut().filter(|_| self.last_batch_at == now) {
+        if let Some(slowest) = self.slowest.back_mut()
+            && self.last_batch_at == now
+        {
             *slowest = latency.max(*slowest);
             return;
         }
         self.slowest.push_back(latency);
         self.last_batch_at = now;
-        self.new_samples = self.new_samples + 1;
+        self.new_samples += 1;
         if self.slowest.len() > MAX_SAMPLES {
             self.slowest.pop_front();
             if self.new_samples < SAMPLES_PER_UPDATE {

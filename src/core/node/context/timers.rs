@@ -105,11 +105,12 @@ impl Timers {
     /// Removes and returns the earliest timer if it is due.
     pub(crate) fn due(&mut self, now: Time) -> Option<Timer> {
         let first = *self.queue.first()?;
-        (first.0 <= now).then(|| {
-            self.queue.remove(&first);
-            self.deadlines.remove(&first.1);
-            first.1
-        })
+        if first.0 > now {
+            return None;
+        }
+        self.queue.remove(&first);
+        self.deadlines.remove(&first.1);
+        Some(first.1)
     }
 
     /// Returns the earliest deadline.

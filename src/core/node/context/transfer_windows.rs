@@ -80,7 +80,7 @@ impl TransferWindows {
     pub(crate) fn abandon(&mut self, reservation: Reservation) {
         if let Some(window) = self.windows.get_mut(&reservation.peer) {
             window.size = MIN_WINDOW;
-            window.in_flight = window.in_flight - reservation.cost;
+            window.in_flight -= reservation.cost;
         }
     }
 }

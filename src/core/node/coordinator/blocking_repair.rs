@@ -39,7 +39,9 @@ impl BlockingRepair {
     pub(super) fn on_state(&mut self, tally: &ReadTally, state: &Filled) {
         let merged = tally.merged();
         let is_same = state.live_hash() == merged.live_hash() && state.context == merged.context;
-        self.is_needed |= tally.responses() > 0 && !is_same;
+        if tally.responses() > 0 && !is_same {
+            self.is_needed = true;
+        }
     }
 
     pub(super) fn on_late(&mut self) {
@@ -62,8 +64,7 @@ impl BlockingRepair {
         // Only the state's live dots enter the receiver's clock. Its context must not (unchanged-response rule).
         let request = Some(RequestId::Read(id));
         let state = result.state.clone();
-        let dots = DotSet::EMPTY;
-        let request = ReplicateRequest { request, key, state, dots, hint_for: Vec::new(), layout };
+        let request = ReplicateRequest { request, key, state, dots: DotSet::EMPTY, hint_for: Vec::new(), layout };
         cx.send(&owners, Message::Replicate(request));
         self.storing = Some((result, Nodes::new()));
     }

@@ -172,7 +172,9 @@ impl Copies {
         }
         if self.role == CopyKind::Primary {
             let (up, down): (Nodes, Nodes) = self.missing.keys().copied().partition(|node| cx.view.is_up(*node));
-            up.iter().for_each(|node| cx.peers.on_request(*node, cx.now.time));
+            for node in up.iter() {
+                cx.peers.on_request(*node, cx.now.time);
+            }
             let is_local = |node| cx.view.is_up(node) && !cx.view.is_remote(node);
             let (background, awaited): (Nodes, Nodes) =
                 up.into_iter().partition(|node| cx.view.is_remote(*node) && self.tally.is_reachable_by(is_local));
@@ -181,7 +183,9 @@ impl Copies {
                 cx.send(&background, version.message(cx, RequestId::BackgroundWrite(self.write), Vec::new()));
                 self.background = background;
             }
-            down.into_iter().for_each(|primary| self.hint_for(cx, store, version, primary));
+            for primary in down {
+                self.hint_for(cx, store, version, primary);
+            }
         } else {
             self.spread_hints(cx, version);
         }
@@ -201,7 +205,9 @@ impl Copies {
         let needed = self.tally.required().saturating_sub(self.tally.acks().max(1));
         let to: Nodes = self.fallbacks.drain(self.fallbacks.len().saturating_sub(needed)..).collect();
         let hint_for = self.missing();
-        to.iter().for_each(|fallback| self.tally.add_fallback(*fallback, hint_for.iter().copied()));
+        for fallback in to.iter() {
+            self.tally.add_fallback(*fallback, hint_for.iter().copied());
+        }
         cx.send(&to, version.message(cx, RequestId::Write(self.write), hint_for));
     }
 

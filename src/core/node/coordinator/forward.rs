@@ -91,9 +91,9 @@ impl Forwards {
         cx.emit(NodeEvent::CommandForwarded);
         let zone = [r, w].contains(&Quorum::LocalMajority).then(|| cx.view.zone().to_owned());
         let stage = Stage::Probing;
-        let not_ready = Vec::new();
         let forwarding = Forwarding { zone, ..Forwarding::default() };
-        let forward = Forward { origin, command, deadline, to, stage, untried, not_ready, forwarding, local };
+        let forward =
+            Forward { origin, command, deadline, to, stage, untried, not_ready: Vec::new(), forwarding, local };
         self.attempt(cx, forward).map(|(_, command)| command)
     }
 
@@ -213,9 +213,9 @@ impl Forwards {
     pub(super) fn on_timeout(&mut self, cx: &mut Context, id: ForwardId) -> Option<(Origin, Command)> {
         let mut forward = self.remove(cx, id)?;
         let failure = match forward.stage {
-            Stage::Probing => match forward.next_target(&cx.view).filter(|_| cx.now.time < forward.deadline) {
-                Some(to) => return self.attempt(cx, Forward { to, ..forward }),
-                None => Failure::NotReady,
+            Stage::Probing => match forward.next_target(&cx.view) {
+                Some(to) if cx.now.time < forward.deadline => return self.attempt(cx, Forward { to, ..forward }),
+                _ => Failure::NotReady,
             },
             Stage::Forwarded => {
                 let partition = cx.partition_of(&forward.command.key);

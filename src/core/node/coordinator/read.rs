@@ -153,9 +153,13 @@ impl Read {
         self.local_in_flight = false;
         if let Found::State(_, state) = found {
             cx.traces.on_local_read(self.id, &state, cx.now.time);
-            self.blocking_repair.iter_mut().for_each(|repair| repair.on_state(&self.tally, &state));
+            if let Some(repair) = &mut self.blocking_repair {
+                repair.on_state(&self.tally, &state);
+            }
             self.tally.count_own(cx.me.node, &state);
-            self.hinted += usize::from(!self.layout.is_primary(self.partition, cx.me.node));
+            if !self.layout.is_primary(self.partition, cx.me.node) {
+                self.hinted += 1;
+            }
         }
         self.advance(cx, store);
     }
@@ -173,9 +177,13 @@ impl Read {
         if matches!(reply, ReadReply::Same | ReadReply::SameVersions { .. }) {
             cx.emit(NodeEvent::ReadUnchanged);
         }
-        self.blocking_repair.iter_mut().for_each(|repair| repair.on_reply(&self.tally, &reply));
+        if let Some(repair) = &mut self.blocking_repair {
+            repair.on_reply(&self.tally, &reply);
+        }
         if self.tally.add_response(from, reply) {
-            self.hinted += usize::from(!self.layout.is_primary(self.partition, from));
+            if !self.layout.is_primary(self.partition, from) {
+                self.hinted += 1;
+            }
         } else {
             self.queried.remove(&from);
         }
@@ -263,7 +271,10 @@ impl Read {
             return awaited.map(|(node, sent_at)| cx.peers.bulk_progress_at(*node, *sent_at) + CHUNK_HEDGE_DELAY).max();
         }
         let suffices = self.tally.responses() + self.announced.len() >= self.tally.required();
-        awaited.map(|(_, sent_at)| *sent_at + Duration::from_millis(self.timeout_ms / 2)).min().filter(|_| suffices)
+        if !suffices {
+            return None;
+        }
+        awaited.map(|(_, sent_at)| *sent_at + Duration::from_millis(self.timeout_ms / 2)).min()
     }
 
     pub(super) fn on_deadline(&mut self, cx: &mut Context) {
@@ -300,7 +311,9 @@ fn read_candidates(
     nodes.extend(cx.nearest_peers(primaries, Work::Read));
     if sloppiness == Sloppiness::Sloppy {
         let fallbacks = cx.view.layout_of(partition).fallbacks(partition);
-        nodes.extend(fallbacks.contains(&cx.me.node).then_some(cx.me.node));
+        if fallbacks.contains(&cx.me.node) {
+            nodes.push(cx.me.node);
+        }
         nodes.extend(cx.rank_peers(fallbacks, Work::Read));
     }
     nodes

@@ -224,10 +224,10 @@ impl Write {
         let previous = base.previous.clone();
         let replica = store.get(self.partition);
         let is_complete = replica.is_none_or(Replica::is_readable);
-        let own = replica
-            .filter(|_| self.copies.role() == CopyKind::Primary)
-            .map(|replica| replica.fill_pending(base))
-            .unwrap_or_default();
+        let own = match replica {
+            Some(replica) if self.copies.role() == CopyKind::Primary => replica.fill_pending(base),
+            _ => Filled::default(),
+        };
         let remote = contexts.merged();
         let visible = own.clone().merge(remote);
         if !self.condition.holds(&visible, cx.now.wall) {
@@ -256,7 +256,7 @@ impl Write {
         let expires_at = content.as_ref().and_then(|content| content.expires_at);
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
         // A bootstrapping replica may hold versions without their full contexts, so it replicates only the new one.
-        let alone = (!is_complete).then(|| Filled::default().update(&seen, dot, content.clone()));
+        let alone = if is_complete { None } else { Some(Filled::default().update(&seen, dot, content.clone())) };
         let state = own.update(&seen, dot, content);
         if state.versions.len() > 1 {
             cx.emit(NodeEvent::SiblingsCreated);

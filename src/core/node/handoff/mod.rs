@@ -76,7 +76,9 @@ impl Handoff {
     pub(crate) fn on_peer_up(&mut self, store: &LocalStore, peer: NodeId) {
         let to_peer = self.in_flight.iter().filter(|(_, (delivery, _))| delivery.target == peer);
         let ids: Vec<HandoffId> = to_peer.map(|(id, _)| *id).collect();
-        ids.into_iter().for_each(|id| self.requeue(store, id));
+        for id in ids {
+            self.requeue(store, id);
+        }
     }
 
     /// Gives up on a delivery in flight, and queues its hint again if the target still needs it.
@@ -104,7 +106,9 @@ impl Handoff {
             })
             .map(|(id, _)| *id)
             .collect();
-        lost.into_iter().for_each(|id| self.requeue(store, id));
+        for id in lost {
+            self.requeue(store, id);
+        }
         let mut targets: Vec<NodeId> = self.queues.keys().copied().filter(|node| cx.view.is_up(*node)).collect();
         // In a fixed order, the first target would use up the whole rate.
         cx.random.shuffle(&mut targets);
@@ -229,7 +233,9 @@ impl Handoff {
             let is_done = |target: &&NodeId| hint.is_older_than(collected) || is_replaced(cx, hint, **target);
             done.extend(hint.targets().iter().filter(is_done).map(|target| (sequence, *target)));
         }
-        done.into_iter().for_each(|(sequence, target)| mark_delivered(cx, store, sequence, target));
+        for (sequence, target) in done {
+            mark_delivered(cx, store, sequence, target);
+        }
     }
 
     /// Redirects hints for former owners to all owners in the newest layout (hint-retention rule).
@@ -265,7 +271,9 @@ fn on_substitute_acknowledged(cx: &mut Context, store: &mut LocalStore, sequence
     let is_done =
         |target: &NodeId| is_replaced(cx, hint, *target) || (*target == substitute && !hint.has_former_owner(*target));
     let done: Vec<NodeId> = hint.targets().iter().copied().filter(is_done).collect();
-    done.into_iter().for_each(|target| mark_delivered(cx, store, sequence, target));
+    for target in done {
+        mark_delivered(cx, store, sequence, target);
+    }
 }
 
 /// Returns whether the substitutes have a hint in place of `target`, and the change can no longer be reverted. A revert

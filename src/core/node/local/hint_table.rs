@@ -189,8 +189,8 @@ impl Usage {
         self.bytes += bytes;
         for target in hint.needed_by() {
             let (count, total) = self.by_target.entry(target).or_default();
-            *count = *count + 1;
-            *total = *total + bytes;
+            *count += 1;
+            *total += bytes;
         }
     }
 

@@ -514,7 +514,7 @@ impl LocalStore {
             cx.view.layouts.regained(partition, cx.me.node) && cx.view.store_check == StoreCheck::Confirmed;
         let keeps_vote = (((is_stale || is_regained) && !replica.is_corrupt()) || replica.has_lost_only_data())
             && replica.pending_vote().voter.is_some();
-        let vote = keeps_vote.then(|| replica.pending_vote().clone());
+        let vote = if keeps_vote { Some(replica.pending_vote().clone()) } else { None };
         self.append(cx, partition, Body::Reset { clock: DotSet::EMPTY }, Completion::None);
         if let Some(vote) = vote {
             self.append(cx, partition, Body::Vote(vote), Completion::None);
@@ -552,7 +552,9 @@ impl LocalStore {
     /// Records that partitions have lost records, and stops allocating dots until the actor is rotated.
     pub(crate) fn mark_corrupt(&mut self, partitions: &BTreeSet<PartitionId>) {
         self.awaits_rotation = true;
-        partitions.iter().for_each(|partition| self.replicas.get_or_create(*partition).mark_corrupt());
+        for partition in partitions.iter() {
+            self.replicas.get_or_create(*partition).mark_corrupt();
+        }
     }
 
     pub(crate) fn awaits_rotation(&self) -> bool {

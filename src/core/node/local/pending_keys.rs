@@ -41,7 +41,7 @@ impl PendingKeys {
     pub(super) fn append(&mut self, key: &Key, object: Object, previous: PreviousEntry) {
         if let Some(pending) = self.get_mut(key) {
             pending.object = object;
-            pending.appended = pending.appended + 1;
+            pending.appended += 1;
         } else if self.first.is_none() {
             self.first = Some((key.clone(), PendingKey { object, previous, appended: 1 }));
         } else {
@@ -53,7 +53,7 @@ impl PendingKeys {
     pub(super) fn commit(&mut self, key: &Key, previous: PreviousEntry) {
         let Some(pending) = self.get_mut(key) else { return };
         pending.previous = previous;
-        pending.appended = pending.appended - 1;
+        pending.appended -= 1;
         if pending.appended == 0 && self.first.take_if(|(own, _)| own == key).is_none() {
             self.others.remove(key);
             if self.others.is_empty() {

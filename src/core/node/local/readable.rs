@@ -24,7 +24,9 @@ impl ReadablePartitions {
     }
 
     pub(crate) fn set_all(&self) {
-        self.0.iter().for_each(|flag| flag.store(true, Ordering::SeqCst));
+        for flag in self.0.iter() {
+            flag.store(true, Ordering::SeqCst);
+        }
     }
 
     pub(crate) fn contains(&self, partition: PartitionId) -> bool {

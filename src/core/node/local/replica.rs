@@ -251,7 +251,10 @@ impl Replica {
 
     /// Takes the dots of failed appends, which must be recorded before another dot is allocated.
     pub(super) fn take_aborted(&mut self) -> Option<DotSet> {
-        (!self.aborted.is_empty()).then(|| std::mem::take(&mut self.aborted))
+        if self.aborted.is_empty() {
+            return None;
+        }
+        Some(std::mem::take(&mut self.aborted))
     }
 
     /// Restarts the dot counter for a new actor. The old actor's aborted dots remain gaps in the clock.

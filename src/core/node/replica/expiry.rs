@@ -66,15 +66,14 @@ pub(crate) struct Expiry {
 
 impl Expiry {
     pub(crate) fn new(max_scheduled: usize) -> Self {
-        let (schedule, last_retry, unswept, sweep_budget, last_pass) = Default::default();
         Self {
-            schedule,
+            schedule: BTreeSet::new(),
             max_scheduled,
             first_unscheduled: Some(WallTime(0)),
-            last_retry,
-            unswept,
-            sweep_budget,
-            last_pass,
+            last_retry: None,
+            unswept: VecDeque::new(),
+            sweep_budget: 0,
+            last_pass: Time::default(),
         }
     }
 
@@ -108,9 +107,12 @@ impl Expiry {
     /// Schedules the next check of the key with `hash`, and returns the delete for its expired versions, if any.
     pub(crate) fn on_local_read(&mut self, cx: &mut Context, hash: u64, found: Found) -> Option<Command> {
         // The confirmation may have ended during the read.
-        let Some((key, state)) = found.into_state().filter(|_| cx.view.time.is_confirmed(cx.now.time)) else {
-            self.retry(cx, hash);
-            return None;
+        let (key, state) = match found.into_state() {
+            Some(found) if cx.view.time.is_confirmed(cx.now.time) => found,
+            _ => {
+                self.retry(cx, hash);
+                return None;
+            }
         };
         let expiring = state.versions.iter().filter_map(|version| Some((version.content.expires_at?, version.dot)));
         let due = turn_of(cx, &key, expiring.clone().min()?.0);
@@ -154,7 +156,10 @@ impl Expiry {
             };
             self.schedule.pop_first();
             let partition = cx.view.layout().partitioning.partition_of_hash(hash);
-            let Some(replica) = store.get(partition).filter(|_| cx.is_replica(partition)) else { continue };
+            let Some(replica) = store.get(partition) else { continue };
+            if !cx.is_replica(partition) {
+                continue;
+            }
             for location in replica.table().index.candidates(hash) {
                 if !can_delete(cx, partition, replica) {
                     self.retry(cx, hash);
@@ -193,7 +198,10 @@ impl Expiry {
         let mut budget = if is_urgent { limit } else { limit.min(earned) };
         for _ in 0..self.unswept.len() {
             let Some((partition, from)) = self.unswept.pop_front() else { break };
-            let Some(replica) = store.get(partition).filter(|_| cx.is_replica(partition)) else { continue };
+            let Some(replica) = store.get(partition) else { continue };
+            if !cx.is_replica(partition) {
+                continue;
+            }
             if !replica.is_readable() {
                 self.unswept.push_back((partition, from));
                 continue;
@@ -208,7 +216,9 @@ impl Expiry {
                 budget = budget.saturating_sub(1 + location.length as usize / SWEEP_BYTES_PER_KEY);
                 slots.push((hash, location));
             }
-            slots.into_iter().for_each(|slot| store.read_slot(cx, partition, slot, ReadTag::Expiry(slot.0)));
+            for slot in slots {
+                store.read_slot(cx, partition, slot, ReadTag::Expiry(slot.0));
+            }
             if let Some(next) = next {
                 self.unswept.push_front((partition, next));
                 self.sweep_budget = earned.saturating_sub(limit).min(MAX_IN_FLIGHT);

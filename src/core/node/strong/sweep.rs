@@ -98,14 +98,18 @@ impl Sweep {
                 found
                     .insert(Subject::Voters(partition), (Duration::ZERO, Job::Step(partition, Box::new(Step::Enroll))));
             }
-            vote.accepted.iter().for_each(|register| find_work(cx, partition, register, &mut found));
+            if let Some(register) = &vote.accepted {
+                find_work(cx, partition, register, &mut found);
+            }
         }
         let now = cx.now.time;
         let mut due = Vec::new();
         self.due.retain(|subject, _| found.contains_key(subject));
         for (subject, (delay, job)) in found {
             let at = *self.due.entry(subject).or_insert(now + delay);
-            due.extend((at <= now).then_some((at, subject, job)));
+            if at <= now {
+                due.push((at, subject, job));
+            }
         }
         // A layout change can affect every partition at once, and must not delay the end of a lease.
         due.sort_by_key(|(at, subject, _)| (matches!(subject, Subject::Voters(_)), *at));

@@ -91,7 +91,9 @@ pub(crate) fn on_vote_durable(
         VotePhase::Accept => vote.voter.map_or(StrongResponse::Unavailable, StrongResponse::Accepted),
         VotePhase::Prepare => {
             let mut stored = DotSet::EMPTY;
-            replica.table().clock.of(Actor::STRONG).inspect(|revisions| stored.insert_all(Actor::STRONG, revisions));
+            if let Some(revisions) = replica.table().clock.of(Actor::STRONG) {
+                stored.insert_all(Actor::STRONG, revisions);
+            }
             // An abandoned copy never completes, and its revisions are about to be dropped.
             let abandoned = cx.view.layouts.is_abandoned(partition, cx.me.node).then_some(DotSet::EMPTY);
             let stored = (replica.is_healthy() || cannot_complete).then_some(stored).or(abandoned);
@@ -127,11 +129,13 @@ pub(crate) fn on_key_loaded(
         Some((key, state)) => {
             let replica = store.replica(partition);
             let mut report = report(&replica.table().vote, |register| key_report(register, &key));
-            report.detail.stored = replica.is_healthy().then(|| strong_part(state));
+            report.detail.stored = if replica.is_healthy() { Some(strong_part(state)) } else { None };
             let KeyReport { change, stored, irrelevant, .. } = &mut report.detail;
             let is_covered =
                 |state: &Filled| revisions_up_to(report.head.revision).is_subset_of_union(&state.context, irrelevant);
-            change.take_if(|_| stored.as_ref().is_some_and(is_covered));
+            if change.is_some() && stored.as_ref().is_some_and(is_covered) {
+                *change = None;
+            }
             StrongResponse::Read(Box::new(report))
         }
         None => StrongResponse::Unavailable,
@@ -153,7 +157,9 @@ fn key_report(register: &Register, key: &Key) -> KeyReport {
 fn strong_part(mut state: Filled) -> Filled {
     state.versions.retain(|version| version.dot.actor == Actor::STRONG);
     let mut context = DotSet::EMPTY;
-    state.context.of(Actor::STRONG).inspect(|revisions| context.insert_all(Actor::STRONG, revisions));
+    if let Some(revisions) = state.context.of(Actor::STRONG) {
+        context.insert_all(Actor::STRONG, revisions);
+    }
     Filled { context, ..state }
 }
 

@@ -27,7 +27,9 @@ impl Edit {
     /// Starts from `register`, without the pending writes whose dots are `stored`.
     pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime) -> Edit {
         register.pending.retain(|_, write| {
-            write.change.take_if(|change| stored.contains(revision_dot(change.revision)));
+            if write.change.as_ref().is_some_and(|change| stored.contains(revision_dot(change.revision))) {
+                write.change = None;
+            }
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
@@ -175,7 +177,9 @@ impl Edit {
             return conflict;
         }
         self.register.head.revision = revision;
-        changes.into_iter().for_each(|(key, change)| self.add_pending(key, change.revision, Some(change)));
+        for (key, change) in changes {
+            self.add_pending(key, change.revision, Some(change));
+        }
         StepResult::Written(Outcome::Strong(outcome))
     }
 
@@ -199,7 +203,9 @@ impl Edit {
         {
             let mut change = change.filter(|change| lock.covers(change));
             // Unused revisions are stored too. Otherwise no partition clock would ever cover them.
-            lock.reserved().for_each(|dot| self.add_pending(key.clone(), dot.counter, change.take()));
+            for dot in lock.reserved() {
+                self.add_pending(key.clone(), dot.counter, change.take());
+            }
         }
         StepResult::Done
     }
@@ -221,7 +227,9 @@ impl Edit {
                 }
                 let (local, remote): (Decision, _) =
                     decision.into_iter().partition(|(key, _)| self.register.locks.contains_key(key));
-                local.into_iter().for_each(|(key, change)| _ = self.release(&key, attempt, change));
+                for (key, change) in local {
+                    self.release(&key, attempt, change);
+                }
                 Some(TransactionRecord::Decided(remote))
             }
             _ => before.clone(),

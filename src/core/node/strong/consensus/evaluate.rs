@@ -121,7 +121,10 @@ pub(crate) fn stamp(content: NewContent, before: Option<&Version>, wall: WallTim
 pub(crate) fn check_condition(condition: &Condition, current: Option<Version>) -> Option<Outcome> {
     let state = state_of(current);
     // The caller has already decided that the value has not expired.
-    (!condition.holds(&state, WallTime(0))).then(|| Outcome::PreconditionFailed { live_hash: state.live_hash() })
+    if condition.holds(&state, WallTime(0)) {
+        return None;
+    }
+    Some(Outcome::PreconditionFailed { live_hash: state.live_hash() })
 }
 
 fn state_of(mut version: Option<Version>) -> Filled {

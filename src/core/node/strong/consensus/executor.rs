@@ -272,7 +272,9 @@ impl Io {
             let Environment { calls, traces, now, .. } = &mut *self.lock();
             if let Some(open) = calls.get_mut(&call.id) {
                 let nodes: Nodes = open.waiting.iter().map(|(node, ())| *node).collect();
-                origins.iter().for_each(|origin| traces.on_call(*origin, call.id, &nodes, &kind, now.time));
+                for origin in origins.iter() {
+                    traces.on_call(*origin, call.id, &nodes, &kind, now.time);
+                }
                 open.traces = origins;
             }
         }
@@ -353,9 +355,13 @@ impl Io {
         let mut ended = Vec::new();
         for (id, call) in environment.calls.iter_mut().filter(|(_, call)| !call.waiting.is_empty()) {
             call.waiting.retain(|node| !is_lost(node));
-            ended.extend(call.waiting.is_empty().then_some(*id));
+            if call.waiting.is_empty() {
+                ended.push(*id);
+            }
         }
-        ended.into_iter().for_each(|id| environment.close(id));
+        for id in ended {
+            environment.close(id);
+        }
     }
 
     pub(crate) fn close_overdue_calls(&self) {

@@ -215,8 +215,9 @@ impl Proposer {
                 self.io.emit(NodeEvent::StrongRoundFailed);
                 // After a rejection the steps get another round. Without a quorum, waiting would not help.
                 if matches!(failure, Failure::TooFewReplicas { .. }) {
-                    let queued = std::mem::take(&mut self.queue);
-                    queued.into_iter().for_each(|proposal| self.reply(&proposal, Err(failure.clone())));
+                    for proposal in std::mem::take(&mut self.queue) {
+                        self.reply(&proposal, Err(failure.clone()));
+                    }
                 }
                 self.io.sleep_until(self.io.jittered(self.backoff(began))).await;
                 self.failures += 1;
@@ -342,7 +343,10 @@ impl Proposer {
             let may_start = current.is_none() && layouts.oldest().strong_generation() != Some(generation);
             let has_all = owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner));
             let is_lost = in_memory && may_rebuild(highest.as_deref(), &voters, layouts, self.partition);
-            if let Some(stored) = all_stored.as_ref().filter(|_| (may_start || is_lost) && has_all) {
+            if let Some(stored) = &all_stored
+                && (may_start || is_lost)
+                && has_all
+            {
                 // An owner may have stored a write after its promise, and a later promise may have a register that has
                 // dropped that write. It would count as lost, so ask again now that no earlier register can be accepted.
                 if highest.is_some() && !std::mem::replace(&mut is_repeated, true) {
@@ -441,7 +445,9 @@ impl Proposer {
         if !deferred.is_empty() {
             self.maintenance = self.maintenance.max(Maintenance::Flush);
         }
-        deferred.into_iter().for_each(|(_, step)| _ = edit.apply(step));
+        for (_, step) in deferred {
+            edit.apply(step);
+        }
         let batch = self.take_batch(edit.register().bytes());
         if batch.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
             // The register is full. Wait until some of its writes are stored.
@@ -509,7 +515,9 @@ impl Proposer {
                 Ok(version) => edit.load(key, version),
                 Err(failure) => {
                     let refused = batch.extract_if(.., |proposal| proposal.step.keys_to_load().contains(&&key));
-                    refused.for_each(|proposal| self.reply(&proposal, Err(failure.clone())));
+                    for proposal in refused {
+                        self.reply(&proposal, Err(failure.clone()));
+                    }
                 }
             }
         }
@@ -567,8 +575,7 @@ impl Proposer {
                 self.queue.push_back(proposal);
             } else {
                 let required = chosen.head.quorum();
-                let coordinator = None;
-                self.reply(&proposal, Err(Failure::OutcomeUnknown { required, acks: 0, coordinator }));
+                self.reply(&proposal, Err(Failure::OutcomeUnknown { required, acks: 0, coordinator: None }));
             }
         }
     }

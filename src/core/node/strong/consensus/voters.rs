@@ -34,10 +34,10 @@ pub(super) fn next_voters(
     let has_all_owners = missing.peek().is_none();
     let joining = missing.find_map(|owner| Some((*owner, *responders.get(owner)?)));
     let leaving = voters.keys().copied().find(|node| has_all_owners && !owners.contains(node));
-    match (gone.filter(|_| voters.len() > 1), joining) {
-        (Some(node), _) => voters.remove(&node),
-        (None, Some((node, voter))) => voters.insert(node, voter),
-        (None, None) => voters.remove(&leaving?),
+    match (gone, joining) {
+        (Some(node), _) if voters.len() > 1 => voters.remove(&node),
+        (_, Some((node, voter))) => voters.insert(node, voter),
+        (_, None) => voters.remove(&leaving?),
     };
     Some(voters)
 }
@@ -102,7 +102,9 @@ pub(super) fn first_register(
     register.ancestry = Vec::new();
 
     let mut accounted: DotSet = register.locks.values().flat_map(|lock| lock.reserved()).collect();
-    register.pending.values().map(|write| &write.dots).chain([stored]).for_each(|dots| accounted.union(dots));
+    for dots in register.pending.values().map(|write| &write.dots).chain([stored]) {
+        accounted.union(dots);
+    }
     let lost = revisions_up_to(register.head.revision).difference(&accounted);
     if !lost.is_empty() {
         // A write without a change leaves its key untouched, so any key of the partition can carry it.

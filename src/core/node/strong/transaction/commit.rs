@@ -70,7 +70,9 @@ pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_con
         match open(&request, key.as_ref().zip(writes), opening).await {
             Ok((attempt, result)) => {
                 let mut locked = Locked::default();
-                if let Some(key) = key.filter(|_| matches!(result, StepResult::Key { .. })) {
+                if let Some(key) = key
+                    && matches!(result, StepResult::Key { .. })
+                {
                     locked.add(&key, Ok(result));
                 }
                 return run_attempt(request, attempt, locked, members, on_conflict).await;
@@ -126,10 +128,12 @@ fn count_writes(members: &[Member]) -> BTreeMap<&Key, u16> {
     let mut writes = BTreeMap::new();
     for transaction in members.iter().map(Member::transaction) {
         let written = transaction.written_keys();
-        transaction
-            .keys()
-            .into_iter()
-            .for_each(|key| *writes.entry(key).or_default() += u16::from(written.contains(key)));
+        for key in transaction.keys() {
+            let count = writes.entry(key).or_default();
+            if written.contains(key) {
+                *count += 1;
+            }
+        }
     }
     writes
 }
@@ -178,7 +182,9 @@ impl Locked {
         };
         let steps: Vec<_> = writes.iter().map(lock).collect();
         let results = join_all(steps).await;
-        writes.into_keys().zip(results).for_each(|(key, result)| self.add(key, result));
+        for (key, result) in writes.into_keys().zip(results) {
+            self.add(key, result);
+        }
     }
 
     fn add(&mut self, key: &Key, result: Result<StepResult, Failure>) {

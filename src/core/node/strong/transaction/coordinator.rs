@@ -115,7 +115,9 @@ impl Coordinator {
         if result == CONTENDED {
             result = self.forward(request, &transaction).await;
         }
-        result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted)).map_err(as_write_failure)
+        let outcome = result.map_err(as_write_failure)?;
+        request.io().emit(NodeEvent::TransactionCommitted);
+        Ok(outcome)
     }
 
     /// Like [`Self::execute`], but this node coordinates any write itself. It can then find out the outcome after another
@@ -125,7 +127,9 @@ impl Coordinator {
             return self.execute(request, transaction).await;
         }
         let result = self.execute_queued(request, &Arc::new(transaction)).await;
-        result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted)).map_err(as_write_failure)
+        let outcome = result.map_err(as_write_failure)?;
+        request.io().emit(NodeEvent::TransactionCommitted);
+        Ok(outcome)
     }
 
     /// Executes a transaction as the attempt of an exclusive transaction, which ends with it.
@@ -136,7 +140,10 @@ impl Coordinator {
         };
         let result =
             Member::run(request, &Arc::new(transaction), |member| request.io().spawn(run(member).map(drop))).await;
-        result.inspect(|_| request.io().emit(NodeEvent::TransactionCommitted))
+        if result.is_ok() {
+            request.io().emit(NodeEvent::TransactionCommitted);
+        }
+        result
     }
 
     async fn execute_alone(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
@@ -146,8 +153,9 @@ impl Coordinator {
         let io = request.io();
         let keys = transaction.keys();
         let mut partitions: BTreeSet<_> = keys.iter().map(|key| request.partition_of(key)).collect();
-        if let Some(partition) =
-            partitions.pop_first().filter(|_| partitions.is_empty() && fits_in_message(transaction))
+        if let Some(partition) = partitions.pop_first()
+            && partitions.is_empty()
+            && fits_in_message(transaction)
         {
             return match request
                 .step_past_prefixes(partition, Step::Execute(Transaction::clone(transaction).into()))
@@ -186,7 +194,9 @@ impl Coordinator {
         }
         let first =
             view.layout().nodes.iter().map(|node| node.id).find(|node| view.is_up(*node) && !io.is_unresponsive(*node));
-        if let Some(node) = first.filter(|_| fits_in_message(transaction)) {
+        if let Some(node) = first
+            && fits_in_message(transaction)
+        {
             // The receiver gets less time, so that its failure arrives before the timeout.
             let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
             let message = StrongRequest::Execute {

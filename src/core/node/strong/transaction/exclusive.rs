@@ -158,7 +158,9 @@ impl PrefixReleaser {
     /// Starts to remove the prefix locks of an attempt that has ended. After a failure, the sweep calls this again.
     pub(crate) fn release(&self, io: &Io, attempt: Attempt, partitions: impl Iterator<Item = PartitionId>) {
         let mut releases = lock(&self.0);
-        partitions.for_each(|partition| _ = releases.waiting.entry(partition).or_default().insert(attempt));
+        for partition in partitions {
+            releases.waiting.entry(partition).or_default().insert(attempt);
+        }
         if !std::mem::replace(&mut releases.is_running, true) {
             io.spawn(self.clone().run(io.clone()));
         }

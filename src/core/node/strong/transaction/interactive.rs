@@ -122,12 +122,21 @@ pub(crate) async fn begin(
         expires_at,
     })?;
     let id = summary.id;
-    let snapshot = BTreeMap::new();
-    let reads = BTreeMap::new();
     let levels = vec![BTreeMap::new()];
     let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
-    let mut transaction =
-        Interactive { io, coordinator, table, summary, ttl, exclusive, reads, levels, prefetch, snapshot, writes };
+    let mut transaction = Interactive {
+        io,
+        coordinator,
+        table,
+        summary,
+        ttl,
+        exclusive,
+        reads: BTreeMap::new(),
+        levels,
+        prefetch,
+        snapshot: BTreeMap::new(),
+        writes,
+    };
     transaction.update_summary();
     request.io().spawn(transaction.run(operations));
     Ok(Outcome::Strong(StrongOutcome::Begun(id)))
@@ -268,7 +277,8 @@ impl Interactive {
 
     fn update_summary(&mut self) {
         self.summary.bytes = self.levels.iter().flat_map(BTreeMap::values).map(Write::bytes).sum();
-        (self.summary.depth, self.summary.keys) = (self.levels.len(), self.keys().len());
+        self.summary.depth = self.levels.len();
+        self.summary.keys = self.keys().len();
         self.summary.expires_at = expiry(&self.io, self.ttl);
         self.table.update(&self.summary, self.memory_bytes());
     }
@@ -300,7 +310,9 @@ impl Interactive {
             operation,
             InteractiveOperation::Abort | InteractiveOperation::ListSizes | InteractiveOperation::Commit { .. }
         );
-        if let Some(exclusive) = self.exclusive.as_ref().filter(|_| !is_ending) {
+        if let Some(exclusive) = &self.exclusive
+            && !is_ending
+        {
             exclusive.confirm(request).await?;
         }
         match operation {
@@ -400,7 +412,10 @@ impl Interactive {
         {
             content.expiry = expiry_after(&replaced.operations, if_absent);
         }
-        let earlier = self.buffered().remove(&key).filter(|_| !replaces).map(|write| write.operations.clone());
+        let earlier = match self.buffered().remove(&key) {
+            Some(write) if !replaces => Some(write.operations.clone()),
+            _ => None,
+        };
         let operations = earlier.into_iter().flatten().chain([operation]).collect();
         if let Some(level) = self.levels.last_mut() {
             level.insert(key, Write { operations, version });
@@ -459,7 +474,9 @@ impl Interactive {
     async fn extend_snapshot(&mut self, request: &Request, key: &Key) -> Result<(), Failure> {
         let mut keys: BTreeSet<_> = self.reads.keys().chain([key]).collect();
         for key in &self.prefetch {
-            keys.extend((keys.len() < MAX_TRANSACTION_KEYS).then_some(key));
+            if keys.len() < MAX_TRANSACTION_KEYS {
+                keys.insert(key);
+            }
         }
         let snapshot = read_snapshot(request, &self.coordinator, keys.into_iter().cloned().collect()).await?;
         let is_unchanged = |(key, read): (&Key, &Read)| {

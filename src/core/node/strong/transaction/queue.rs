@@ -163,7 +163,9 @@ impl State {
 
     /// Frees the keys of a batch, and takes the transactions that may be able to run now.
     fn release(&mut self, keys: &BTreeSet<Key>) -> Vec<Member> {
-        keys.iter().for_each(|key| _ = self.busy.remove(key));
+        for key in keys.iter() {
+            self.busy.remove(key);
+        }
         if self.awaited.is_disjoint(keys) {
             return Vec::new();
         }
