@@ -88,7 +88,9 @@ impl<V> Default for NodeMap<V> {
 impl<V> FromIterator<(NodeId, V)> for NodeMap<V> {
     fn from_iter<I: IntoIterator<Item = (NodeId, V)>>(pairs: I) -> Self {
         let mut map = NodeMap::default();
-        pairs.into_iter().for_each(|(node, value)| map.insert(node, value));
+        for (node, value) in pairs {
+            map.insert(node, value);
+        }
         map
     }
 }

@@ -45,7 +45,9 @@ impl Shares {
     /// Returns whether `tenant` may take one unit of a resource of which each item of `holders` has one.
     pub fn allows_one(limit: usize, holders: impl Iterator<Item = Tenant>, tenant: Tenant) -> bool {
         let mut shares = Shares::new(limit);
-        holders.for_each(|holder| shares.add(holder, 1));
+        for holder in holders {
+            shares.add(holder, 1);
+        }
         shares.shortfall(tenant, 1) == 0
     }
 
@@ -73,8 +75,8 @@ impl Shares {
     /// Records that `tenant` has released `amount` of its units.
     pub fn remove(&mut self, tenant: Tenant, amount: usize) {
         let Some(held) = self.held.get_mut(&tenant) else { return };
-        *held = *held - amount;
-        self.total = self.total - amount;
+        *held -= amount;
+        self.total -= amount;
         if *held == 0 {
             self.held.remove(&tenant);
         }

@@ -181,7 +181,9 @@ impl DotSet {
         let mut set = Self::default();
         for of_one in ranges.chunk_by(|(one, _), (other, _)| one == other) {
             let counters = Intervals::of(of_one.iter().map(|(_, range)| *range).collect());
-            of_one.first().into_iter().for_each(|(actor, _)| set.insert_all(*actor, &counters));
+            if let Some((actor, _)) = of_one.first() {
+                set.insert_all(*actor, &counters);
+            }
         }
         set
     }

@@ -145,13 +145,19 @@ impl Intervals {
             // Binary search, because `other` can have thousands of ranges while `self` is often a single dot.
             let first = other.above.partition_point(|(_, last)| *last < start);
             for (first, last) in other.above.iter().skip(first).take_while(|(first, _)| *first <= end) {
-                next.filter(|from| from < first).inspect(|from| left.insert_range(*from, first - 1));
+                if let Some(from) = next
+                    && from < *first
+                {
+                    left.insert_range(from, first - 1);
+                }
                 next = last.checked_add(1);
                 if left.ranges().count() > max_ranges {
                     return None;
                 }
             }
-            next.into_iter().for_each(|from| left.insert_range(from, end));
+            if let Some(from) = next {
+                left.insert_range(from, end);
+            }
         }
         (left.ranges().count() <= max_ranges).then_some(left)
     }

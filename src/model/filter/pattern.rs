@@ -65,11 +65,17 @@ impl Pattern {
                     continue;
                 }
                 match self.nfa.state(id) {
-                    State::ByteRange { trans } => next.extend(trans.matches(text, at).then_some(trans.next)),
+                    State::ByteRange { trans } => {
+                        if trans.matches(text, at) {
+                            next.push(trans.next);
+                        }
+                    }
                     State::Sparse(sparse) => next.extend(sparse.matches(text, at)),
                     State::Dense(dense) => next.extend(dense.matches(text, at)),
                     State::Look { look, next } => {
-                        current.extend(self.nfa.look_matcher().matches(*look, text, at).then_some(*next))
+                        if self.nfa.look_matcher().matches(*look, text, at) {
+                            current.push(*next);
+                        }
                     }
                     State::Union { alternates } => current.extend(alternates),
                     State::BinaryUnion { alt1, alt2 } => current.extend([*alt1, *alt2]),

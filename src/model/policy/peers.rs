@@ -223,7 +223,9 @@ impl PeerRules {
     pub fn rotate(&self, now: WallTime, salt: [u8; 32]) -> Vec<PolicyChange> {
         let id = blake3::hash(&salt);
         let mut changes = vec![change("salt", id, Some((now, blake3::Hash::from(salt).to_string())))];
-        changes.extend(self.can_rotate_authority().then(|| change("rotation", id, Some(()))));
+        if self.can_rotate_authority() {
+            changes.push(change("rotation", id, Some(())));
+        }
         changes.extend(self.tickets.keys().map(|id| Self::set_ticket(id, None)));
         changes
     }

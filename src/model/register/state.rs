@@ -74,7 +74,9 @@ impl Register {
     pub fn revisions_irrelevant_to(&self, key: &Key) -> DotSet {
         let mut dots: DotSet = self.locks.values().flat_map(KeyLock::reserved).collect();
         let irrelevant = self.pending.iter().filter(|(other, write)| *other != key || write.change.is_none());
-        irrelevant.for_each(|(_, write)| dots.union(&write.dots));
+        for (_, write) in irrelevant {
+            dots.union(&write.dots);
+        }
         dots
     }
 

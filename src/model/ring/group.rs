@@ -56,7 +56,9 @@ impl ReplicaGroup {
 
 /// Sorts the groups by index and their nodes by id, so that the order in which they were listed has no effect.
 pub(super) fn sorted(mut groups: Vec<ReplicaGroup>) -> Vec<ReplicaGroup> {
-    groups.iter_mut().for_each(|group| group.nodes.sort_unstable());
+    for group in &mut groups {
+        group.nodes.sort_unstable();
+    }
     groups.sort_by_key(|group| group.index);
     groups
 }
@@ -81,7 +83,10 @@ pub(super) fn check(groups: &[ReplicaGroup], nodes: &[LayoutNode], replicas: usi
             return Err(GroupError::Membership(*id));
         }
     }
-    ungrouped.first().filter(|_| !groups.is_empty()).map_or(Ok(()), |id| Err(GroupError::Membership(*id)))
+    match ungrouped.first() {
+        Some(id) if !groups.is_empty() => Err(GroupError::Membership(*id)),
+        _ => Ok(()),
+    }
 }
 
 /// Assigns each partition to a group and returns its primaries. `groups`, `before` and the result contain node indices.
@@ -104,7 +109,9 @@ pub(super) fn assign(groups: &[Vec<usize>], before: &[Vec<usize>]) -> Vec<Vec<us
     let mut fullest_first: Vec<usize> = (0..groups.len()).collect();
     fullest_first.sort_by_key(|&group| Reverse(counts[group]));
     let mut free_slots = vec![0; groups.len()];
-    fullest_first.iter().cycle().take(before.len()).for_each(|&group| free_slots[group] += 1);
+    for &group in fullest_first.iter().cycle().take(before.len()) {
+        free_slots[group] += 1;
+    }
 
     let mut rows = vec![Vec::new(); before.len()];
     for (_, partition, group) in claims {
@@ -114,6 +121,8 @@ pub(super) fn assign(groups: &[Vec<usize>], before: &[Vec<usize>]) -> Vec<Vec<us
         }
     }
     let free = groups.iter().zip(free_slots).flat_map(|(group, free_slots)| std::iter::repeat_n(group, free_slots));
-    rows.iter_mut().filter(|row| row.is_empty()).zip(free).for_each(|(row, group)| row.clone_from(group));
+    for (row, group) in rows.iter_mut().filter(|row| row.is_empty()).zip(free) {
+        row.clone_from(group);
+    }
     rows
 }

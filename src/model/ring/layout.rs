@@ -326,7 +326,6 @@ impl Layout {
         let groups = group::sorted(groups);
         group::check(&groups, &nodes, replicas)?;
         let placement = Placement::plan(partitioning, replicas, &nodes, &groups, before)?;
-        let (dead, departed, fenced, actors, strong) = Default::default();
         let layout = Self {
             version,
             cluster,
@@ -334,12 +333,12 @@ impl Layout {
             replicas,
             nodes,
             placement,
-            dead,
-            departed,
-            fenced,
+            dead: Vec::new(),
+            departed: Vec::new(),
+            fenced: Vec::new(),
             epoch: 0,
-            actors,
-            strong,
+            actors: Vec::new(),
+            strong: StrongKeys::default(),
             groups,
             cluster_version: VersionRange::SUPPORTED.newest,
         };

@@ -4,7 +4,7 @@
 //! placement table is stored data: the node that stages a change plans it once, and all other nodes only validate it.
 //! Every row contains distinct nodes, spread over the zones as evenly as possible.
 //!
-//! The planner computes a `target` per node, fills the `table` in ring `order`, runs `balance`, and picks each `leader`.
+//! The planner sets a `target` per node, fills the `table` in ring `order`, runs `balance`, and picks each `leader`.
 //! With static shards, it assigns whole partitions to each replica `group` instead. See docs/internals/placement.md.
 
 mod balance;

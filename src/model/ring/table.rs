@@ -92,7 +92,9 @@ impl<'a> Table<'a> {
         let slot = partition * self.nodes() + node;
         let zone = self.spread.zone_of(node);
         let count = &mut self.in_zone[partition * self.spread.zones() + zone];
-        self.spare[partition] += usize::from(*count >= self.spread.floor(zone));
+        if *count >= self.spread.floor(zone) {
+            self.spare[partition] += 1;
+        }
         *count += 1;
         self.holds[slot] = true;
         self.rows[partition].push(node);
@@ -110,7 +112,9 @@ impl<'a> Table<'a> {
         let zone = self.spread.zone_of(node);
         let count = &mut self.in_zone[partition * self.spread.zones() + zone];
         *count -= 1;
-        self.spare[partition] -= usize::from(*count >= self.spread.floor(zone));
+        if *count >= self.spread.floor(zone) {
+            self.spare[partition] -= 1;
+        }
         self.holds[slot] = false;
         self.rows[partition].retain(|&holder| holder != node);
         self.load[node] -= 1;

@@ -37,8 +37,8 @@ struct Claim {
     max: usize,
 }
 
-/// Returns each node's target. Copies are divided among the zones first and then among each zone's nodes. Every target is
-/// the exact share rounded up or down. Rounding up is preferred where it lets a node keep a copy in `load`.
+/// Returns each node's target load. Copies are divided among the zones first and then among each zone's nodes. Every
+/// target is the exact share rounded up or down. Rounding up is preferred where it lets a node keep a copy in `load`.
 pub(super) fn targets(partitions: usize, nodes: &[LayoutNode], spread: &Spread, load: &[usize]) -> Vec<usize> {
     let zone_shares = zone_shares(partitions, nodes, spread);
     let zones: Vec<Zone> = zone_shares

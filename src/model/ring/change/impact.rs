@@ -101,9 +101,15 @@ impl FailureImpact {
     fn add(&mut self, partition: PartitionId, with: &States, without: &States) {
         let phases = [&mut self.before, &mut self.during, &mut self.after];
         for ((impact, with), without) in phases.into_iter().zip(with.0).zip(without.0) {
-            impact.reads += usize::from(with.reads && !without.reads);
-            impact.writes += usize::from(with.writes && !without.writes);
-            impact.lost.extend((with.copies && !without.copies).then_some(partition));
+            if with.reads && !without.reads {
+                impact.reads += 1;
+            }
+            if with.writes && !without.writes {
+                impact.writes += 1;
+            }
+            if with.copies && !without.copies {
+                impact.lost.push(partition);
+            }
             impact.copies = impact.lost.len();
         }
     }
@@ -139,7 +145,9 @@ impl<'a> Transition<'a> {
 
     /// Returns the partition's states if the nodes selected by `gone` fail too.
     fn states(&self, partition: PartitionId, gone: impl Fn(&NodeId) -> bool) -> States {
-        let [reading, old, new] = [self.reading, self.from, self.to].map(|layout| layout.primaries(partition));
+        let reading = self.reading.primaries(partition);
+        let old = self.from.primaries(partition);
+        let new = self.to.primaries(partition);
         let now = |node: &NodeId| self.is_available(node) && !gone(node);
         let later = |node: &NodeId| !self.is_dead(node) && !gone(node);
         let enough = |wanted: Option<usize>, row: &[NodeId], up: &dyn Fn(&NodeId) -> bool| {
@@ -166,7 +174,9 @@ impl FailureAnalysis {
     pub(super) fn of(transition: &Transition<'_>) -> Self {
         let mut failures = Self::default();
         let nodes = transition.nodes();
-        transition.to.partitioning.all().for_each(|partition| failures.count(transition, &nodes, partition));
+        for partition in transition.to.partitioning.all() {
+            failures.count(transition, &nodes, partition);
+        }
         failures
     }
 

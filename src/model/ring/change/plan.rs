@@ -344,7 +344,9 @@ struct ZoneCount {
 
 fn zones_of(layout: &Layout) -> BTreeMap<&str, ZoneCount> {
     let mut zones: BTreeMap<&str, ZoneCount> = BTreeMap::new();
-    layout.nodes.iter().for_each(|node| zones.entry(&node.zone).or_default().nodes += 1);
+    for node in &layout.nodes {
+        zones.entry(&node.zone).or_default().nodes += 1;
+    }
     for partition in layout.partitioning.all() {
         for (zone, held) in copies_by_zone(layout, partition) {
             let count = zones.entry(zone).or_default();

@@ -263,7 +263,9 @@ impl Draft<'_> {
                 self.remove(*old, *declared);
                 self.replaced.push((*old, new.id));
                 let members = self.groups.iter_mut().flat_map(|group| &mut group.nodes);
-                members.filter(|id| **id == *old).for_each(|id| *id = new.id);
+                for id in members.filter(|id| **id == *old) {
+                    *id = new.id;
+                }
                 self.groups = group::sorted(std::mem::take(&mut self.groups));
                 Ok(())
             }
