@@ -16,7 +16,9 @@ pub(crate) fn encrypt_votes(votes: &Votes, sequence: Sequence, key: &SegmentKey)
         return StoredVotes::default();
     }
     let mut bytes = rmp_serde::to_vec(votes).expect("votes are always serializable");
-    key.key.iter().for_each(|key| key.encrypt_part(position(sequence), &mut bytes));
+    if let Some(key) = &key.key {
+        key.encrypt_part(position(sequence), &mut bytes);
+    }
     StoredVotes { data_key: key.number, bytes }
 }
 

@@ -199,9 +199,8 @@ impl<D: Disk> Copying<D> {
 /// Rebuilds a corrupt tombstone from its key file entry. Its dots are not needed, because the checkpoint has them.
 fn rewritten_delete(codec: &Codec, entry: &KeyEntry) -> CopiedFrame {
     let key = entry.key.clone();
-    let object = Object::default();
-    let dots = DotSet::EMPTY;
-    let record = Record { partition: entry.partition, body: Body::Object { key, object, dots } };
+    let body = Body::Object { key, object: Object::default(), dots: DotSet::EMPTY };
+    let record = Record { partition: entry.partition, body };
     let position = FramePosition { segment: 0, generation: 0, offset: 0 };
     let mut bytes = Vec::new();
     let before = Sequence(entry.sequence.0.saturating_sub(1));

@@ -122,7 +122,9 @@ impl Manifest {
     /// Returns the sequence numbers recorded as lost.
     pub(crate) fn lost_sequences(&self) -> Intervals {
         let mut lost = Intervals::default();
-        self.lost.iter().for_each(|(from, to)| lost.insert_range(*from, *to));
+        for (from, to) in &self.lost {
+            lost.insert_range(*from, *to);
+        }
         lost
     }
 

@@ -84,7 +84,9 @@ impl MetaState {
             now.dropped = now.dropped.max(meta.dropped);
         }
         self.hints.extend(delta.new_hints.iter().map(|(hint, targets)| (*hint, targets.clone())));
-        delta.acknowledged.iter().for_each(|(hint, target)| acknowledge(&mut self.hints, *hint, *target));
+        for (hint, target) in &delta.acknowledged {
+            acknowledge(&mut self.hints, *hint, *target);
+        }
     }
 }
 
@@ -104,7 +106,10 @@ impl MetaDelta {
         }
         match &record.body {
             Body::Reset { .. } => delta.base = Base::Reset,
-            Body::Drop => (delta.base, delta.meta.dropped) = (Base::Reset, sequence),
+            Body::Drop => {
+                delta.base = Base::Reset;
+                delta.meta.dropped = sequence;
+            }
             Body::Hint(hint) if !hint.targets.is_empty() => {
                 self.new_hints.insert(sequence, hint.targets.clone());
             }

@@ -28,7 +28,10 @@ pub(crate) fn apply_record(clock: &mut DotSet, complete: &mut bool, body: &Body)
             clock.clone_from(read_back);
             *complete = false;
         }
-        Body::Drop => (*clock, *complete) = (DotSet::EMPTY, false),
+        Body::Drop => {
+            *clock = DotSet::EMPTY;
+            *complete = false;
+        }
     }
 }
 

@@ -87,9 +87,13 @@ impl SealedLog {
     pub(crate) fn only_in(&self, sealed: &SealedSegment) -> Intervals {
         let others = self.segments.iter().filter(|other| other.segment != sealed.segment);
         let mut elsewhere = Intervals::default();
-        others.filter_map(|other| other.sequences).for_each(|(from, to)| elsewhere.insert_range(from.0, to.0));
+        for (from, to) in others.filter_map(|other| other.sequences) {
+            elsewhere.insert_range(from.0, to.0);
+        }
         let mut own = Intervals::default();
-        sealed.sequences.iter().for_each(|(from, to)| own.insert_range(from.0, to.0));
+        if let Some((from, to)) = &sealed.sequences {
+            own.insert_range(from.0, to.0);
+        }
         own.difference(&elsewhere)
     }
 }

@@ -88,7 +88,7 @@ impl Index {
     /// Returns the locations that may hold a key with this hash, in ascending order and with rounded-up lengths. If
     /// there are none, the key is absent.
     pub fn candidates(&self, hash: u64) -> impl Iterator<Item = RecordLocation> + '_ {
-        let kept = self.prefix.kept(hash).filter(|_| self.len > 0);
+        let kept = if self.len > 0 { self.prefix.kept(hash) } else { None };
         let start = kept.map_or(self.slots.len(), |kept| self.search(Slot::before_all_of(kept)));
         let group = self.slots_from(start).take_while(move |slot| !slot.is_empty() && Some(slot.kept()) == kept);
         group.map(Slot::location)
@@ -119,8 +119,8 @@ impl Index {
         let kept = self.prefix.kept(hash).expect("the prefix was adjusted to cover this hash");
         let slot = Slot::new(kept, location);
         self.put(slot);
-        self.len = self.len + 1;
-        self.bytes = self.bytes + u64::from(slot.location().length);
+        self.len += 1;
+        self.bytes += u64::from(slot.location().length);
     }
 
     /// Removes an entry if it exists.
@@ -128,8 +128,8 @@ impl Index {
         let Some(at) = self.find(hash, location) else { return };
         self.take(at);
         let length = self.prefix.kept(hash).map_or(0, |kept| Slot::new(kept, location).location().length);
-        self.len = self.len - 1;
-        self.bytes = self.bytes - u64::from(length);
+        self.len -= 1;
+        self.bytes -= u64::from(length);
         if self.len == 0 {
             *self = Self::default();
         } else if self.homes > MIN_HOMES && self.len * 100 < self.homes * MIN_LOAD_PERCENT {
@@ -179,7 +179,9 @@ impl Index {
         }
         if let Some(run) = self.slots.get_mut(at..=at + run) {
             run.rotate_right(1);
-            run.first_mut().into_iter().for_each(|first| *first = slot);
+            if let Some(first) = run.first_mut() {
+                *first = slot;
+            }
         }
     }
 
@@ -189,7 +191,9 @@ impl Index {
         let run = rest.take_while(|(slot, at)| !slot.is_empty() && self.home(**slot) < *at).count();
         if let Some(run) = self.slots.get_mut(at..=at + run) {
             run.rotate_left(1);
-            run.last_mut().into_iter().for_each(|last| *last = Slot::EMPTY);
+            if let Some(last) = run.last_mut() {
+                *last = Slot::EMPTY;
+            }
         }
     }
 

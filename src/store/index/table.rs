@@ -109,13 +109,20 @@ impl PartitionTable {
 
     /// Records that `key` enters the index, if it is internal.
     pub(crate) fn add_if_internal(&mut self, key: &Key) {
-        self.internal.extend(key.is_internal().then(|| key.hash64()));
+        if key.is_internal() {
+            self.internal.insert(key.hash64());
+        }
     }
 
     /// Clears all per-key state.
     fn drop_keys(&mut self) {
-        (self.hash, self.index, self.internal, self.recent) = Default::default();
-        (self.residuals, self.waiting, self.shared) = Default::default();
+        self.hash = 0;
+        self.index = Index::default();
+        self.internal = BTreeSet::new();
+        self.recent = RecentDots::default();
+        self.residuals = BTreeMap::new();
+        self.waiting = BTreeMap::new();
+        self.shared = Arc::default();
     }
 
     /// Sets the recovered clock and completeness. Must be called before residual contexts are restored.
@@ -166,7 +173,9 @@ impl PartitionTable {
     fn recheck_waiting(&mut self, arrived: impl RangeBounds<Dot>) {
         let arrived: Vec<Dot> = self.waiting.range(arrived).map(|(dot, _)| *dot).collect();
         let keys: Vec<Key> = arrived.iter().filter_map(|dot| self.waiting.remove(dot)).flatten().collect();
-        keys.into_iter().for_each(|key| self.prune_residual(key));
+        for key in keys {
+            self.prune_residual(key);
+        }
     }
 
     fn prune_residual(&mut self, key: Key) {
@@ -213,12 +222,16 @@ impl PartitionTable {
 
     /// Adds `dots` to the recent dots, evicting the oldest.
     pub fn remember(&mut self, key: &Key, dots: &DotSet) {
-        dots.dots().take(MAX_REMEMBERED_DOTS).for_each(|dot| self.recent.push(dot, key));
+        for dot in dots.dots().take(MAX_REMEMBERED_DOTS) {
+            self.recent.push(dot, key);
+        }
     }
 
     /// Adds `dots` as the oldest recent dots, if there is room.
     pub(crate) fn remember_oldest(&mut self, key: &Key, dots: &DotSet) {
-        dots.dots().take(MAX_REMEMBERED_DOTS).for_each(|dot| self.recent.add_oldest(dot, key));
+        for dot in dots.dots().take(MAX_REMEMBERED_DOTS) {
+            self.recent.add_oldest(dot, key);
+        }
     }
 
     /// Clears the recent dots.

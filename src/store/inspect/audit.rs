@@ -99,7 +99,9 @@ impl<'a, D: Disk> Audit<'a, D> {
         for sealed in &plan.sealed.segments {
             reader.register(sealed.segment, sealed.generation, None);
         }
-        dir_scan.segments.iter().for_each(|(segment, found)| reader.register(*segment, found.header.generation, None));
+        for (segment, found) in &dir_scan.segments {
+            reader.register(*segment, found.header.generation, None);
+        }
         let mut audit = Audit {
             disk,
             reader,
@@ -122,7 +124,9 @@ impl<'a, D: Disk> Audit<'a, D> {
             None => MetaState::new(initial_state),
         };
         audit.compare_checkpoint(&meta_state);
-        audit.tails.iter().for_each(|tail| meta_state.apply(&tail.delta));
+        for tail in &audit.tails {
+            meta_state.apply(&tail.delta);
+        }
         if coverage == KeyCoverage::Full {
             audit.check_current_records(&meta_state)?;
         }
@@ -226,7 +230,9 @@ impl<'a, D: Disk> Audit<'a, D> {
         let file = self.disk.open(&segment_name(sealed.segment))?;
         let header = SegmentHeader::decode(&self.disk.read_at(&file, 0, SEGMENT_HEADER_BYTES)?, sealed.segment);
         if header.is_ok_and(|header| header.origin == Origin::Appended) && found.records == sealed.records {
-            self.replayed.iter_mut().for_each(|meta_state| meta_state.apply(&found.delta));
+            if let Some(meta_state) = &mut self.replayed {
+                meta_state.apply(&found.delta);
+            }
         } else {
             self.replayed = None;
         }
@@ -236,7 +242,10 @@ impl<'a, D: Disk> Audit<'a, D> {
     /// Compares the checkpoint with the replayed state, if every sealed record is still present.
     fn compare_checkpoint(&mut self, checkpoint: &MetaState) {
         let records: u64 = self.plan.sealed.segments.iter().map(|sealed| sealed.records).sum();
-        let Some(replayed) = self.replayed.take().filter(|_| records == self.plan.sealed.through.0) else { return };
+        let Some(replayed) = self.replayed.take() else { return };
+        if records != self.plan.sealed.through.0 {
+            return;
+        }
         let partitions: BTreeSet<PartitionId> =
             replayed.partitions.keys().chain(checkpoint.partitions.keys()).copied().collect();
         for partition in partitions {
@@ -253,7 +262,9 @@ impl<'a, D: Disk> Audit<'a, D> {
         }
         let hints: Vec<Sequence> =
             replayed.hints.keys().filter(|hint| !checkpoint.hints.contains_key(hint)).copied().collect();
-        hints.into_iter().for_each(|sequence| self.report(Inconsistency::Hint { sequence }));
+        for sequence in hints {
+            self.report(Inconsistency::Hint { sequence });
+        }
     }
 
     /// Reads the unsealed segments. Returns whether all of them could be decrypted.
@@ -315,7 +326,9 @@ impl<'a, D: Disk> Audit<'a, D> {
             }
         }
         drop(merge);
-        hints.into_iter().for_each(|sequence| self.report(Inconsistency::Hint { sequence }));
+        for sequence in hints {
+            self.report(Inconsistency::Hint { sequence });
+        }
         self.current_bytes = Some(bytes);
         live.into_values().try_for_each(|live| self.check_versions(live, meta_state))
     }
@@ -343,7 +356,9 @@ impl<'a, D: Disk> Audit<'a, D> {
             if let (Some(meta), Body::Object { object, .. }) = (meta, &record.body) {
                 let unknown = object.versions.iter().map(|version| version.dot).find(|dot| !meta.clock.contains(*dot));
                 let partition = record.partition;
-                unknown.into_iter().for_each(|dot| self.report(Inconsistency::Clock { partition, dot }));
+                if let Some(dot) = unknown {
+                    self.report(Inconsistency::Clock { partition, dot });
+                }
             }
         }
         Ok(())

@@ -34,7 +34,11 @@ impl Filter {
     pub(super) fn insert(&mut self, hash: u64) {
         let number = line_of(hash, self.lines.len() as u64);
         if let Some(line) = self.lines.get_mut(number as usize) {
-            bits_of(hash).for_each(|(byte, mask)| line.get_mut(byte).into_iter().for_each(|byte| *byte |= mask));
+            for (byte, mask) in bits_of(hash) {
+                if let Some(byte) = line.get_mut(byte) {
+                    *byte |= mask;
+                }
+            }
         }
     }
 

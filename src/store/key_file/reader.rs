@@ -193,7 +193,8 @@ impl<D: Disk> Parts<D> {
     fn read(bytes: Bytes<D>) -> Result<Self, KeyFileError> {
         let Metadata { footer, summary, index } = bytes.read_metadata()?;
         let index = bytes.decrypted(footer.index_at, index)?;
-        let (mut index, malformed) = (index.as_slice(), || bytes.corrupt("the block index is malformed"));
+        let mut index = index.as_slice();
+        let malformed = || bytes.corrupt("the block index is malformed");
         let list_bytes = if matches!(bytes.kind, FileKind::Merged { .. }) { take_varint(&mut index) } else { Some(0) };
         let segment_list = list_bytes.and_then(|length| take_bytes(&mut index, usize::try_from(length).ok()?));
         let segment_list = segment_list.ok_or_else(malformed)?.to_vec();

@@ -45,17 +45,14 @@ struct Batch {
 impl KeyRun {
     /// Creates an empty run for a segment.
     pub(crate) fn new(segment: u32, generation: u64, segment_key: SegmentKey) -> KeyRun {
-        let closed = Vec::new();
-        let batches = Vec::new();
-        let open = Vec::new();
         KeyRun {
             kind: FileKind::Keys,
             segment,
             generation,
             segment_key,
-            closed,
-            batches,
-            open,
+            closed: Vec::new(),
+            batches: Vec::new(),
+            open: Vec::new(),
             open_key_bytes: 0,
             len: 0,
         }

@@ -126,7 +126,8 @@ impl<D: Disk> KeyFileWriter<D> {
         let start = self.pending.len();
         encrypt_part(&self.segment_key, position, &mut self.index);
         self.pending.append(&mut self.index);
-        (self.footer.index_at, self.footer.filter_at) = (position.offset, self.position().offset);
+        self.footer.index_at = position.offset;
+        self.footer.filter_at = self.position().offset;
         self.pending.extend(filter.into_lines(self.position()).flatten());
         self.pending.extend(self.footer.encode());
         let checksum = crc32c::crc32c_append(self.header_checksum, self.pending.get(start..).unwrap_or_default());
@@ -177,7 +178,9 @@ fn statistics(entries: impl Iterator<Item = KeyEntry>) -> (Sequence, u64) {
     let mut before = None;
     for KeyEntry { key, sequence, .. } in entries {
         lowest = Some(sequence.min(lowest.unwrap_or(sequence)));
-        keys += u64::from(before.as_ref() != Some(&key));
+        if before.as_ref() != Some(&key) {
+            keys += 1;
+        }
         before = Some(key);
     }
     (lowest.unwrap_or_default(), keys)

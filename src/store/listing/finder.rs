@@ -147,7 +147,8 @@ impl<D: Disk> KeyFinder<D> {
     ) -> Result<Vec<u8>, ListError> {
         // A bound between the keys of clients can be one byte longer than a key. Internal keys are longer still.
         let keyspace = range.start.get(..=MAX_KEY_BYTES).filter(|_| range.end.len() > MAX_KEY_BYTES + 1);
-        let [prefix, from] = [keyspace.unwrap_or_default(), range.start].map(Bytes::copy_from_slice);
+        let prefix = Bytes::copy_from_slice(keyspace.unwrap_or_default());
+        let from = Bytes::copy_from_slice(range.start);
         let query = KeyQuery { prefix, from, limit, filter: None, tenant: Tenant::SYSTEM };
         let examined = self.lister.read(snapshot, &query, |mut merge| {
             let mut entries = Vec::new();
@@ -188,7 +189,7 @@ impl<D: Disk> KeyFinder<D> {
             self.indexes.add_candidates(&mut candidates, &source, segment, search.query, lookup)?;
         }
         let are_many = candidates.has_more_than(MAX_UNCHECKED_CANDIDATES, &search.query.prefix)?;
-        let all_keys = are_many.then(|| self.lister.merge(snapshot, keys, search.query)).transpose()?;
+        let all_keys = if are_many { Some(self.lister.merge(snapshot, keys, search.query)?) } else { None };
         self.filtered(snapshot, search, matcher, candidates, all_keys)
     }
 

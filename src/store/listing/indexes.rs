@@ -56,10 +56,9 @@ fn name_of(sealed: &SealedSegment, definition: &IndexDefinition) -> FileName {
 
 impl<D: Disk> Indexes<D> {
     pub(super) fn new(disk: Arc<D>) -> Self {
-        let files = BTreeMap::new();
-        let in_memory = BTreeMap::new();
-        let postponed = BTreeMap::new();
-        Indexes { disk, state: Mutex::new(State { files, in_memory, postponed, cleaned_for: None }) }
+        let state =
+            State { files: BTreeMap::new(), in_memory: BTreeMap::new(), postponed: BTreeMap::new(), cleaned_for: None };
+        Indexes { disk, state: Mutex::new(state) }
     }
 
     /// Adds the keys of one segment that have `term` and are in the range of `query`. If the segment has no index yet,
@@ -224,7 +223,10 @@ impl<D: Disk> Indexes<D> {
         };
         drop(state);
         // After an error the segment is scanned. The next update meets the same error and reports it.
-        (backlog <= MAX_LOOKUP_BACKLOG).then(|| self.catch_up(source, segment, definition).ok())?
+        if backlog > MAX_LOOKUP_BACKLOG {
+            return None;
+        }
+        self.catch_up(source, segment, definition).ok()
     }
 
     /// Extends the in-memory index to the whole segment. Works on a copy, so that lookups do not wait.

@@ -138,7 +138,10 @@ impl<D: Disk> Merge<D> {
             last = Some(newest.key);
         }
         // Report the end right away if no key follows, to save the client a request for an empty page.
-        let reach = last.filter(|_| self.has_more(&query.prefix)).map_or(PageEnd::End, PageEnd::Through);
+        let reach = match last {
+            Some(last) if self.has_more(&query.prefix) => PageEnd::Through(last),
+            _ => PageEnd::End,
+        };
         Ok(KeyPage { keys, reach, entry_hashes })
     }
 

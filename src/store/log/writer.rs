@@ -177,7 +177,9 @@ impl<D: Disk> Writer<D> {
             active.tail.add_record(encoded.sequence, encoded.record, *location);
         }
         if manifest.current().durability == Durability::Fsync {
-            records.iter().for_each(|encoded| active.identifiers.add(encoded.sequence, encoded.record));
+            for encoded in records {
+                active.identifiers.add(encoded.sequence, encoded.record);
+            }
         }
         active.batches += 1;
         self.last = self.last.max(last.sequence);

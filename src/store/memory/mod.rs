@@ -174,7 +174,9 @@ impl Disk for MemoryDisk {
     fn rename(&self, from: &FileName, to: &FileName) -> Result<(), DiskError> {
         let mut files = self.files();
         let file = files.remove(from).ok_or_else(|| not_found("rename", from))?;
-        files.insert(to.clone(), file).into_iter().for_each(MemoryFile::unlink);
+        if let Some(replaced) = files.insert(to.clone(), file) {
+            replaced.unlink();
+        }
         Ok(())
     }
 

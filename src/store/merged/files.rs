@@ -86,12 +86,10 @@ impl<D: Disk> MergedSource<D> {
             }
         }
         let filter = Arc::new(SegmentFilter { segments, feedback: Arc::clone(&file.feedback) });
-        (!filter.segments.is_empty()).then(|| MergedSource {
-            file: Arc::clone(file),
-            filter,
-            valid_bytes,
-            obsolete_bytes,
-        })
+        if filter.segments.is_empty() {
+            return None;
+        }
+        Some(MergedSource { file: Arc::clone(file), filter, valid_bytes, obsolete_bytes })
     }
 
     pub(super) fn iter_from(&self, start: &[u8]) -> KeyCursor<D> {

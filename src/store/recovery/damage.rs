@@ -66,8 +66,12 @@ impl Damage {
         for Identifier { sequence, partition, kind } in damaged {
             // Each vote replaces all earlier ones.
             let loses_vote = *kind != RecordKind::Data && intact_votes.get(partition) < Some(sequence);
-            votes.extend(loses_vote.then_some(*partition));
-            clocks.extend((loses_vote || *kind != RecordKind::Vote).then_some(*partition));
+            if loses_vote {
+                votes.insert(*partition);
+            }
+            if loses_vote || *kind != RecordKind::Vote {
+                clocks.insert(*partition);
+            }
         }
         Damage { clocks: Partitions::Only(clocks), votes: Partitions::Only(votes) }
     }

@@ -63,11 +63,13 @@ impl IndexBuilder {
         meta_state: &MetaState,
     ) -> Result<IndexBuilder, KeyFileError> {
         let mut merge = Merge::new(sources(log)?)?;
-        let residuals = Vec::new();
-        let slots = Vec::new();
-        let hints = BTreeMap::new();
-        let recent = RecentRecords::default();
-        let mut indexes = IndexBuilder { tables, residuals, hints, recent, slots };
+        let mut indexes = IndexBuilder {
+            tables,
+            residuals: Vec::new(),
+            hints: BTreeMap::new(),
+            recent: RecentRecords::default(),
+            slots: Vec::new(),
+        };
         let mut newest = Newest::default();
         while let Some((segment, entry)) = merge.next()? {
             if entry.kind != EntryKind::Hint && !meta_state.keeps(entry.partition, entry.sequence) {
@@ -78,14 +80,18 @@ impl IndexBuilder {
             }
             if entry.kind != EntryKind::Hint {
                 if newest.is_other_key(&entry.key) {
-                    newest.entries.drain(..).for_each(|(segment, entry)| indexes.add_newest(segment, &entry));
+                    for (segment, entry) in newest.entries.drain(..) {
+                        indexes.add_newest(segment, &entry);
+                    }
                 }
                 newest.offer(segment, entry);
             } else if meta_state.hints.contains_key(&entry.sequence) {
                 indexes.hints.entry(entry.sequence).or_insert(entry.location(segment));
             }
         }
-        newest.entries.drain(..).for_each(|(segment, entry)| indexes.add_newest(segment, &entry));
+        for (segment, entry) in newest.entries.drain(..) {
+            indexes.add_newest(segment, &entry);
+        }
         indexes.flush();
         indexes.slots = Vec::new();
         Ok(indexes)
@@ -140,7 +146,9 @@ impl IndexBuilder {
                 let record = record.ok_or(OpenError::UndecodableRecord { sequence, location })?;
                 if let Body::Object { object, .. } = &record.body {
                     let clock = clocks.entry(record.partition).or_default();
-                    object.versions.iter().for_each(|version| clock.insert(version.dot));
+                    for version in &object.versions {
+                        clock.insert(version.dot);
+                    }
                 }
             }
         }

@@ -45,7 +45,9 @@ impl RecoveryPlan {
         let known_lost = manifest.map(Manifest::lost_sequences).unwrap_or_default();
         let mut present = known_lost.clone();
         present.insert_range(1, sealed.through.max(dir_scan.compacted_through()).0);
-        frames.iter().for_each(|frame_ref| present.insert(frame_ref.sequence.0));
+        for frame_ref in frames.iter() {
+            present.insert(frame_ref.sequence.0);
+        }
         let missing = Intervals::up_to(durable.0).difference(&present);
         let mut covered = present;
         covered.insert_range(1, durable.0);
@@ -184,7 +186,9 @@ impl RecoveryPlan {
         });
         let (inner, torn): (Vec<Span>, Vec<Span>) =
             found.scan.bad.iter().copied().partition(|span| span.offset < u64::from(end));
-        inner.into_iter().for_each(|span| report(FindingKind::CorruptBytes, span));
+        for span in inner {
+            report(FindingKind::CorruptBytes, span);
+        }
         let trailing = frames.filter(|span| span.offset >= u64::from(end)).chain(torn);
         if let Some(stop) = trailing.map(|span| span.offset + span.bytes).max() {
             report(FindingKind::TornTail, Span { offset: end.into(), bytes: stop - u64::from(end) });

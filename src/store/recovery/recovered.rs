@@ -38,10 +38,14 @@ impl Recovered {
 
     /// Returns the state of a new store whose partitions are complete.
     pub fn empty(actor: Actor) -> Recovered {
-        let tables = BTreeMap::new();
-        let hints = BTreeMap::new();
-        let findings = Vec::new();
-        Recovered { actor, outcome: OpenOutcome::New, tables, hints, complete_by_default: true, findings }
+        Recovered {
+            actor,
+            outcome: OpenOutcome::New,
+            tables: BTreeMap::new(),
+            hints: BTreeMap::new(),
+            complete_by_default: true,
+            findings: Vec::new(),
+        }
     }
 }
 

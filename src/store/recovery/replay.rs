@@ -304,7 +304,9 @@ impl<D: Disk> Recovery<D> {
     }
 
     fn copy_batch(&mut self, batch: &[(Sequence, Record)]) -> Result<(), OpenError> {
-        batch.iter().for_each(|(_, record)| remember(&mut self.tables, record));
+        for (_, record) in batch {
+            remember(&mut self.tables, record);
+        }
         let codec = self.directory.reader().codec();
         let entries: Vec<EncodedRecord<'_>> =
             batch.iter().map(|(sequence, record)| EncodedRecord::of(codec, *sequence, record)).collect();
@@ -338,7 +340,9 @@ impl<D: Disk> Recovery<D> {
     /// Returns the checkpointed state with the unsealed segments applied.
     fn meta_state_at_end(&self) -> MetaState {
         let mut meta_state = self.manifest.meta_state().clone();
-        self.writer.tails().for_each(|tail| meta_state.apply(&tail.delta));
+        for tail in self.writer.tails() {
+            meta_state.apply(&tail.delta);
+        }
         meta_state
     }
 
@@ -504,7 +508,7 @@ fn durable_in_place(dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Sequence {
     let in_order = first_out_of_order(&plan.accepted).map(|first| Sequence(first.0.saturating_sub(1)));
     // Without a manifest, segments from an interrupted recovery are valid too, and only their own durable markers
     // show how much of them was synced.
-    let last_segment = dir_scan.segments.values().next_back().filter(|_| plan.trust == Trust::Absent);
+    let last_segment = if plan.trust == Trust::Absent { dir_scan.segments.values().next_back() } else { None };
     let synced = last_segment.map(|found| found.scan.durable);
     in_order.into_iter().chain(synced).fold(plan.durable, Sequence::min)
 }

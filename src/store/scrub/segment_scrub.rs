@@ -79,8 +79,17 @@ impl<D: Disk> SegmentScrub<D> {
     pub(crate) fn new(disk: Arc<D>, reader: Reader<D>, sealed: SealedSegment, lost: Intervals) -> Self {
         let suspects = reader.suspects_in(sealed.segment);
         let stage = Stage::Frames { offset: 0 };
-        let corrupt = CorruptRecords::default();
-        SegmentScrub { disk, reader, sealed, lost, suspects, stage, intact_until: 0, verified_bytes: 0, corrupt }
+        SegmentScrub {
+            disk,
+            reader,
+            sealed,
+            lost,
+            suspects,
+            stage,
+            intact_until: 0,
+            verified_bytes: 0,
+            corrupt: CorruptRecords::default(),
+        }
     }
 
     /// Verifies about `budget_bytes`, and at least one record. Rebuilding a key file takes a single step regardless of

@@ -338,7 +338,9 @@ impl<F> Segments<F> {
 
     fn forget(&mut self, segment: u32) {
         let file = self.registered.remove(&segment).and_then(|registered| registered.file);
-        self.open_files -= usize::from(file.is_some());
+        if file.is_some() {
+            self.open_files -= 1;
+        }
     }
 
     fn cache_file(&mut self, segment: u32, file: Arc<F>) {
@@ -346,7 +348,9 @@ impl<F> Segments<F> {
         let Some(registered) = self.registered.get_mut(&segment) else { return };
         self.open_count += 1;
         *registered.used.get_mut() = self.open_count;
-        self.open_files += usize::from(registered.file.replace(file).is_none());
+        if registered.file.replace(file).is_none() {
+            self.open_files += 1;
+        }
         while self.open_files > self.max_open_files {
             self.close_oldest();
         }

@@ -109,7 +109,11 @@ impl Scan {
             }
         }
         // Trailing zeros are unused space. Any other trailing bytes are torn or corrupt.
-        scan.bad.extend(gap.filter(|_| written > 0).map(|from| Span { offset: from, bytes: written }));
+        if let Some(from) = gap
+            && written > 0
+        {
+            scan.bad.push(Span { offset: from, bytes: written });
+        }
         scan.unreadable = window.unreadable;
         Ok(scan)
     }
