@@ -103,7 +103,10 @@ impl PasswordHash {
     /// empty or longer than [`MAX_PASSWORD_BYTES`].
     pub fn of(password: &[u8]) -> Option<PasswordHash> {
         let allowed = (1..=MAX_PASSWORD_BYTES).contains(&password.len());
-        let hash: phc::PasswordHash = allowed.then(|| Argon2::default().hash_password(password).ok()).flatten()?;
+        if !allowed {
+            return None;
+        }
+        let hash: phc::PasswordHash = Argon2::default().hash_password(password).ok()?;
         Some(PasswordHash(hash.to_string()))
     }
 
@@ -133,15 +136,14 @@ fn network_of(address: IpAddr) -> IpAddr {
 
 impl PasswordVerifierCache {
     pub(super) fn new() -> PasswordVerifierCache {
-        let (logins, addresses, networks, hashing, logged_at) = Default::default();
         PasswordVerifierCache {
             key: rand::random(),
             verified: Cache::new(MAX_CACHED_PASSWORDS),
-            logins,
-            addresses,
-            networks,
-            hashing,
-            logged_at,
+            logins: KeyedLock::default(),
+            addresses: KeyedLock::default(),
+            networks: KeyedLock::default(),
+            hashing: Arc::default(),
+            logged_at: Mutex::default(),
         }
     }
 

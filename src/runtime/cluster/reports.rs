@@ -55,7 +55,6 @@ impl ReportExchange {
         let transport = Arc::clone(transport);
         let metrics = Arc::clone(metrics);
         let round = watch::Sender::new(Round::default());
-        let last = Mutex::default();
         let usage = UsageExchange::new(scanner, &transport, status.clone());
         let history_messages = broadcast::Sender::new(MAX_HISTORY_MESSAGES);
         ReportExchange {
@@ -67,7 +66,7 @@ impl ReportExchange {
             started: Instant::now(),
             reserve_bytes,
             round,
-            last,
+            last: Mutex::default(),
         }
     }
 

@@ -107,7 +107,7 @@ impl ClusterSnapshot {
         for (id, name) in self.current_nodes() {
             let Some(settings) = self.settings_of(id) else { continue };
             let capacity = self.view.layouts.newest().node(id).map_or(0, |node| node.capacity);
-            let running = self.members.get(&id).filter(|_| self.view.is_up(id));
+            let running = if self.view.is_up(id) { self.members.get(&id) } else { None };
             nodes.push(ComparedNode {
                 name,
                 capacity,

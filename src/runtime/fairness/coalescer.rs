@@ -36,7 +36,9 @@ impl<K: Ord, V: Clone> Coalescer<K, V> {
             return Ok(value.clone());
         }
         let number = group.started_reads.fetch_add(1, Ordering::SeqCst);
-        read.await.inspect(|value| *last = Some((number, value.clone())))
+        let value = read.await?;
+        *last = Some((number, value.clone()));
+        Ok(value)
     }
 
     fn group(&self, key: K) -> Arc<Group<V>> {

@@ -38,10 +38,11 @@ impl FairSemaphore {
     pub fn try_acquire(&self, amount: usize) -> Option<Permit> {
         let tenant = current_tenant();
         let mut shares = lock(&self.0.shares);
-        (shares.shortfall(tenant, amount) == 0).then(|| {
-            shares.add(tenant, amount);
-            Permit { state: Arc::clone(&self.0), tenant, amount }
-        })
+        if shares.shortfall(tenant, amount) != 0 {
+            return None;
+        }
+        shares.add(tenant, amount);
+        Some(Permit { state: Arc::clone(&self.0), tenant, amount })
     }
 
     /// Waits for `amount` units, which must not exceed the limit. The calls of one tenant complete in order. Cancel-safe.

@@ -42,7 +42,9 @@ impl EventLog {
 
     /// Adds a peer's events from before `start`, the time from which this log is complete.
     pub(super) fn backfill(&mut self, peer: ClusterEvents, start: WallTime) {
-        peer.events.into_iter().rev().filter(|event| event.time.0 < start).for_each(|event| self.insert(event));
+        for event in peer.events.into_iter().rev().filter(|event| event.time.0 < start) {
+            self.insert(event);
+        }
         for (node, since) in &mut self.down {
             *since = peer.down_since.get(&node.to_string()).copied().or(*since);
         }

@@ -194,7 +194,9 @@ impl Recorder {
     fn on_status(&mut self, status: Arc<ClusterStatus>, layouts: Arc<LiveLayouts>) {
         lock(&self.history.events).observe_members(&self.status, &status, self.now());
         lock(&self.history.events).observe_layouts(&self.layouts, &layouts, self.now());
-        own_changes(&self.status, &status).into_iter().for_each(|(kind, text)| self.announce(kind, &text));
+        for (kind, text) in own_changes(&self.status, &status) {
+            self.announce(kind, &text);
+        }
         self.status = status;
         self.layouts = layouts;
     }
@@ -210,7 +212,9 @@ impl Recorder {
         match message {
             HistoryMessage::Update { start, sample, events } => {
                 self.store(from, sample);
-                events.into_iter().for_each(|event| lock(&self.history.events).insert(event));
+                for event in events {
+                    lock(&self.history.events).insert(event);
+                }
                 if start < self.start && source.is_none() {
                     self.request_backfill(from, None);
                 }
@@ -239,7 +243,9 @@ impl Recorder {
     fn store(&self, node: NodeId, samples: impl IntoIterator<Item = HistorySample>) {
         let mut all = lock(&self.history.samples);
         let now = self.now();
-        samples.into_iter().for_each(|sample| all.insert(node, sample, now));
+        for sample in samples {
+            all.insert(node, sample, now);
+        }
     }
 
     fn request_backfill(&mut self, source: NodeId, after: Option<NodeId>) {

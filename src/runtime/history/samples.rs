@@ -28,7 +28,9 @@ impl Samples {
     }
 
     pub(super) fn remove_expired(&mut self, now: WallTime) {
-        self.0.values_mut().for_each(|samples| samples.retain(|_, sample| is_retained(sample, now)));
+        for samples in self.0.values_mut() {
+            samples.retain(|_, sample| is_retained(sample, now));
+        }
         self.0.retain(|_, samples| !samples.is_empty());
     }
 

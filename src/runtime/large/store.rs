@@ -130,6 +130,7 @@ impl ObjectStore for ClusterStore {
         let stable_layout =
             (status.live_layouts == 1 && primaries.iter().all(|node| node.up)).then_some(status.layout_version);
         let duty = CollectionDuty { stable_layout, needs_space: self.needs_space() };
-        (primaries.iter().find(|node| node.up)?.id == status.node.id || self.is_reclaiming()).then_some(duty)
+        let first_up = primaries.iter().find(|node| node.up)?;
+        (first_up.id == status.node.id || self.is_reclaiming()).then_some(duty)
     }
 }

@@ -88,7 +88,9 @@ impl ChunkWriter {
 
 impl Drop for ChunkWriter {
     fn drop(&mut self) {
-        self.writer.abandon().into_iter().for_each(clean_up);
+        if let Some(deletion) = self.writer.abandon() {
+            clean_up(deletion);
+        }
     }
 }
 

@@ -183,7 +183,11 @@ impl Compactor {
 
     /// Closes unlinked files one at a time with pauses, because a device that is discarding blocks delays other I/O.
     fn free(&self, files: Vec<NodeFile>) -> Result<(), Stopped> {
-        for file in files.into_iter().filter(|_| self.urgent_live_share().is_none()) {
+        for file in files {
+            if self.urgent_live_share().is_some() {
+                drop(file);
+                continue;
+            }
             let begun = Instant::now();
             drop(file);
             self.handle.wait(CompactionThrottle::pause_after_freeing(begun.elapsed()))?;

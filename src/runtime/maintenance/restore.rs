@@ -87,7 +87,8 @@ pub fn restore_node(backup: &Path, data: &Path, existing: Existing) -> io::Resul
 
 fn check_replaceable(backup: &Path, data: &Path, existing: Existing) -> io::Result<()> {
     // An unreadable id is a reason to restore, not to refuse.
-    let [restored, present] = [backup, data].map(|directory| load_node_id(directory).ok().flatten());
+    let restored = load_node_id(backup).ok().flatten();
+    let present = load_node_id(data).ok().flatten();
     if present.is_some() && present != restored {
         return Err(io::Error::other("the data directory belongs to another node than the backup"));
     }

@@ -151,7 +151,9 @@ impl WriteConditions {
 
 fn union(tokens: &[Token]) -> DotSet {
     let mut seen = DotSet::default();
-    tokens.iter().for_each(|token| seen.union(&token.context));
+    for token in tokens {
+        seen.union(&token.context);
+    }
     seen
 }
 

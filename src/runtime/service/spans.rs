@@ -26,7 +26,7 @@ impl CallSpans {
         if let Some((started, explanation)) = self.started.zip(explanation.as_ref()) {
             exporter::record(explanation, started, core);
         }
-        (outcome, explanation.filter(|_| self.requested == Explain::Yes))
+        (outcome, if self.requested == Explain::Yes { explanation } else { None })
     }
 }
 

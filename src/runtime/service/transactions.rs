@@ -296,7 +296,9 @@ impl<'a> Transactions<'a> {
                 return OperationReply::Read(Reply { result, consistency, condition: None, explanation: None });
             }
             Outcome::Written(mut written) => {
-                written.created &= !written.live.is_empty();
+                if written.live.is_empty() {
+                    written.created = false;
+                }
                 Ok(WriteResponse::new(written, &secrets.signing(), &key))
             }
             _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),

@@ -153,7 +153,8 @@ impl ShardDriver {
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
                 Some(request) = self.clients.recv() => {
-                    self.clients.offer(request, self.context.now().time, &|key| self.node.record_bytes(key), &mut inputs);
+                    let now = self.context.now().time;
+                    self.clients.offer(request, now, &|key| self.node.record_bytes(key), &mut inputs);
                 }
                 Some(batch) = self.messages.recv() => self.on_messages(batch, &mut inputs),
                 Some(message) = self.loopback.recv() => inputs.push(Input::Message { from: self.view.me, message }),
@@ -221,7 +222,9 @@ impl ShardDriver {
         let mut inputs: VecDeque<Input> = std::mem::take(batch).into();
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = inputs.pop_front() {
-            self.partitions_changed |= input.may_change_data();
+            if input.may_change_data() {
+                self.partitions_changed = true;
+            }
             self.node.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
                 self.execute(effect, now.time, &mut inputs);
@@ -407,7 +410,10 @@ impl ShardDriver {
 
     fn take_space_change(&mut self) -> Option<Input> {
         let space = &mut self.context.space;
-        let space = space.has_changed().unwrap_or(false).then(|| *space.borrow_and_update())?;
+        if !space.has_changed().unwrap_or(false) {
+            return None;
+        }
+        let space = *space.borrow_and_update();
         if self.supervisor.is_some() {
             self.context.control.report(ControlInput::Runs(RunInput::Space(space)));
         }

@@ -31,7 +31,11 @@ impl Loopback {
                     drop(queue.try_send(message));
                 }
             }
-            Route::All => self.queues.iter().for_each(|queue| drop(queue.try_send(message.clone()))),
+            Route::All => {
+                for queue in self.queues.iter() {
+                    drop(queue.try_send(message.clone()));
+                }
+            }
         }
     }
 }

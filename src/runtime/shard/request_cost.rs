@@ -89,7 +89,9 @@ impl RequestCosts {
         if self.read_bytes.len() >= MAX_READERS {
             self.read_bytes.clear();
         }
-        self.read_bytes.extend((bytes >= SHARED_BYTES_PER_SLOT).then_some((tenant, bytes)));
+        if bytes >= SHARED_BYTES_PER_SLOT {
+            self.read_bytes.insert(tenant, bytes);
+        }
     }
 }
 

@@ -42,15 +42,14 @@ impl StatusBuilder {
         let rows = rows_of(view);
         let node = NodeStatus { id: view.me, name: name.to_owned() };
         let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
-        let (consistency, votes) = Default::default();
         Self {
             members,
             node,
             rows,
             rows_version: view.layout().version,
             progress: ProgressTracker::default(),
-            consistency,
-            votes,
+            consistency: Consistency::default(),
+            votes: VoteReadiness::default(),
             setting_differences: Vec::new(),
         }
     }

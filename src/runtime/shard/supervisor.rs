@@ -114,6 +114,11 @@ impl NodeSupervisor {
 
     /// Returns the actor of a failed rotation, once per failure.
     pub(super) fn take_rotation_retry(&mut self) -> Option<Actor> {
-        self.requested_actor.filter(|_| std::mem::take(&mut self.rotation_failed))
+        let actor = self.requested_actor?;
+        if !self.rotation_failed {
+            return None;
+        }
+        self.rotation_failed = false;
+        Some(actor)
     }
 }

@@ -95,9 +95,17 @@ pub(crate) fn start(
     let (sender, requests) = channel();
     let results = ShardSenders(results);
     let jobs = LogJobs::start()?;
-    let deferred = VecDeque::new();
-    let failing = BTreeSet::new();
-    let flusher = Flusher { log, usage, jobs, requests, deferred, memory, shards: results, failing, metrics };
+    let flusher = Flusher {
+        log,
+        usage,
+        jobs,
+        requests,
+        deferred: VecDeque::new(),
+        memory,
+        shards: results,
+        failing: BTreeSet::new(),
+        metrics,
+    };
     std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run())?;
     Ok(sender)
 }
@@ -213,7 +221,9 @@ impl Flusher {
                 FlushRequest::Appends(appends) => {
                     batch.owners.reserve(appends.len());
                     batch.records.reserve(appends.len());
-                    appends.into_iter().for_each(|append| self.take(append, &mut batch));
+                    for append in appends {
+                        self.take(append, &mut batch);
+                    }
                 }
                 FlushRequest::Resume { shard } => {
                     self.failing.remove(&shard);

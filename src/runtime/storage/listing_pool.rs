@@ -100,7 +100,10 @@ impl Queue {
         let state =
             self.changed.wait_while(lock(&self.state), |state| !state.is_closed && self.next_tenant(state).is_none());
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
-        let tenant = self.next_tenant(&state).filter(|_| !state.is_closed)?;
+        if state.is_closed {
+            return None;
+        }
+        let tenant = self.next_tenant(&state)?;
         state.last_served = tenant;
         state.running.push(tenant);
         let request = state.waiting.get_mut(&tenant)?.pop_front();
@@ -209,7 +212,7 @@ impl ListingPool {
 impl Worker {
     fn run(self) {
         while let Some(request) = self.queue.pop() {
-            let page = (request.queued_at.elapsed() < MAX_QUEUE_TIME).then(|| self.page(&request)).flatten();
+            let page = if request.queued_at.elapsed() < MAX_QUEUE_TIME { self.page(&request) } else { None };
             self.queue.finish(request.query.tenant);
             if self.responses.send((request.id, page)).is_err() {
                 return;

@@ -84,7 +84,7 @@ enum CachedRecord {
 
 impl CachedRecord {
     fn of(bytes: u32, record: &Arc<Record>) -> CachedRecord {
-        let packed = (bytes <= MAX_PACKED_BYTES).then(|| PackedRecord::of(record)).flatten();
+        let packed = if bytes <= MAX_PACKED_BYTES { PackedRecord::of(record) } else { None };
         packed.map_or_else(|| CachedRecord::Decoded(bytes, Arc::clone(record)), CachedRecord::Packed)
     }
 
@@ -141,7 +141,10 @@ impl RecordCache {
     pub(crate) fn insert(&mut self, location: RecordLocation, record: &Arc<Record>) {
         // A compressed frame is smaller than the decoded record.
         let bytes = location.length.max(content_bytes(record).try_into().unwrap_or(u32::MAX));
-        let Some(records) = self.records.as_mut().filter(|_| bytes <= MAX_RECORD_BYTES) else { return };
+        let Some(records) = &mut self.records else { return };
+        if bytes > MAX_RECORD_BYTES {
+            return;
+        }
         records.insert((location.segment, location.offset), CachedRecord::of(bytes, record));
         self.report_size();
     }

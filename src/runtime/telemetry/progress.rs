@@ -41,7 +41,9 @@ impl ProgressTracker {
         let left = progress.left;
         if left.partitions == 0 {
             self.earlier = progress.done;
-            if let Some(history) = self.bootstrap.take().filter(|_| done.keys > 0) {
+            if let Some(history) = self.bootstrap.take()
+                && done.keys > 0
+            {
                 let seconds = now.duration_since(history.started).as_secs();
                 tracing::info!(partitions = done.partitions, keys = done.keys, seconds, "bootstrap finished");
             }

@@ -249,7 +249,9 @@ impl Contacts {
             let oldest = self.by_address.iter().min_by_key(|(_, contact)| contact.last_used);
             let oldest = oldest.map(|(address, _)| address.clone());
             if let Some(contact) = oldest.and_then(|oldest| self.by_address.remove(&oldest)) {
-                contact.connection.iter().for_each(|connection| Close::Idle.close(connection));
+                if let Some(connection) = &contact.connection {
+                    Close::Idle.close(connection);
+                }
                 contact.abort_tasks();
             }
         }
@@ -287,8 +289,12 @@ impl Contact {
     fn connect(&mut self, connection: &Connection, counters: &Counters) {
         self.connection = Some(connection.clone());
         let waiting = std::mem::take(&mut self.waiting);
-        waiting.datagrams.into_iter().for_each(|bytes| self.send(Payload::Datagram(bytes), counters));
-        waiting.full_syncs.into_iter().for_each(|bytes| self.send(Payload::FullSync(bytes), counters));
+        for bytes in waiting.datagrams {
+            self.send(Payload::Datagram(bytes), counters);
+        }
+        for bytes in waiting.full_syncs {
+            self.send(Payload::FullSync(bytes), counters);
+        }
     }
 
     fn abort_tasks(&self) {
@@ -352,7 +358,7 @@ impl Network {
     fn on_connected(&self, address: &str, connection: &Connection) {
         let mut contacts = lock(&self.contacts);
         let contact = contacts.at(address);
-        contact.looked_up = address.parse::<SocketAddr>().is_err().then(Instant::now);
+        contact.looked_up = if address.parse::<SocketAddr>().is_err() { Some(Instant::now()) } else { None };
         contact.connect(connection, &self.counters);
     }
 

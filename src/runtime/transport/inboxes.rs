@@ -48,7 +48,11 @@ impl Inboxes {
                         own.push(message);
                     }
                 }
-                Route::All => sorted.iter_mut().for_each(|own| own.push(message.clone())),
+                Route::All => {
+                    for own in &mut sorted {
+                        own.push(message.clone());
+                    }
+                }
             }
         }
         for (queue, messages) in self.queues.iter().zip(sorted).filter(|(_, messages)| !messages.is_empty()) {

@@ -305,7 +305,9 @@ impl Transport {
     fn stop(&self) {
         self.endpoint.close(Close::Stopping.code(), Close::Stopping.reason());
         self.accepting.abort();
-        std::mem::take(&mut *lock(&self.peers)).values().for_each(|known| known.task.abort());
+        for known in std::mem::take(&mut *lock(&self.peers)).values() {
+            known.task.abort();
+        }
     }
 }
 

@@ -133,9 +133,14 @@ impl Quotas {
     fn account(&self, prefix: &KeyPrefix) -> Option<Arc<Account>> {
         let exchange = self.exchange.as_ref()?;
         let create = || {
-            let (queue, measured) = Default::default();
             let state = Mutex::new(State { nodes: exchange.nodes().len() as u64, ..State::default() });
-            Arc::new(Account { prefix: prefix.clone(), exchange: Arc::clone(exchange), queue, state, measured })
+            Arc::new(Account {
+                prefix: prefix.clone(),
+                exchange: Arc::clone(exchange),
+                queue: tokio::sync::Mutex::default(),
+                state,
+                measured: Notify::default(),
+            })
         };
         Some(Arc::clone(lock(&self.accounts).entry(prefix.clone()).or_insert_with(create)))
     }
@@ -167,10 +172,11 @@ impl Account {
         if age >= MAX_AGE / 2 || state.charged >= allowance / 2 {
             self.start_measurement(&mut state);
         }
-        (state.charged < allowance && (age < MAX_AGE || is_slow)).then(|| {
-            state.charged += bytes;
-            Ok(Charge { account: Arc::clone(self), bytes })
-        })
+        if state.charged >= allowance || (age >= MAX_AGE && !is_slow) {
+            return None;
+        }
+        state.charged += bytes;
+        Some(Ok(Charge { account: Arc::clone(self), bytes }))
     }
 
     async fn usage(self: &Arc<Self>) -> Option<(KeyPrefix, u64)> {

@@ -62,7 +62,9 @@ impl NodeIo {
             if !waiting.iter().all(oneshot::Sender::is_closed) {
                 let outcome = self.0.core.execute(command.clone()).await;
                 // A watcher may have disconnected.
-                waiting.into_iter().for_each(|reader| drop(reader.send(outcome.clone())));
+                for reader in waiting {
+                    drop(reader.send(outcome.clone()));
+                }
             }
             drop(permit);
             let mut readers = self.readers();

@@ -83,7 +83,9 @@ fn totals(requests: &[RequestCounts], metrics: &Metrics) -> Activity {
         };
         *total += latency.iter().sum::<u64>() as f64;
         totals.errors += *errors as f64;
-        totals.latency.iter_mut().zip(latency).for_each(|(total, count)| *total += *count as f64);
+        for (total, count) in totals.latency.iter_mut().zip(latency) {
+            *total += *count as f64;
+        }
     }
     totals
 }

@@ -53,7 +53,9 @@ impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
     {
         let mut sums = BTreeMap::<L, M>::new();
         for share in self.0.iter() {
-            share.lock().iter().for_each(|(labels, measure)| sums.entry(labels.clone()).or_default().add(measure));
+            for (labels, measure) in share.lock().iter() {
+                sums.entry(labels.clone()).or_default().add(measure);
+            }
         }
         sums
     }
@@ -136,7 +138,9 @@ impl Measure for Latencies {
 
     fn add(&mut self, other: &Self) {
         self.sum = self.sum.saturating_add(other.sum);
-        self.counts.iter_mut().zip(other.counts).for_each(|(count, more)| *count += more);
+        for (count, more) in self.counts.iter_mut().zip(other.counts) {
+            *count += more;
+        }
     }
 
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {

@@ -60,19 +60,16 @@ impl Acceptor {
     ) -> Arc<Self> {
         let handshakes = Slots::new(MAX_HANDSHAKES);
         let admission = admission.clone();
-        let join_handler = Arc::default();
-        let awaits_own_dial = AtomicBool::new(false);
-        let newest = Mutex::default();
         Arc::new(Self {
             node,
             cluster,
             purpose,
-            awaits_own_dial,
+            awaits_own_dial: AtomicBool::new(false),
             counters,
             handshakes,
-            newest,
+            newest: Mutex::default(),
             admission,
-            join_handler,
+            join_handler: Arc::default(),
         })
     }
 
@@ -182,7 +179,10 @@ impl Acceptor {
     /// have the keep-alives that show this.
     async fn is_connected_elsewhere(&self, peer: NodeId, new: &Connection) -> bool {
         let older = self.lock().get(&peer).filter(|older| older.remote_address() != new.remote_address()).cloned();
-        let Some(older) = older.filter(|_| self.purpose == Purpose::Data) else { return false };
+        let Some(older) = older else { return false };
+        if self.purpose != Purpose::Data {
+            return false;
+        }
         let received = || {
             let frames = older.stats().frame_rx;
             frames.acks + frames.ping + frames.stream

@@ -56,7 +56,9 @@ impl DualStackEndpoint {
 
     /// Closes all connections and refuses new ones.
     pub fn close(&self, code: VarInt, reason: &[u8]) {
-        self.endpoints().for_each(|endpoint| endpoint.close(code, reason));
+        for endpoint in self.endpoints() {
+            endpoint.close(code, reason);
+        }
     }
 
     /// Waits until the peers have been notified of all closed connections.
