@@ -70,7 +70,8 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let boot_id = rand::random::<u64>();
     let certificates = CertificateWatcher::new(&settings.tls);
     let tls = initial_tls(&settings, &identity)?;
-    let disk = open_disk(&settings).inspect(|disk| unknown_files::report(disk))?;
+    let disk = open_disk(&settings)?;
+    unknown_files::report(&disk);
     let (authenticator, admin) = create_authenticator(&settings, &identity);
     let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards.per_node(1));
@@ -368,9 +369,11 @@ enum Requested {
 fn load_tls(settings: &Settings, node: NodeId, expected: ClusterId) -> Result<TlsFiles, ServeError> {
     let tls = &settings.tls;
     let name = &settings.node.name;
-    let files = match tls.authority_key.as_ref().filter(|_| tls.self_issued) {
-        Some(key) => Authority::load(expected, &tls.ca, key).and_then(|ca| TlsFiles::self_issued(&ca, node)),
-        None => TlsFiles::load(&tls.ca, &tls.certificate, &tls.key),
+    let files = match &tls.authority_key {
+        Some(key) if tls.self_issued => {
+            Authority::load(expected, &tls.ca, key).and_then(|ca| TlsFiles::self_issued(&ca, node))
+        }
+        _ => TlsFiles::load(&tls.ca, &tls.certificate, &tls.key),
     };
     let files = files.map_err(|error| ServeError::Refused(format!("[tls]: {error}")))?;
     let refused = |why: String| Err(ServeError::Refused(format!("tls.certificate: {why}")));
@@ -474,7 +477,9 @@ fn bind_transport(
         bound.0.set_address(node.id, node.address.clone());
     }
     // A copy of a single-node cluster is an independent cluster, and may run next to the original.
-    if let Some(own) = identity.layout.node(identity.node).filter(|_| identity.layout.nodes.len() > 1) {
+    if let Some(own) = identity.layout.node(identity.node)
+        && identity.layout.nodes.len() > 1
+    {
         bound.0.look_for_duplicate(own.address.clone());
     }
     Ok(bound)

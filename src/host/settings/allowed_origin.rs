@@ -20,9 +20,9 @@ impl AllowedOrigin {
         }
         let text = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
         let (scheme, authority) = text.split_once("://")?;
-        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-            Some((host, port)) => (host, Some(port.parse::<u16>().ok()?)),
-            None => (authority, None),
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if !authority.ends_with(']') => (host, Some(port.parse::<u16>().ok()?)),
+            _ => (authority, None),
         };
         let host = match host.strip_prefix('[') {
             Some(address) => format!("[{}]", address.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?),

@@ -18,12 +18,16 @@ struct SourceFile<'a> {
 pub(super) fn read(file: &Path, text: &str, base: &Path, values: &mut Values) {
     let source = SourceFile { file, text, base };
     match DeTable::parse(text) {
-        Ok(table) => table.get_ref().iter().for_each(|(section, contents)| match contents.get_ref() {
-            DeValue::Table(entries) if is_section(section.get_ref()) => {
-                source.section(section.get_ref(), entries, values)
+        Ok(table) => {
+            for (section, contents) in table.get_ref().iter() {
+                match contents.get_ref() {
+                    DeValue::Table(entries) if is_section(section.get_ref()) => {
+                        source.section(section.get_ref(), entries, values)
+                    }
+                    _ => values.problems.push(source.unknown_section(section.get_ref(), section.span())),
+                }
             }
-            _ => values.problems.push(source.unknown_section(section.get_ref(), section.span())),
-        }),
+        }
         Err(error) => {
             let origin = source.origin(error.span().unwrap_or_default());
             values.problems.push(Problem { origin, text: error.message().trim_end().into() });

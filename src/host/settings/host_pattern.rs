@@ -34,7 +34,7 @@ impl FromStr for HostPattern {
             !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
         let is_valid = text == "*" || pattern.strip_prefix("*.").unwrap_or(pattern).split('.').all(is_label);
-        is_valid.then(|| HostPattern(pattern.into())).ok_or_else(|| HostPatternError(text.into()))
+        if is_valid { Ok(HostPattern(pattern.into())) } else { Err(HostPatternError(text.into())) }
     }
 }
 

@@ -235,7 +235,10 @@ impl<T: Setting> Setting for Vec<T> {
     fn read(input: &Input) -> Option<Self> {
         let items = input.items()?;
         let read = |raw: &Raw| T::read(&Input { raw, bounds: Bounds::NONE, base: input.base });
-        input.bounds.contains(items.len() as u64).then(|| items.iter().map(read).collect())?
+        if !input.bounds.contains(items.len() as u64) {
+            return None;
+        }
+        items.iter().map(read).collect()
     }
 
     fn allowed(bounds: Bounds) -> String {

@@ -252,8 +252,7 @@ impl TlsFiles {
         let key = Arc::new(PrivateKeyDer::from_pem_slice(key.as_bytes())?);
         let roots = Arc::new(roots);
         let anonymous = AnonymousPolicy::Refused;
-        let admission = PeerAdmission::default();
-        let tls = Self { roots, authorities, chain, key, anonymous, admission };
+        let tls = Self { roots, authorities, chain, key, anonymous, admission: PeerAdmission::default() };
         tls.client(b"")?;
         tls.server(b"")?;
         Ok(tls)
@@ -295,7 +294,8 @@ impl TlsFiles {
     /// Checks that a trusted CA signed the node's certificate. Otherwise the problem would appear only in the peers'
     /// logs. Expiry is left to the peers, because the local clock may be wrong.
     pub fn check_signed(&self) -> Result<(), CertificateError> {
-        let (Some(leaf), (node, cluster)) = (self.chain.first(), self.identity()?) else { return Ok(()) };
+        let (node, cluster) = self.identity()?;
+        let Some(leaf) = self.chain.first() else { return Ok(()) };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&self.roots), provider()).build()?;
         let name = ServerName::try_from(node_name(node, cluster)).map_err(|_| CertificateError::NoNodeIdentity)?;
         let rest = self.chain.get(1..).unwrap_or_default();

@@ -20,9 +20,9 @@ pub struct CertificateWatcher {
 impl CertificateWatcher {
     /// Creates a watcher. Call this before the files are first loaded, so that no change is missed.
     pub fn new(tls: &Tls) -> Self {
-        let files = match tls.authority_key.clone().filter(|_| tls.self_issued) {
-            Some(authority_key) => vec![tls.ca.clone(), authority_key],
-            None => vec![tls.ca.clone(), tls.certificate.clone(), tls.key.clone()],
+        let files = match tls.authority_key.clone() {
+            Some(authority_key) if tls.self_issued => vec![tls.ca.clone(), authority_key],
+            _ => vec![tls.ca.clone(), tls.certificate.clone(), tls.key.clone()],
         };
         let known = digest(&files);
         Self { files, loaded_digest: known }

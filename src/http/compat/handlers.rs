@@ -186,9 +186,12 @@ async fn compat_clear_key(request: ApiRequest) -> Result<Response, Problem> {
 
 async fn get(request: &ApiRequest, input: &Input, shape: Shape) -> Result<Response, Problem> {
     let key = input.key()?;
-    let options = RequestOptions::default();
-    let preconditions = Preconditions::default();
-    let newest = GetRequest { key, options, preconditions, selection: Selection::Newest };
+    let newest = GetRequest {
+        key,
+        options: RequestOptions::default(),
+        preconditions: Preconditions::default(),
+        selection: Selection::Newest,
+    };
     let read = request.state.service.get(&input.caller, newest).await.result?;
     let content = &read.selected().first().ok_or_else(not_found)?.content;
     if content.is_chunked() {

@@ -71,7 +71,9 @@ impl Input {
         let service = &request.state.service;
         let mut caller = request.caller.clone();
         let has_users = !service.authenticator().is_open() && !service.authenticator().rules().users.is_empty();
-        if let Some(user) = user.as_ref().filter(|_| has_users) {
+        if let Some(user) = user.as_ref()
+            && has_users
+        {
             let basic = Some((user.user_id.as_str(), user.password_hash.as_bytes()));
             let credentials = Credentials { basic, origin: Some(&request.origin), ..Credentials::default() };
             caller = service.authenticator().authenticate(credentials, service.now()).await?;

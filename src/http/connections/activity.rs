@@ -90,7 +90,9 @@ impl Activity {
 /// Returns the total `amount` of each tenant's connections.
 pub(super) fn per_tenant<T>(connections: &[(Activity, T)], amount: fn(&Activity) -> usize) -> Shares {
     let mut shares = Shares::new(usize::MAX);
-    connections.iter().for_each(|(activity, _)| shares.add(activity.tenant, amount(activity)));
+    for (activity, _) in connections {
+        shares.add(activity.tenant, amount(activity));
+    }
     shares
 }
 
@@ -102,7 +104,9 @@ pub(super) fn per_tenant<T>(connections: &[(Activity, T)], amount: fn(&Activity)
 /// half as many connections as the largest.
 pub(super) fn sort_for_shedding<T>(connections: &mut [(Activity, T)], now: Instant) {
     let mut counts: HashMap<Option<IpAddr>, usize> = HashMap::new();
-    connections.iter().for_each(|(activity, _)| *counts.entry(activity.address).or_default() += 1);
+    for (activity, _) in connections.iter() {
+        *counts.entry(activity.address).or_default() += 1;
+    }
     let majority = counts.into_iter().find(|(_, count)| *count > connections.len() / 2).map(|(address, _)| address);
 
     let tenants = per_tenant(connections, |_| 1);

@@ -95,7 +95,10 @@ impl KeyResponse {
         match self.payload {
             Payload::Value(content) => {
                 (result.value, result.value_b64) = inline_value(&content);
-                (result.truncated, result.size) = content.is_chunked().then(|| (true, content.size())).unzip();
+                if content.is_chunked() {
+                    result.truncated = Some(true);
+                    result.size = Some(content.size());
+                }
                 result.content_type = Some(content_type_of(&content).to_owned());
                 result.metadata = metadata_of(&content);
                 result.headers = headers_of(&content);

@@ -80,7 +80,10 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
         }
         page => page?,
     };
-    let plan = is_query.then(|| listing.plan().name()).inspect(|plan| state.service.metrics().count_query(plan));
+    let plan = is_query.then(|| listing.plan().name());
+    if let Some(plan) = plan {
+        state.service.metrics().count_query(plan);
+    }
     let next = first.continue_after.as_ref().map(|last| encode_cursor(last, &prefix));
     let mut response = if !is_ndjson {
         response::json(StatusCode::OK, &Page { items: items(first.items, &state), next, plan: plan.map(Into::into) })
@@ -88,7 +91,9 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
         response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks(state, listing, first)))
     } else {
         let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first.items, &state));
-        next.into_iter().for_each(|next| response::set(&mut response, NEXT, next));
+        if let Some(next) = next {
+            response::set(&mut response, NEXT, next);
+        }
         response
     };
     response::set_untrusted(&mut response);

@@ -152,7 +152,7 @@ fn decode_cursor(text: &[u8], prefix: &[u8]) -> Option<Key> {
     let (format, rest) = bytes.split_first()?;
     let (expected, last) = rest.split_first_chunk::<8>()?;
     let is_valid = *format == CURSOR_FORMAT && *expected == checksum(last, prefix);
-    is_valid.then(|| Key::new(last).ok()).flatten()
+    if is_valid { Key::new(last).ok() } else { None }
 }
 
 fn checksum(last: &[u8], prefix: &[u8]) -> [u8; 8] {

@@ -73,7 +73,7 @@ pub(super) fn ttl(name: &str, value: &str) -> Result<Ttl, Problem> {
 
 /// Parses a decimal number. Unlike `str::parse`, this rejects a leading `+`.
 pub(crate) fn digits(text: &str) -> Option<u64> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
+    if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
 pub(super) fn invalid_value(name: &str, allowed: &[&str]) -> Problem {

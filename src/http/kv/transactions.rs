@@ -80,7 +80,9 @@ pub(super) async fn list_transactions(request: ApiRequest) -> Result<Response, P
     let status = request.state.service.core().status();
     let info = |OpenTransaction { id, user, depth, keys, bytes, exclusive, expires_at, .. }| {
         let (exclusive, exclusive_b64) = exclusive.map(|prefix| text_or_base64(prefix.as_bytes())).unwrap_or_default();
-        let (id, node, expires_at) = (id.to_string(), status.name_of(id.node), Timestamp(expires_at));
+        let node = status.name_of(id.node);
+        let id = id.to_string();
+        let expires_at = Timestamp(expires_at);
         TransactionInfo { id, user, node, depth, keys, bytes, exclusive, exclusive_b64, expires_at }
     };
     Ok(response::json(StatusCode::OK, &OpenTransactions { transactions: open.into_iter().map(info).collect() }))

@@ -101,7 +101,7 @@ async fn authenticate(state: &HttpState, headers: &HeaderMap, peer: &Peer) -> Re
             Credentials { bearer: Some(token), ..Credentials::default() }
         }
         Some((scheme, encoded)) => {
-            decoded = STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
+            decoded = if scheme.eq_ignore_ascii_case("basic") { STANDARD.decode(encoded).ok() } else { None };
             let basic = decoded.as_deref().and_then(name_and_password).ok_or_else(|| {
                 Problem::unauthenticated("the Authorization header must be Bearer TOKEN or Basic base64(NAME:PASSWORD)")
             })?;

@@ -56,7 +56,10 @@ fn may_use_browser_credentials(head: &Parts, peer: &Peer) -> bool {
 /// Returns the response to a preflight request, or `None` for another request. Every method and header is allowed on
 /// every path, so that the page can read the error of an invalid request.
 pub(crate) fn preflight(head: &Parts) -> Option<Response> {
-    let method = head.headers.get(ACCESS_CONTROL_REQUEST_METHOD).filter(|_| head.method == Method::OPTIONS)?;
+    if head.method != Method::OPTIONS {
+        return None;
+    }
+    let method = head.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
     if head.extensions.get::<Allowed>().is_none() {
         let detail = "cross-origin requests are not allowed: add the origin to the node.allowed_origins setting";
         return Some(Problem::new(Code::Forbidden, detail).into_response());

@@ -89,11 +89,12 @@ impl BodyBudget {
         let mut parts = self.parts();
         let own = |sizes: &BTreeMap<Arrival, usize>| sizes.range(own_arrivals()).map(|(_, bytes)| bytes).sum::<usize>();
         let shortfall = self.available.shortfall(own(&parts.awaited) + bytes).saturating_sub(own(&parts.evicting));
-        parts.reclaim(shortfall).then(|| {
-            let arrival = parts.next_arrival();
-            parts.awaited.insert(arrival, bytes);
-            Registration { budget: self, arrival }
-        })
+        if !parts.reclaim(shortfall) {
+            return None;
+        }
+        let arrival = parts.next_arrival();
+        parts.awaited.insert(arrival, bytes);
+        Some(Registration { budget: self, arrival })
     }
 
     fn parts(&self) -> MutexGuard<'_, PartialBodies> {

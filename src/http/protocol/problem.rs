@@ -102,7 +102,10 @@ impl Problem {
     }
 
     fn quorum(self, required: usize, acks: usize) -> Problem {
-        self.with(|details| (details.required, details.acks) = (Some(required), Some(acks)))
+        self.with(|details| {
+            details.required = Some(required);
+            details.acks = Some(acks);
+        })
     }
 }
 
@@ -225,8 +228,10 @@ impl From<Failure> for Problem {
                 let detail = format!(
                     "only {reachable} of {required} required replicas are reachable within the timeout; {SAFE_TO_RETRY}"
                 );
-                Problem::transient(Code::TooFewReplicas, detail)
-                    .with(|details| (details.required, details.reachable) = (Some(required), Some(reachable)))
+                Problem::transient(Code::TooFewReplicas, detail).with(|details| {
+                    details.required = Some(required);
+                    details.reachable = Some(reachable);
+                })
             }
             Failure::OutcomeUnknown { required, acks, .. } => {
                 let detail = format!(

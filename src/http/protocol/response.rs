@@ -23,7 +23,7 @@ pub fn empty(status: StatusCode) -> Response {
 /// Returns a response with a body. A content type that is not a valid header value is replaced by the default type.
 pub fn with_body(status: StatusCode, content_type: &str, body: impl Into<Body>) -> Response {
     let mut response = new(status, body.into());
-    let custom = (content_type != DEFAULT_CONTENT_TYPE).then(|| HeaderValue::from_str(content_type).ok()).flatten();
+    let custom = if content_type == DEFAULT_CONTENT_TYPE { None } else { HeaderValue::from_str(content_type).ok() };
     let content_type = custom.unwrap_or(const { HeaderValue::from_static(DEFAULT_CONTENT_TYPE) });
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response

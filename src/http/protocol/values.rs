@@ -94,8 +94,11 @@ pub(crate) fn item_of(item: service::ListItem, nodes: &NodeNames) -> Item {
         None => (None, Vec::new(), false),
     };
     let only = siblings.first().filter(|_| newest_wins || siblings.len() == 1).map(|newest| &*newest.content);
-    let versions = (siblings.len() > 1)
-        .then(|| siblings.iter().map(|one| sibling_of(one, ValueEncoding::TextOrBase64, nodes)).collect());
+    let versions = if siblings.len() > 1 {
+        Some(siblings.iter().map(|one| sibling_of(one, ValueEncoding::TextOrBase64, nodes)).collect())
+    } else {
+        None
+    };
     let (key, key_b64) = text_or_base64(item.key.as_bytes());
     let (value, value_b64) = only.map(inline_value).unwrap_or_default();
     Item {

@@ -65,9 +65,10 @@ async fn pieces<'a>(
 
 /// Refuses a body of `bytes` that does not fit on a majority of the replicas of `key`, before any of it is stored.
 async fn check_space(state: &HttpState, key: &Key, bytes: u64) -> Result<(), Problem> {
-    let Some(reports) = state.admin_service::<ReportExchange>().ok().filter(|_| bytes >= MIN_CHECKED_BYTES) else {
+    let Ok(reports) = state.admin_service::<ReportExchange>() else { return Ok(()) };
+    if bytes < MIN_CHECKED_BYTES {
         return Ok(());
-    };
+    }
     let reports = reports.collect().await;
     let status = state.service.core().status();
     let Some(row) = status.partition_of(key).and_then(|partition| status.rows.get(partition)) else { return Ok(()) };

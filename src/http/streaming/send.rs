@@ -27,7 +27,7 @@ pub(crate) async fn send(
 ) -> Result<Response, Problem> {
     let size = content.size();
     let applies = head.method == Method::GET && is_unchanged(state, head, read);
-    let header = head.headers.get(RANGE).filter(|_| applies).and_then(|header| header.to_str().ok());
+    let header = if applies { head.headers.get(RANGE).and_then(|header| header.to_str().ok()) } else { None };
     let range = match header.map_or(Selected::Whole, |header| select(header, size)) {
         Selected::Whole => 0..size,
         Selected::Partial(range) => {

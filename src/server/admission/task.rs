@@ -181,7 +181,9 @@ impl AdmissionTask {
             authority: before.authority,
             ticket: before.ticket,
         };
-        if let Some(generation) = rules.generation().filter(|_| is_issuer) {
+        if let Some(generation) = rules.generation()
+            && is_issuer
+        {
             let recorded = keys.authority.take().unwrap_or_default();
             let renewed = tokio::task::spawn_blocking(move || renew_authority(&settings, recorded, generation));
             keys.authority = Some(renewed.await.map_err(failed)??);

@@ -38,7 +38,9 @@ impl GossipGate {
     }
 
     pub(super) fn open(&mut self) {
-        self.buffered.take().into_iter().flatten().for_each(|packet| self.pass(packet));
+        for packet in self.buffered.take().into_iter().flatten() {
+            self.pass(packet);
+        }
     }
 
     /// Waits for the next packet. Never completes while the gate is closed. Cancel-safe.
@@ -56,7 +58,11 @@ impl GossipGate {
 
     fn pass(&mut self, packet: Packet) {
         match (&mut self.buffered, packet) {
-            (Some(buffered), packet) => buffered.extend((buffered.len() < MAX_BUFFERED_PACKETS).then_some(packet)),
+            (Some(buffered), packet) => {
+                if buffered.len() < MAX_BUFFERED_PACKETS {
+                    buffered.push(packet);
+                }
+            }
             (None, Packet::Datagram(address, bytes)) => self.endpoint.send(address, bytes),
             (None, Packet::FullSync(address, bytes)) => self.endpoint.send_full_sync(address, bytes),
         }

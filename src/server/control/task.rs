@@ -193,7 +193,8 @@ impl ControlTask {
                 Next::Input(input) => self.handle(input, &mut effects),
                 Next::Request(request) => self.on_request(request, &mut effects),
                 Next::Publish => self.publish(),
-                Next::WrongBinary(error) => error.into_iter().for_each(|error| self.on_wrong_binary(error)),
+                Next::WrongBinary(Some(error)) => self.on_wrong_binary(error),
+                Next::WrongBinary(None) => {}
                 Next::Duplicate(evidence) => self.on_duplicate(evidence),
                 Next::Failed(why) => {
                     // Stop handling input, because any message sent now could depend on state that was not saved.
@@ -481,7 +482,9 @@ impl ControlTask {
                     needs_publish = true;
                 }
                 ControlEffect::Members(events) => {
-                    events.iter().for_each(|event| self.log.log(event, self.control.members()));
+                    for event in events.iter() {
+                        self.log.log(event, self.control.members());
+                    }
                     self.halted = self.halted.take().or(events.iter().find_map(fatal));
                     needs_publish = true;
                 }

@@ -75,7 +75,9 @@ impl UnsavedSettings {
         given.extend(node.advertise_address.iter().map(|at| ("node.advertise_address", at.to_string())));
         given.extend(settings.membership.address.iter().map(|at| ("membership.address", at.to_string())));
         let is_strong = settings.cluster.consistency == Consistency::Strong;
-        given.extend(is_strong.then(|| ("cluster.consistency", "strong".into())));
+        if is_strong {
+            given.push(("cluster.consistency", "strong".into()));
+        }
         write_durably(&self.directory, SETTINGS_FILE, file_with(HEADING, &given).as_bytes())?;
         for marker in [JOINING_FILE, FOUNDING_FILE] {
             // A failure is harmless, because the settings file takes precedence.

@@ -89,7 +89,9 @@ impl UsedTickets {
         key_hash: [u8; 32],
     ) -> Result<Option<&str>, RedeemError> {
         let other = self.entries.iter().find(|entry| entry.invitation == invitation.number && entry.node != node);
-        if let Some(entry) = other.filter(|_| !invitation.name.is_empty()) {
+        if let Some(entry) = other
+            && !invitation.name.is_empty()
+        {
             return Err(RedeemError::Used { node: entry.node, name: entry.name.clone() });
         }
         match self.entries.iter().rfind(|entry| entry.node == node) {
@@ -126,7 +128,8 @@ impl UsedTickets {
         if entries.len() >= MAX_ENTRIES {
             return Err(RedeemError::Full);
         }
-        let (invitation, expires) = (invitation.number, invitation.expires);
+        let expires = invitation.expires;
+        let invitation = invitation.number;
         entries.push(Entry { invitation, admitted_at: now, node, name: name.into(), key_hash, expires });
         let bytes = serde_json::to_vec(&entries).expect("entries serialize to JSON");
         write_durably(&self.directory, USED_TICKETS_FILE, &bytes)?;

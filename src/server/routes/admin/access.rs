@@ -185,7 +185,8 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
 pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let admin = credential_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
-    let (name, user): (String, UserRequest) = (name(&request)?, parse_json(&body.value)?);
+    let name: String = name(&request)?;
+    let user: UserRequest = parse_json(&body.value)?;
     let change = json!({"user": name, "set": user.redacted()});
     admin.set_user(&name, user).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))

@@ -69,7 +69,8 @@ pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Pr
     let admin = credential_admin(&request)?;
     let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
     let credentials: StoredCredentials = parse_json(&body.value)?;
-    let (users, tokens): (Vec<_>, Vec<_>) = (credentials.users.keys().collect(), credentials.tokens.keys().collect());
+    let users: Vec<_> = credentials.users.keys().collect();
+    let tokens: Vec<_> = credentials.tokens.keys().collect();
     let change = json!({"restored": {"users": users, "tokens": tokens}});
     admin.complete_restore(credentials).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
