@@ -98,7 +98,9 @@ impl Run {
         if stage.role == StageRole::Prepare && stats.operations.is_empty() {
             return Err(BenchError::NoKeys(stats.failures.keys().cloned().collect()));
         }
-        self.reports.extend((stage.role == StageRole::Measure).then_some(report));
+        if stage.role == StageRole::Measure {
+            self.reports.push(report);
+        }
         Ok(())
     }
 

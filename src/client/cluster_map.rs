@@ -162,8 +162,11 @@ impl ClusterMap {
         let is_local = request.has_local_quorum() || self.nodes.iter().any(|node| node.local_quorum_default);
         let rank = |(node, is_silent): (usize, &AtomicBool)| {
             let has_failed = self.has_failed(node);
-            let zone =
-                is_local.then(|| (has_failed && is_silent.load(Ordering::Relaxed), self.proximity.zone_rank(node)));
+            let zone = if is_local {
+                Some((has_failed && is_silent.load(Ordering::Relaxed), self.proximity.zone_rank(node)))
+            } else {
+                None
+            };
             ((zone, has_failed, self.proximity.distance_rank(node)), node)
         };
         let mut ranked: Vec<_> = self.is_silent.iter().enumerate().map(rank).collect();
@@ -189,7 +192,9 @@ impl ClusterMap {
     }
 
     pub(super) fn record_success(&self, node: usize) {
-        if let Some(probe_at) = self.probe_at.get(node).filter(|_| self.has_failed(node)) {
+        if let Some(probe_at) = self.probe_at.get(node)
+            && self.has_failed(node)
+        {
             probe_at.store(NEVER, Ordering::Relaxed);
         }
     }

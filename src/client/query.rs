@@ -197,7 +197,7 @@ impl FromStr for Condition {
         let (field, operator, operand) = split_at_operator(text).ok_or(ConditionError::NoOperator)?;
         let field = field.trim();
         let operand = operand.trim();
-        let field = (!field.is_empty()).then(|| Pointer::try_from(field.to_owned())).transpose()?;
+        let field = if field.is_empty() { None } else { Some(Pointer::try_from(field.to_owned())?) };
         let is_text = operator != Operator::Exists
             && (field.is_none() || matches!(operator, Operator::StartsWith | Operator::Matches));
         let operand = match operand.parse::<JsonText>() {

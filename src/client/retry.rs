@@ -118,11 +118,11 @@ fn transport_error(error: &ClientError) -> RequestError {
         ClientError::ForeignResponse { .. } | ClientError::Broken { .. } | ClientError::TimedOut { .. } => {
             RequestError::OutcomeUnknown(error.to_string())
         }
-        ClientError::Url(_) | ClientError::Security(_) | ClientError::Request(_) => {
-            let status = StatusCode::BAD_REQUEST;
-            let code = String::new();
-            RequestError::Refused(Problem { status, code, detail: error.to_string() })
-        }
+        ClientError::Url(_) | ClientError::Security(_) | ClientError::Request(_) => RequestError::Refused(Problem {
+            status: StatusCode::BAD_REQUEST,
+            code: String::new(),
+            detail: error.to_string(),
+        }),
     }
 }
 

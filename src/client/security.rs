@@ -82,7 +82,9 @@ impl Security {
 
     /// Adds the `Authorization` header unless the request already has one.
     pub(super) fn add_authorization(&self, headers: &mut HeaderMap) {
-        if let Some(authorization) = self.authorization.as_ref().filter(|_| !headers.contains_key(AUTHORIZATION)) {
+        if let Some(authorization) = &self.authorization
+            && !headers.contains_key(AUTHORIZATION)
+        {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
     }

@@ -172,9 +172,8 @@ impl Connection {
 fn parse_event(name: Option<&str>, data: Option<&str>) -> Result<Option<WatchEvent>, RequestError> {
     let data = data.unwrap_or_default();
     let invalid = |reason: &dyn std::fmt::Display| {
-        let status = StatusCode::OK;
         let detail = format!("invalid response: {reason}");
-        RequestError::Refused(Problem { status, code: String::new(), detail })
+        RequestError::Refused(Problem { status: StatusCode::OK, code: String::new(), detail })
     };
     let required = |key: Option<Vec<u8>>| key.map(Bytes::from).ok_or_else(|| invalid(&"an event has no key"));
     Ok(match name {

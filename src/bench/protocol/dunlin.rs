@@ -18,7 +18,8 @@ pub(super) async fn send(
     let outcome = match (request, head.status) {
         (_, ..500) if !head.is_from_dunlin => return Err(RequestError::InvalidResponse),
         (Request::Transaction { .. }, 200) => match serde_json::from_slice(&body) {
-            Ok(TxnResults { succeeded, .. }) => succeeded.then_some(Outcome::Done).ok_or(RequestError::Comparison)?,
+            Ok(TxnResults { succeeded: true, .. }) => Outcome::Done,
+            Ok(_) => return Err(RequestError::Comparison),
             Err(_) => return Err(RequestError::InvalidResponse),
         },
         (_, 200 | 201 | 204) => Outcome::Done,

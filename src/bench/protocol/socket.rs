@@ -72,7 +72,9 @@ impl Socket {
     /// Allocates an HTTP/2 stream id. The first is 1.
     pub(super) fn next_stream_id(&mut self) -> u32 {
         self.stream_id += 2;
-        self.closing |= self.stream_id > i32::MAX.cast_unsigned();
+        if self.stream_id > i32::MAX.cast_unsigned() {
+            self.closing = true;
+        }
         self.stream_id - 2
     }
 

@@ -45,7 +45,9 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
         if let Some(Value::Array(siblings)) = line.get("siblings") {
             keys += 1;
             previous.compare(line);
-            incomplete += u64::from(siblings.iter().any(|sibling| sibling.get("incomplete").is_some()));
+            if siblings.iter().any(|sibling| sibling.get("incomplete").is_some()) {
+                incomplete += 1;
+            }
         }
         progress.set_message(format!("{keys} keys"));
         archive.write_line(&line.to_string())

@@ -214,6 +214,6 @@ impl Restore {
 
 /// Loads keys from `files`, or else from the environment variable that nodes use.
 fn load_keys(files: &[PathBuf]) -> Result<Option<Encryption>> {
-    let variable = key_variable().filter(|_| files.is_empty());
+    let variable = if files.is_empty() { key_variable() } else { None };
     encryption(files, variable.as_deref()).map_err(usage)
 }

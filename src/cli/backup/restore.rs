@@ -76,7 +76,9 @@ impl VerifiedBackup {
                 && entry.key.starts_with(manifest.key_prefix())
             {
                 keys += 1;
-                incomplete.extend(entry.is_incomplete().then_some(entry.key));
+                if entry.is_incomplete() {
+                    incomplete.push(entry.key);
+                }
             }
         }
         if prefix.is_some() && keys == 0 {

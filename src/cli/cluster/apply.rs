@@ -360,11 +360,13 @@ impl ChangeArgs {
 
     /// Shows the progress until no layout before `version` is live.
     fn wait_for_version(&self, version: u64, started: Instant) -> Result<LayoutReport> {
-        let mut progress = None;
+        let mut progress: Option<Progress> = None;
         loop {
             let report = self.report()?;
             if report.live.iter().all(|live| *live >= version) {
-                progress.into_iter().for_each(Progress::finish);
+                if let Some(progress) = progress {
+                    progress.finish();
+                }
                 return Ok(report);
             }
             progress.get_or_insert_with(|| Progress::new(version)).update(&report, &self.admin);

@@ -180,10 +180,12 @@ impl Init {
             let node = plan.nodes.iter_mut().find(|node| node.name == *name);
             node.ok_or_else(|| anyhow!("--zones names {name}, which is not one of the nodes"))?.zone.clone_from(zone);
         }
-        for node in plan.nodes.iter_mut().filter(|_| self.https) {
-            node.https_names = https_names(node.address.host());
+        if self.https {
+            for node in &mut plan.nodes {
+                node.https_names = https_names(node.address.host());
+            }
         }
-        plan.issuer = plan.nodes.first().filter(|_| !self.keyless).map(|node| node.name.clone());
+        plan.issuer = if self.keyless { None } else { plan.nodes.first().map(|node| node.name.clone()) };
         distinct_nodes(&plan, sharding)?;
         Ok(plan)
     }

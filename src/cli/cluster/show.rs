@@ -104,7 +104,8 @@ fn status_table(status: &ClusterStatus) -> String {
         let _ = writeln!(out, "partitions in which this node does not vote on strong keys: {missing}");
     }
     if let Some(memory) = status.memory {
-        let [data, limit] = [memory.data_bytes, memory.limit_bytes].map(bytesize::ByteSize);
+        let data = bytesize::ByteSize(memory.data_bytes);
+        let limit = bytesize::ByteSize(memory.limit_bytes);
         let _ = writeln!(out, "in-memory mode: this node has {data} of data, and refuses puts at {limit}");
     }
     status.hints.iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
@@ -197,9 +198,12 @@ fn transfers(status: &ClusterStatus) -> String {
 }
 
 fn ring_table(ring: &api::Ring) -> String {
-    let mut rows = vec![vec!["PARTITION".to_owned(), "PRIMARIES".to_owned()]];
+    let mut header = vec!["PARTITION".to_owned(), "PRIMARIES".to_owned()];
     let has_shards = ring.partitions.first().is_some_and(|row| row.shard.is_some());
-    rows.iter_mut().for_each(|header| header.extend(has_shards.then(|| "SHARD".to_owned())));
+    if has_shards {
+        header.push("SHARD".to_owned());
+    }
+    let mut rows = vec![header];
     for row in &ring.partitions {
         let cells = [row.partition.to_string(), row.primaries.join(" ")];
         rows.push(cells.into_iter().chain(row.shard.clone()).collect());

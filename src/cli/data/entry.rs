@@ -149,10 +149,8 @@ pub(super) fn versions_of(item: &Item) -> Vec<api::Sibling> {
     let Item {
         value, value_b64, truncated, size, content_type, modified, expires_at, metadata, headers, versions, ..
     } = item.clone();
-    let id = String::new();
-    let node = None;
     let own = api::Sibling {
-        id,
+        id: String::new(),
         value,
         value_b64,
         truncated,
@@ -160,11 +158,14 @@ pub(super) fn versions_of(item: &Item) -> Vec<api::Sibling> {
         content_type,
         modified,
         expires_at,
-        node,
+        node: None,
         metadata,
         headers,
     };
-    versions.filter(|_| is_conflict).unwrap_or_else(|| vec![own])
+    match versions {
+        Some(versions) if is_conflict => versions,
+        _ => vec![own],
+    }
 }
 
 /// Converts a version into a sibling of a line. The value becomes base64, and cluster-specific fields are dropped. A

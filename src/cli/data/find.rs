@@ -73,7 +73,9 @@ pub(super) async fn find(args: &FindArgs, mut output: Output<'_>) -> io::Result<
     let (query, format) = if args.json { (query.with_values(), ItemFormat::Json) } else { (query, ItemFormat::Key) };
     let mut next = Some(query);
     let mut left = args.limit.unwrap_or(usize::MAX);
-    while let Some(query) = next.filter(|_| left > 0) {
+    while let Some(query) = next
+        && left > 0
+    {
         let query = query.page_size(left.min(MAX_PAGE_KEYS));
         let response = session.fetch(session.with_timeout(query.request())).await;
         let Page { items, next: cursor, .. } = match response.and_then(|response| parse_page(&response)) {

@@ -364,9 +364,10 @@ async fn delete_prefix(DeleteArgs { target, yes, .. }: &DeleteArgs, prefix: &[u8
 
 impl ConditionArgs {
     fn add_to(&self, request: Request) -> Request {
-        match self.if_match.as_deref().or(self.if_present.then_some("*")) {
+        match self.if_match.as_deref() {
             Some("*") => request.header(IF_MATCH, "*"),
             Some(context) => request.header(IF_MATCH, &format!("\"{}\"", context.trim_matches('"'))),
+            None if self.if_present => request.header(IF_MATCH, "*"),
             None if self.if_absent => request.header(IF_NONE_MATCH, "*"),
             None => request,
         }

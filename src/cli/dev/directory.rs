@@ -220,7 +220,9 @@ impl DevDirectory {
 fn without_revoked(mut nodes: Vec<DevNode>) -> Vec<DevNode> {
     let data = |node: &DevNode| node.directory.join(DATA_DIRECTORY);
     let mut policies = Policies::default();
-    nodes.iter().flat_map(|node| load_policies(&data(node))).for_each(|saved| policies.merge(&saved.policies));
+    for saved in nodes.iter().flat_map(|node| load_policies(&data(node))) {
+        policies.merge(&saved.policies);
+    }
     let revoked = PeerRules::of(&policies).revoked;
     nodes.retain(|node| !matches!(load_node_id(&data(node)), Ok(Some((id, _))) if revoked.contains_key(&id)));
     nodes
@@ -292,9 +294,12 @@ fn local_addresses(file: &ShardingFile) -> Result<Vec<SocketAddr>> {
         let address = &node.address;
         let position = &node.position;
         let local = SocketAddr::new(address.ip().unwrap_or(Ipv4Addr::LOCALHOST.into()), address.port());
-        address.is_loopback().then_some(local).ok_or_else(|| {
-            anyhow!("{position}: {address} is not a loopback address; pass --http-port to run these shards locally")
-        })
+        if !address.is_loopback() {
+            return Err(anyhow!(
+                "{position}: {address} is not a loopback address; pass --http-port to run these shards locally"
+            ));
+        }
+        Ok(local)
     });
     addresses.collect()
 }

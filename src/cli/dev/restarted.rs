@@ -40,5 +40,5 @@ fn running_pid(node: &DevNode) -> Option<Pid> {
     let number: u32 = fs::read_to_string(node.directory.join("pid")).ok()?.trim().parse().ok()?;
     let command = platform().process(number)?.command;
     let is_node = command.contains(" serve ") && command.contains(&*node.file().to_string_lossy());
-    is_node.then(|| Pid::from_raw(number.cast_signed())).flatten()
+    if is_node { Pid::from_raw(number.cast_signed()) } else { None }
 }

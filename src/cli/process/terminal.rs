@@ -35,7 +35,10 @@ pub(crate) fn summary(value: &[u8]) -> Option<String> {
 
 /// Like [`summary`], from only the headers of a response to a read.
 pub(crate) fn summary_by_length(response: &Response) -> Option<String> {
-    summary_by_size(response.header("content-length").filter(|_| response.status.is_success())?.parse().ok()?)
+    if !response.status.is_success() {
+        return None;
+    }
+    summary_by_size(response.header("content-length")?.parse().ok()?)
 }
 
 fn summary_by_size(bytes: u64) -> Option<String> {
@@ -45,7 +48,10 @@ fn summary_by_size(bytes: u64) -> Option<String> {
 /// Formats the value of a listing item as one field of a line on standard output.
 pub(crate) fn value_field(item: &Item) -> String {
     match item.value_bytes() {
-        Some(value) => summary(&value).filter(|_| io::stdout().is_terminal()).unwrap_or_else(|| escape::field(&value)),
+        Some(value) => match summary(&value) {
+            Some(summary) if io::stdout().is_terminal() => summary,
+            _ => escape::field(&value),
+        },
         None if item.siblings == 1 => format!("({} bytes)", item.size),
         None => format!("({} siblings)", item.siblings),
     }

@@ -53,8 +53,12 @@ impl PortClaim {
             let is_free =
                 |address: SocketAddr| !used.contains(&address.to_string()) && UdpSocket::bind(address).is_ok();
             if (has_peer || (is_free(peer) && is_free(membership))) && (has_http || TcpListener::bind(http).is_ok()) {
-                sources.defaults.extend((!has_http).then(|| ("node.http_address", http.to_string())));
-                sources.defaults.extend((!has_peer).then(|| ("node.peer_address", peer.to_string())));
+                if !has_http {
+                    sources.defaults.push(("node.http_address", http.to_string()));
+                }
+                if !has_peer {
+                    sources.defaults.push(("node.peer_address", peer.to_string()));
+                }
                 return Ok(Some(claim));
             }
         }

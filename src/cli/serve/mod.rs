@@ -58,7 +58,9 @@ pub(super) struct Serve {
 impl Serve {
     /// Runs the node with `clock` as its wall clock.
     pub(super) fn run(mut self, clock: WallClock) -> Result<()> {
-        self.overrides.0.extend(self.memory.then(|| ("storage-durability".into(), "memory".into())));
+        if self.memory {
+            self.overrides.0.push(("storage-durability".into(), "memory".into()));
+        }
         let sources = match &self.config {
             Some(file) => Sources::of_process(file, self.overrides.0).map_err(usage)?,
             None => Sources::without_file(self.overrides.0),
@@ -76,7 +78,9 @@ impl Serve {
         let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };
         let served = serve(&settings, clock, &mut setup, parent);
         #[cfg(feature = "otlp")]
-        traces.into_iter().for_each(Traces::shutdown);
+        if let Some(traces) = traces {
+            traces.shutdown();
+        }
         served
     }
 }
@@ -84,7 +88,10 @@ impl Serve {
 fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Parent) -> Result<()> {
     prepare_to_start(settings)?;
     // If a node already runs in this data directory, leave its PID file alone. This process will fail on the lock.
-    let pid_file = settings.node.pid_file.clone().filter(|_| !RealDisk::is_locked(&settings.node.data_dir));
+    let pid_file = match &settings.node.pid_file {
+        Some(path) if !RealDisk::is_locked(&settings.node.data_dir) => Some(path.clone()),
+        _ => None,
+    };
     let _pid_file = pid_file.as_deref().map(PidFile::write).transpose().map_err(|error| {
         usage(format!("node.pid_file: cannot write {}: {error}", pid_file.unwrap_or_default().display()))
     })?;

@@ -34,7 +34,9 @@ impl Setup {
     /// Chooses, locks and inspects the data directory.
     pub(super) fn new(mut sources: Sources, ticket: Option<&str>) -> Result<Setup> {
         let has_directory = sources.is_set("node.data_dir") || !sources.file.as_os_str().is_empty();
-        sources.defaults.extend((!has_directory).then(|| ("node.data_dir", DEFAULT_DIRECTORY.into())));
+        if !has_directory {
+            sources.defaults.push(("node.data_dir", DEFAULT_DIRECTORY.into()));
+        }
         let given = read(&sources)?;
         if ticket.is_none() && sources.is_set("cluster.id") && saved_settings(&given.node.data_dir)?.is_none() {
             // Without a name, the node cannot be one from `dunlin cluster init`.
@@ -54,7 +56,9 @@ impl Setup {
             (false, Some(_)) => DirectoryLock::default_with_ticket(&given)?,
         };
         let directory = lock.directory();
-        sources.defaults.extend((!has_directory).then(|| ("node.data_dir", directory.display().to_string())));
+        if !has_directory {
+            sources.defaults.push(("node.data_dir", directory.display().to_string()));
+        }
         if let Some(advertised) = &given.node.advertise_address {
             sources.defaults.push(("node.peer_address", listener_for(advertised).to_string()));
         }

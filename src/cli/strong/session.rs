@@ -209,7 +209,9 @@ impl Session {
             // A failure may mean that the transaction is lost. Counting down still lets the user leave it.
             Some((transaction, depth)) => {
                 let rolled_back = transaction.rollback().await;
-                *depth -= u64::from(!matches!(rolled_back, Err(RequestError::Unavailable(_))));
+                if !matches!(rolled_back, Err(RequestError::Unavailable(_))) {
+                    *depth -= 1;
+                }
                 rolled_back?;
             }
         }

@@ -86,7 +86,9 @@ impl Input {
         let input = Input { prompts };
         std::thread::spawn(move || {
             // The receiver is gone only if the shell is exiting.
-            requests.iter().for_each(|(prompt, line)| _ = line.send(read(prompt)));
+            for (prompt, line) in requests.iter() {
+                let _ = line.send(read(prompt));
+            }
         });
         input
     }

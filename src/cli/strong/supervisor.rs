@@ -61,7 +61,11 @@ impl Supervisor {
         let exited = async {
             while status.is_none() {
                 exits.recv().await;
-                reap_children(|pid, code| status = status.or((pid == command).then_some(code)));
+                reap_children(|pid, code| {
+                    if pid == command && status.is_none() {
+                        status = Some(code);
+                    }
+                });
             }
         };
         let forward = |signal| {

@@ -120,7 +120,9 @@ impl Identity {
         for origin in found.values() {
             chosen.learn_from(origin);
         }
-        self.is_confirmed |= self.is_majority(self.support(&chosen));
+        if self.is_majority(self.support(&chosen)) {
+            self.is_confirmed = true;
+        }
         self.chosen = Some(chosen);
         for error in self.wrong_seeds() {
             if self.is_confirmed && !known_errors.contains(&error) {

@@ -91,7 +91,9 @@ impl ReadKeys {
         let reads =
             batch.results.iter().filter(|result| matches!(result.status, 200 | 404) && result.context.is_some());
         let keys = reads.filter_map(|read| bytes_of(read.key.as_deref(), read.key_b64.as_deref()));
-        keys.for_each(|key| self.add(key.into()));
+        for key in keys {
+            self.add(key.into());
+        }
     }
 }
 
@@ -208,7 +210,7 @@ impl Transaction {
 
     /// Like [`Cluster::send`], for a key, batch or listing request that is part of this transaction.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        let read_key = request.key.clone().filter(|_| request.method.is_safe());
+        let read_key = if request.method.is_safe() { request.key.clone() } else { None };
         let is_batch = request.path.starts_with("/batch");
         let writes = usize::from(!request.is_read());
         self.unfinished.fetch_add(writes, Ordering::Relaxed);
@@ -242,7 +244,8 @@ impl Transaction {
             self.failure.get_or_init(|| RequestError::OutcomeUnknown("a write was canceled".into()));
         }
         let marker = self.marker_prefix.as_deref().map(CommitMarker::new);
-        if let Some(marker) = marker.as_ref().filter(|_| self.failure.get().is_none())
+        if let Some(marker) = marker.as_ref()
+            && self.failure.get().is_none()
             && let Err(error) = self.send(marker.write()).await
         {
             self.failure.get_or_init(|| error);

@@ -78,7 +78,10 @@ impl<'a> Waiter<'a> {
 
     /// Writes the waiter key if that is due. A waiter whose key has expired thereby returns to its position.
     async fn renew(&mut self) -> Result<(), RequestError> {
-        let Some(ticket) = self.ticket.filter(|_| Instant::now() >= self.renew_at) else { return Ok(()) };
+        let Some(ticket) = self.ticket else { return Ok(()) };
+        if Instant::now() < self.renew_at {
+            return Ok(());
+        }
         for operation in [put(&self.waiter_key(ticket), "", WAITER_TTL), touch(&self.queue_key, WAITER_TTL)] {
             self.cluster.execute(&Txn { then: vec![operation], ..Txn::default() }).await?;
         }
