@@ -241,14 +241,14 @@ fn in_order<I: Iterator<Item = u64>>(
 impl Summary {
     fn new() -> Self {
         let start = Instant::now();
-        let counters = Counters::default();
-        let missing = Vec::new();
-        Self { start, runs: 0, failed: 0, successes: 0, traces: 0, counters, missing }
+        Self { start, runs: 0, failed: 0, successes: 0, traces: 0, counters: Counters::default(), missing: Vec::new() }
     }
 
     fn add(&mut self, report: &Report) {
         self.runs += 1;
-        self.failed += u64::from(!report.passed());
+        if !report.passed() {
+            self.failed += 1;
+        }
         self.successes += report.succeeded;
         self.traces = self.traces.wrapping_add(report.trace_hash);
         self.counters.merge(&report.counters);

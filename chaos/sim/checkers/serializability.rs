@@ -147,18 +147,25 @@ impl<'a> Search<'a> {
         let mut next = state.clone();
         for (key, expected) in &transaction.reads {
             let current = next.keys.entry(*key).or_default();
-            if let Some(value) = current.value.take_if(|_| expected.is_none())
+            if expected.is_none()
+                && let Some(value) = current.value.take()
                 && self.expiring.get(&value).is_none_or(|at| *at > end)
             {
                 current.unknown_deletes += 1;
                 let possible = self.unknown_deletes.iter().filter(|(other, start)| other == key && *start <= end);
-                (current.unknown_deletes <= possible.count()).then_some(())?;
+                if current.unknown_deletes > possible.count() {
+                    return None;
+                }
             }
-            (current.value == *expected).then_some(())?;
+            if current.value != *expected {
+                return None;
+            }
         }
         for (key, value, revision) in &transaction.writes {
             let current = next.keys.entry(*key).or_default();
-            revision.is_none_or(|revision| revision > current.revision).then_some(())?;
+            if revision.is_some_and(|revision| revision <= current.revision) {
+                return None;
+            }
             current.value = *value;
             current.revision = revision.unwrap_or(current.revision);
         }

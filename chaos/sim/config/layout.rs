@@ -41,9 +41,9 @@ fn plan(
     partitioning: Partitioning,
     nodes: Vec<LayoutNode>,
 ) -> Result<Layout, LayoutError> {
-    let layout = match replica_groups(&nodes, config.replicas).filter(|_| config.replica_groups) {
-        Some(groups) => Layout::first_with_groups(cluster, partitioning, groups, nodes),
-        None => Layout::first(cluster, partitioning, config.replicas, nodes),
+    let layout = match replica_groups(&nodes, config.replicas) {
+        Some(groups) if config.replica_groups => Layout::first_with_groups(cluster, partitioning, groups, nodes),
+        _ => Layout::first(cluster, partitioning, config.replicas, nodes),
     }?;
     Ok(if config.mixed_versions {
         Layout { cluster_version: VersionRange::SUPPORTED.oldest, ..layout }

@@ -119,7 +119,10 @@ impl Part {
     fn disable(self, config: &mut RunConfig) {
         match self {
             Part::Faults => config.faults.clear(),
-            Part::NetworkFaults => (config.network, config.bandwidth) = (NetworkFaults::NONE, None),
+            Part::NetworkFaults => {
+                config.network = NetworkFaults::NONE;
+                config.bandwidth = None;
+            }
             Part::Progress => config.checks_progress = false,
             Part::LayoutChanges => {
                 config.layout_changes = None;
@@ -131,10 +134,17 @@ impl Part {
             Part::ReplicaGroups => config.replica_groups = false,
             Part::Zones => config.zones = 1,
             Part::MixedVersions => config.mixed_versions = false,
-            Part::ActorGc => (config.actor_gc_requests, config.actor_gc) = (None, ActorGcMode::Never),
+            Part::ActorGc => {
+                config.actor_gc_requests = None;
+                config.actor_gc = ActorGcMode::Never;
+            }
             Part::PolicyChanges => config.policy_changes = None,
             Part::Strong => config.strong = None,
-            Part::Transactions => config.strong.iter_mut().for_each(|strong| strong.transactions = 0.0),
+            Part::Transactions => {
+                if let Some(strong) = &mut config.strong {
+                    strong.transactions = 0.0;
+                }
+            }
             Part::ChunkedValues => config.chunked = None,
             Part::Compaction => config.compaction = None,
             Part::Scrub => config.scrub = None,
@@ -189,10 +199,14 @@ impl Reduction {
     /// Draws a configuration and applies the restrictions. The run must continue with `random`.
     pub fn draw(&self, random: &mut Random) -> RunConfig {
         let mut config = RunConfig::draw(random);
-        self.without.iter().for_each(|part| part.disable(&mut config));
+        for part in &self.without {
+            part.disable(&mut config);
+        }
         let capped = |drawn: usize, limit: Option<usize>| limit.map_or(drawn, |limit| drawn.min(limit));
         config.nodes = capped(config.nodes, self.nodes).max(config.max_replicas);
-        config.mixed_versions &= config.faults.contains(&Fault::Crash);
+        if !config.faults.contains(&Fault::Crash) {
+            config.mixed_versions = false;
+        }
         config.initial_nodes = config.initial_nodes.min(config.nodes);
         config.clients = capped(config.clients, self.clients);
         config.keys = capped(config.keys, self.keys);
@@ -200,7 +214,9 @@ impl Reduction {
         if let Some(longest) = self.duration_ms {
             config.max_safety_phase = config.max_safety_phase.min(Duration::from_millis(longest as u64));
         }
-        (0..self.schedule).for_each(|_| *random = random.fork());
+        for _ in 0..self.schedule {
+            *random = random.fork();
+        }
         config
     }
 }

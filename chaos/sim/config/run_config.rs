@@ -499,12 +499,16 @@ impl RunConfig {
         let is_possible = self.detection == Detection::Real
             && self.durability == Durability::Fsync
             && self.survivors == Survivors::All;
-        self.chunked = (is_possible && random.chance(0.25)).then(|| ChunkedWorkload {
-            chunk_bytes: pick(random, &[3, 8, 16]),
-            clients: pick(random, &[1, 2, 4]),
-            grace: Duration::from_millis(pick(random, &[0, 0, 5_000])),
-            idle: Duration::from_millis(pick(random, &[1_000, 10_000])),
-        });
+        self.chunked = if is_possible && random.chance(0.25) {
+            Some(ChunkedWorkload {
+                chunk_bytes: pick(random, &[3, 8, 16]),
+                clients: pick(random, &[1, 2, 4]),
+                grace: Duration::from_millis(pick(random, &[0, 0, 5_000])),
+                idle: Duration::from_millis(pick(random, &[1_000, 10_000])),
+            })
+        } else {
+            None
+        };
     }
 
     /// Returns whether layout changes may change the replication factor.

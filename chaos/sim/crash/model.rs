@@ -197,7 +197,8 @@ impl Model {
             Body::Complete => partition.bootstrapping = false,
             Body::Reset { .. } | Body::Vote(_) => {}
             Body::Drop => {
-                (partition.objects, partition.clock) = Default::default();
+                partition.objects.clear();
+                partition.clock = Default::default();
                 partition.bootstrapping = true;
             }
         }

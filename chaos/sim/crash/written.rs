@@ -115,7 +115,9 @@ impl WrittenStore {
             records.extend(locations.into_iter().map(|(location, _)| (record.clone(), location)));
             harness.step_jobs().unwrap();
             let key_files = disk.file_names().iter().filter(|name| name.starts_with("keys-")).count();
-            behind += usize::from(key_files >= sealed);
+            if key_files >= sealed {
+                behind += 1;
+            }
         }
         if shutdown == ShutdownKind::Close {
             harness.close().unwrap();

@@ -390,7 +390,10 @@ impl State {
             }
             *left -= 1;
         }
-        let fails = operation.as_directory_call().filter(|_| self.faults.next_directory_call_fails());
+        let fails = match operation.as_directory_call() {
+            Some(call) if self.faults.next_directory_call_fails() => Some(call),
+            _ => None,
+        };
         let failed = fails.map(|(call, file)| failure(DiskErrorKind::Failed, call, file, "input/output error"));
         if let Some(recording) = &mut self.recording {
             recording.push(operation);

@@ -30,7 +30,9 @@ impl Counters {
 
     /// Adds all counters of `other`.
     pub fn merge(&mut self, other: &Counters) {
-        other.0.iter().for_each(|(name, count)| self.add(name, *count));
+        for (name, count) in &other.0 {
+            self.add(name, *count);
+        }
     }
 }
 

@@ -114,7 +114,9 @@ pub(crate) fn restore_cluster(world: &mut World) {
     for _ in 0..=world.clients.oracle().replicas() {
         world.clients.oracle_mut().lose_disk(world.cx.now());
     }
-    (0..world.nodes.len()).for_each(|node| world.kill(node));
+    for node in 0..world.nodes.len() {
+        world.kill(node);
+    }
     world.cx.events().cancel(|event| matches!(event, Event::Deliver { .. } | Event::Gossip { .. }));
     world.clients.on_cluster_restore();
     world.monitor.forget_layouts();

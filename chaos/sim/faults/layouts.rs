@@ -92,10 +92,12 @@ impl LayoutOperator {
     /// replicas.
     fn draw_change(&self, world: &mut World, from: &Layout) -> Option<Layout> {
         let random = world.cx.stream(Stream::Layout);
-        if let Some(max_replicas) = self.max_replicas.filter(|_| random.chance(0.3)) {
+        if let Some(max_replicas) = self.max_replicas
+            && random.chance(0.3)
+        {
             let replicas = random.between(1, max_replicas as u64) as usize;
             let possible = replicas != from.replicas && replicas <= from.nodes.len();
-            return possible.then(|| from.change(from.nodes.clone(), replicas).ok()).flatten();
+            return if possible { from.change(from.nodes.clone(), replicas).ok() } else { None };
         }
         let mut nodes = from.nodes.clone();
         let spare = random.pick(&world.nodes.spares(from)).cloned();

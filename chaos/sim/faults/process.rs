@@ -16,7 +16,9 @@ const MAX_DOWNTIME: Duration = Duration::from_secs(8);
 
 pub(super) fn crash(world: &mut World, node: usize) {
     let nodes = if world.cx.random().chance(WHOLE_CLUSTER) { 0..world.nodes.len() } else { node..node + 1 };
-    nodes.for_each(|node| world.crash(node));
+    for node in nodes {
+        world.crash(node);
+    }
 }
 
 /// Crashes `node`, or occasionally all nodes, which lose their stores but keep their other files. Returns `false` if neither is possible now.
@@ -43,8 +45,12 @@ pub(crate) fn restart_in_memory(world: &mut World, node: usize) {
 /// Stops all nodes, and schedules their starts at different times. No earlier write survives.
 pub(crate) fn restart_all_in_memory(world: &mut World) {
     world.cx.count("memory: all nodes restarted");
-    (0..=world.clients.oracle().replicas()).for_each(|_| world.record_disk_loss());
-    (0..world.nodes.len()).for_each(|node| lose_store(world, node));
+    for _ in 0..=world.clients.oracle().replicas() {
+        world.record_disk_loss();
+    }
+    for node in 0..world.nodes.len() {
+        lose_store(world, node);
+    }
     world.cx.events().cancel(|event| matches!(event, Event::Deliver { .. } | Event::Gossip { .. }));
     world.clients.on_cluster_restore();
 }

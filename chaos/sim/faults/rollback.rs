@@ -54,7 +54,7 @@ fn maybe_revert(world: &mut World, node: usize, random: &mut Random) {
     let records = records_of(world, node);
     let metadata = &world.nodes[node].metadata;
     let behind: Option<Vec<bool>> = records.iter().map(|record| metadata.is_snapshot_behind(*record)).collect();
-    let to_snapshot = behind.filter(|_| random.chance(ROLLBACKS));
+    let to_snapshot = if behind.is_some() && random.chance(ROLLBACKS) { behind } else { None };
     if to_snapshot.is_none() && !random.chance(FIRST_DAY_DIRECTORIES) {
         return;
     }
@@ -88,7 +88,9 @@ fn maybe_revert(world: &mut World, node: usize, random: &mut Random) {
         world.nodes[node].metadata.require_rollback_detection();
     }
     if random.chance(CLUSTER_CRASHES) {
-        (0..world.nodes.len()).for_each(|peer| world.crash(peer));
+        for peer in 0..world.nodes.len() {
+            world.crash(peer);
+        }
     }
     let delay = world.cx.long_tailed(10, 10_000);
     world.cx.after(delay, Event::Restart { node });

@@ -129,7 +129,8 @@ impl DunlinMachine {
         if name == "keys" || blocks.len() < 2 || !fork.chance(0.2) {
             return self.flip(name, &flips);
         }
-        let [from, to] = [(); 2].map(|()| fork.below(blocks.len() as u64) as usize);
+        let from = fork.below(blocks.len() as u64) as usize;
+        let to = fork.below(blocks.len() as u64) as usize;
         let block = if fork.chance(SHARE_OF_STALE_BLOCKS) { &[0; BLOCK_BYTES] } else { blocks[from] };
         block != &contents[to * BLOCK_BYTES..][..BLOCK_BYTES] && self.disk.overwrite(name, to * BLOCK_BYTES, block)
     }
@@ -480,12 +481,16 @@ impl Process for DunlinProcess {
         // Queries meet indexes that are absent, partly built, complete or just removed.
         if query.filter.is_some() {
             let whole_value = Pointer::try_from(String::new()).expect("the empty pointer is valid");
-            indexes.extend(self.random.chance(0.9).then(|| IndexDefinition::new(Default::default(), whole_value)));
+            if self.random.chance(0.9) {
+                indexes.push(IndexDefinition::new(Default::default(), whole_value));
+            }
             is_slow = self.random.chance(0.1);
             self.indexes.clone_from(&indexes);
             // An armed fault is meant for the log.
             let updates = if self.disk.has_pending_faults() { 0 } else { self.random.below(4) };
-            (0..updates).for_each(|_| drop(self.finder.update_indexes(&snapshot, &indexes, self.reserve.bytes())));
+            for _ in 0..updates {
+                drop(self.finder.update_indexes(&snapshot, &indexes, self.reserve.bytes()));
+            }
         }
         self.merge_files();
         self.finder.page(&snapshot, Search { query, wanted: &wanted, indexes: &indexes, is_due: &|| is_slow }).ok()

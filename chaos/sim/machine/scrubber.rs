@@ -85,7 +85,7 @@ impl<D: Disk> Scrubber<D> {
             },
             None => {
                 self.cursor = 0;
-                self.rounds = self.rounds + 1;
+                self.rounds += 1;
                 JobStep::Finished("scrub: round completed")
             }
         }

@@ -182,8 +182,12 @@ impl SimNode {
     /// Drops the process with its queued appends. Returns `false` if none was running.
     pub(crate) fn stop(&mut self, cx: &mut Context) -> bool {
         let Some(driver) = self.driver.take() else { return false };
-        self.lost_writes |= driver.has_unstored_writes();
-        driver.unfinished_steps().for_each(|step| cx.count(&format!("{step}, then process exit")));
+        if driver.has_unstored_writes() {
+            self.lost_writes = true;
+        }
+        for step in driver.unfinished_steps() {
+            cx.count(&format!("{step}, then process exit"));
+        }
         cx.record(self.index, "process exit", self.boot, 0);
         self.paused_until = Time(0);
         true
@@ -276,7 +280,9 @@ impl SimNode {
             (Job::Scrub, Phase::Safety) => (Stream::Scrub, cx.config().scrub),
             (Job::Scrub, Phase::Liveness) => (Stream::Scrub, cx.config().scrub.map(|_| FAST_SCRUB_STEP)),
         };
-        if let Some(mean) = mean.filter(|_| self.is_running()) {
+        if let Some(mean) = mean
+            && self.is_running()
+        {
             let delay = cx.interval(stream, mean * slowdown);
             self.after(cx, delay, ProcessEvent::Job(job));
         }

@@ -148,7 +148,9 @@ impl Storage {
 
     /// Returns whether all injected corruption has been found. `rounds` is `None` if no process is running.
     pub(super) fn update_scrubbed(&mut self, rounds: Option<u64>) -> bool {
-        self.required_scrub_rounds.take_if(|required| rounds >= Some(*required));
+        if self.required_scrub_rounds.is_some_and(|required| rounds >= Some(required)) {
+            self.required_scrub_rounds = None;
+        }
         self.required_scrub_rounds.is_none()
     }
 }

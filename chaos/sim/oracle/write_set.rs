@@ -47,7 +47,10 @@ impl WriteSet {
             let base = at as u32 * 64;
             let mut word = *word;
             std::iter::from_fn(move || {
-                let bit = (word != 0).then(|| word.trailing_zeros())?;
+                if word == 0 {
+                    return None;
+                }
+                let bit = word.trailing_zeros();
                 word &= word - 1;
                 Some(WriteId(base + bit))
             })

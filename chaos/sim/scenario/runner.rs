@@ -107,12 +107,16 @@ impl<'a> Runner<'a> {
         match step {
             Step::Cluster { .. } | Step::Spare(_) | Step::Placement { .. } => {}
             Step::Request { client, key, node, action } => return self.request(client, key, *node, action),
-            Step::Crash(nodes) => nodes.iter().for_each(|node| {
-                world.kill(*node);
-                world.cut_power(*node);
-            }),
+            Step::Crash(nodes) => {
+                for node in nodes.iter() {
+                    world.kill(*node);
+                    world.cut_power(*node);
+                }
+            }
             Step::Restart(nodes) => {
-                nodes.iter().for_each(|node| world.restart(*node));
+                for node in nodes.iter() {
+                    world.restart(*node);
+                }
                 self.simulation.run_for(STARTUP_TIME);
             }
             Step::DiskLost(node) => {
@@ -131,7 +135,11 @@ impl<'a> Runner<'a> {
                 restore_cluster(world)
             }
             Step::Restore => return Err("the cluster has no backup".into()),
-            Step::Pause(nodes, duration) => nodes.iter().for_each(|node| world.pause(*node, *duration)),
+            Step::Pause(nodes, duration) => {
+                for node in nodes.iter() {
+                    world.pause(*node, *duration);
+                }
+            }
             Step::Isolate(nodes) => world.transport.network().isolate(nodes, world.nodes.len()),
             Step::Heal => world.transport.network().heal_partitions(),
             Step::ClockJumps(node, by_ms) => world.nodes[*node].clock.jump(*by_ms),

@@ -179,7 +179,10 @@ impl World {
         let target = &mut self.nodes[node];
         let now = self.cx.now();
         let is_current = target.boot() == boot;
-        let Some(driver) = target.driver_mut().filter(|_| is_current) else { return };
+        let Some(driver) = target.driver_mut() else { return };
+        if !is_current {
+            return;
+        }
         match event {
             ProcessEvent::Tick => {
                 if driver.tick().fire(now) {
@@ -228,7 +231,9 @@ impl World {
             Message::Replicate(ReplicateRequest { key, state, .. }) => workload.delivered(to, key, state),
             Message::ReadResponse { reply: ReadReply::State(state), .. } => workload.read_response_delivered(to, state),
             Message::AntiEntropy(AntiEntropyMessage::PullResponse(PullResponse { objects, .. })) => {
-                objects.iter().for_each(|object| workload.delivered(to, &object.key, &object.state));
+                for object in objects.iter() {
+                    workload.delivered(to, &object.key, &object.state);
+                }
             }
             _ => {}
         }
@@ -364,7 +369,9 @@ impl World {
         self.check_sync_failure(node, arming);
         let completion = match result {
             FlushResult::Batch { responses, durable } => {
-                durable.iter().for_each(|record| self.clients.record_durable(node, record));
+                for record in durable.iter() {
+                    self.clients.record_durable(node, record);
+                }
                 self.cx.record(node, "flush", responses.len() as u64, 0);
                 if durable.is_empty() {
                     self.cx.count("disk: append failed");
@@ -410,7 +417,9 @@ impl World {
             driver.log().end_rotation();
         }
         self.feed(node, Input::ActorRotated { actor });
-        if let Some(driver) = self.nodes[node].driver_mut().filter(|_| resets_clocks) {
+        if let Some(driver) = self.nodes[node].driver_mut()
+            && resets_clocks
+        {
             self.clients.record_clock_reset(node, &driver.take_corrupt_partitions());
         }
         self.send_control(node, ControlInput::ActorRotated { actor });
@@ -506,7 +515,9 @@ impl World {
             ControlEffect::Members(events) => {
                 let now = cx.now();
                 let is_up = |id| nodes.index_of(id).is_some_and(|peer| transport.is_reachable(now, nodes, node, peer));
-                events.iter().for_each(|event| count_member_event(cx, node, event, is_up));
+                for event in events.iter() {
+                    count_member_event(cx, node, event, is_up);
+                }
             }
             ControlEffect::Persist(state) => nodes[node].after_io(cx, ProcessEvent::LayoutsDurable(state)),
             ControlEffect::Applied { request, result } => {

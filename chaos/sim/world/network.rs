@@ -67,10 +67,11 @@ impl Network {
     /// Queues a message that occupies `link` for `duration`. Returns when it has been sent, unless the queue is full.
     pub(super) fn transmit(&mut self, now: Time, link: (usize, usize), duration: Duration) -> Option<Time> {
         let busy_until = self.busy_until.entry(link).or_default();
-        (busy_until.since(now) <= MAX_QUEUE_DELAY).then(|| {
-            *busy_until = now.max(*busy_until) + duration;
-            *busy_until
-        })
+        if busy_until.since(now) > MAX_QUEUE_DELAY {
+            return None;
+        }
+        *busy_until = now.max(*busy_until) + duration;
+        Some(*busy_until)
     }
 
     /// Returns the arrival times of a message that is sent now. There may be none, one or several.

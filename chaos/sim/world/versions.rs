@@ -35,7 +35,10 @@ pub(super) fn install_binary(world: &mut World, node: usize) {
 pub(super) fn handshake(world: &mut World, node: usize) {
     let nodes = &world.nodes;
     let own = world.nodes[node].versions();
-    let Some(view) = nodes[node].view().filter(|_| own.supported != VersionRange::SUPPORTED) else { return };
+    let Some(view) = nodes[node].view() else { return };
+    if own.supported == VersionRange::SUPPORTED {
+        return;
+    }
     let mut peers = (0..nodes.len()).filter(|peer| world.transport.is_connected(nodes, node, *peer));
     let checked = view.layouts.check_binary(own.supported);
     if let Err(error) = checked.and_then(|()| peers.try_for_each(|peer| own.check_against(nodes[peer].versions()))) {

@@ -26,7 +26,9 @@ impl Scratch {
         for file in String::from_utf8_lossy(&git.stderr(Stdio::inherit()).output()?.stdout).split('\0') {
             let from = Path::new(ROOT).join(file);
             let to = scratch.0.join(file);
-            if let Some(directory) = to.parent().filter(|_| from.is_file()) {
+            if let Some(directory) = to.parent()
+                && from.is_file()
+            {
                 fs::create_dir_all(directory)?;
                 // Unlike `fs::copy` on macOS, this renews the modification time, so cargo cannot reuse a patched build.
                 fs::write(&to, fs::read(from)?)?;

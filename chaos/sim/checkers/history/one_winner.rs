@@ -24,9 +24,13 @@ pub fn check_one_winner(oracle: &Oracle, conditions: &BTreeMap<WriteId, Conditio
     let won = writes()
         .filter(|(id, write)| write.status == WriteStatus::Acknowledged && conditions.get(id) == Some(condition));
     let winners: Vec<WriteId> = won.map(|(id, _)| id).collect();
-    (winners.len() > allowed).then(|| {
-        Violation::new(Property::OneWinner, format!("{winners:?} of key {key} all passed the condition {condition:?}"))
-    })
+    if winners.len() <= allowed {
+        return None;
+    }
+    Some(Violation::new(
+        Property::OneWinner,
+        format!("{winners:?} of key {key} all passed the condition {condition:?}"),
+    ))
 }
 
 #[cfg(test)]

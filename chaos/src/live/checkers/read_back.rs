@@ -153,7 +153,9 @@ impl Readers {
         };
         let mut inner = self.inner();
         inner.results.reads += 1;
-        inner.results.retried += u64::from(tries > 1);
+        if tries > 1 {
+            inner.results.retried += 1;
+        }
         let wrong = check_read(state, &found, self.quorum).err().or_else(|| {
             let must_agree = self.quorum.agreement == Agreement::Required;
             inner.disagreement(number, state, &found).filter(|_| must_agree)

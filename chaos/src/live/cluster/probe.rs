@@ -87,7 +87,8 @@ impl Probe {
     pub(crate) async fn partitions(&self, node: usize) -> Result<Vec<ReplicaSummary>, String> {
         let Partitions { partitions } = self.json(node, "/cluster/partitions").await?;
         let summary = |PartitionStatus { partition, clock, data, complete, keys, .. }| {
-            let [clock, data] = [clock, data].map(|hash| format!("{hash:016x}"));
+            let clock = format!("{clock:016x}");
+            let data = format!("{data:016x}");
             ReplicaSummary { partition, clock, data, complete, keys: keys as u64 }
         };
         Ok(partitions.into_iter().map(summary).collect())

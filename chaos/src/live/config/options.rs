@@ -172,7 +172,9 @@ impl Options {
         words.extend(self.records.map(|records| format!("--records {records}")));
         words.extend(self.binary.as_ref().map(|path| format!("--binary {}", path.display())));
         words.extend(self.old_binary.as_ref().map(|path| format!("--old-binary {}", path.display())));
-        words.extend(self.strict.then(|| "--strict".into()));
+        if self.strict {
+            words.push("--strict".into());
+        }
         words.join(" ")
     }
 }

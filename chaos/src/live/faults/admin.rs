@@ -113,7 +113,8 @@ pub(crate) async fn race_changes(harness: &mut Harness) -> Result<String, String
         operator.cluster_command(url, &["leave", name]).await?;
     }
     let version = harness.probe().plan(at_nodes[0]).await?.version.after;
-    let [one, other] = [&urls[0], &urls[1]].map(|url| operator.cluster_command(url, &APPLY));
+    let one = operator.cluster_command(&urls[0], &APPLY);
+    let other = operator.cluster_command(&urls[1], &APPLY);
     let (one, other) = tokio::join!(one, other);
     let (winner, message) = match (one, other) {
         (Ok(()), Err(message)) => (0, message),

@@ -206,7 +206,9 @@ impl ExternalRun<'_> {
             deleting.spawn(async move {
                 let mut left = 0;
                 for key in keys.iter().skip(first).step_by(clients) {
-                    left += usize::from(cluster.delete(key).await.is_err());
+                    if cluster.delete(key).await.is_err() {
+                        left += 1;
+                    }
                 }
                 left
             });

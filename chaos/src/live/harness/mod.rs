@@ -91,7 +91,7 @@ impl Harness {
         let topology = scenario.sites().unwrap_or(Topology::single_zone(options.nodes as usize));
         let nodes = topology.nodes;
         let more = scenario.joining_nodes();
-        let link_random = scenario.disturbs_links().then(|| random.fork());
+        let link_random = if scenario.disturbs_links() { Some(random.fork()) } else { None };
         let first = options.old_binary.as_ref().filter(|_| scenario == Scenario::Upgrade).unwrap_or(&binary);
         let cluster = Cluster::create(first, (topology, more), options.partitions, options.keep_policy(), link_random)?;
         let history = Arc::new(History::create(&cluster.directory().join("history.ndjson"))?);

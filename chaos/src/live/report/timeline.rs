@@ -84,9 +84,12 @@ fn intervals(samples: &[Sample], latencies_us: &[u32]) -> Vec<Interval> {
     let together = samples.len().saturating_sub(1).div_ceil(MAX_INTERVALS).max(1);
     let mut ends: Vec<&Sample> = samples.iter().step_by(together).collect();
     // The last interval may be shorter.
-    ends.extend(samples.last().filter(|_| samples.len() % together != 1 && together > 1));
+    if samples.len() % together != 1 && together > 1 {
+        ends.extend(samples.last());
+    }
     let interval = |pair: &[&Sample]| {
-        let [from, to] = [pair[0], pair[1]];
+        let from = pair[0];
+        let to = pair[1];
         let length = Duration::from_millis(to.at_ms - from.at_ms);
         Interval {
             from_ms: from.at_ms,

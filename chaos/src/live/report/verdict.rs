@@ -250,8 +250,10 @@ fn records(report: &Report) -> Vec<String> {
 fn convergence(report: &Report) -> Option<String> {
     let longest_ms = report.convergence.iter().filter_map(|found| found.since_rest_ms).max()?;
     let limit_ms = CONVERGENCE_LIMIT.as_millis() as u64;
-    (longest_ms > limit_ms)
-        .then(|| format!("convergence: replicas became equal after {longest_ms} ms; the limit is {limit_ms} ms"))
+    if longest_ms <= limit_ms {
+        return None;
+    }
+    Some(format!("convergence: replicas became equal after {longest_ms} ms; the limit is {limit_ms} ms"))
 }
 
 fn hints(report: &Report) -> Vec<String> {

@@ -125,7 +125,9 @@ fn record(harness: &mut Harness, phase: Phase, ordinary: Latencies, errors: &[St
     };
     let report = &mut harness.report;
     let count = errors.len();
-    report.violations.extend((!is_expected).then(|| format!("{phase:?}: the hostile user got {statuses:?}")));
+    if !is_expected {
+        report.violations.push(format!("{phase:?}: the hostile user got {statuses:?}"));
+    }
     report
         .violations
         .extend(errors.first().map(|first| format!("{phase:?}: {count} ordinary requests failed: {first}")));

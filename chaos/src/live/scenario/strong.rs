@@ -88,12 +88,17 @@ async fn inject_faults(harness: &mut Harness, clients: &StrongClients) -> Result
     while begun.elapsed() < shortest || (begun.elapsed() < longest && !clients.is_conclusive()) {
         let mut faults = vec![Fault::Kill, Fault::Pause, Fault::Partition];
         let is_odd = round % 2 == 1;
-        faults.extend(harness.random.pick(&[Fault::KillMajority, Fault::KillAll]).copied().filter(|_| is_odd));
+        let mass_kill = harness.random.pick(&[Fault::KillMajority, Fault::KillAll]).copied();
+        if is_odd {
+            faults.extend(mass_kill);
+        }
         harness.random.shuffle(&mut faults);
         let mut version = None;
         for fault in faults {
             sleep(CALM).await;
-            if let Some(name) = spare.as_ref().filter(|_| version.is_none()) {
+            if let Some(name) = spare.as_ref()
+                && version.is_none()
+            {
                 version = Some(admin::apply(harness, 0, &[if is_odd { "join" } else { "leave" }, name]).await?);
             }
             healed_ms = inject_and_heal(harness, fault).await?;

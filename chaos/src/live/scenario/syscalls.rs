@@ -257,7 +257,9 @@ fn draw(seed: u64, points: usize, short: &CallCounts, long: &CallCounts) -> Vec<
         .flat_map(|(fault, call, weight)| (0..*weight).map(|_| (*fault, *call)))
         .collect();
     let mut drawn = Vec::new();
-    while let Some((fault, call)) = random.pick(&mix).copied().filter(|_| drawn.len() < points) {
+    while let Some((fault, call)) = random.pick(&mix).copied()
+        && drawn.len() < points
+    {
         // Halve the counts, because points run in parallel and are slower than the dry runs.
         let seen = |calls: &CallCounts| calls.get(call).map_or(1, |count| count.div_ceil(2));
         let few = seen(short);

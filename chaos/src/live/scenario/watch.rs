@@ -51,7 +51,8 @@ pub(super) async fn watch(harness: &mut Harness) -> Result<(), String> {
 
 /// Injects and heals one fault. Returns the run time at which it ended.
 async fn disturb(harness: &mut Harness, step: Step) -> Result<u64, String> {
-    let (all, victim): (Vec<usize>, _) = ((0..harness.cluster.nodes.len()).collect(), harness.any_node());
+    let all: Vec<usize> = (0..harness.cluster.nodes.len()).collect();
+    let victim = harness.any_node();
     sleep(STEP_TIME / 3).await;
     match step {
         Step::Kill => process::kill(harness, &[victim])?,

@@ -75,8 +75,8 @@ impl Load {
     ) -> Load {
         let rounds = Rounds::One;
         let again = Vec::new();
-        let stats = LoadStats::default();
-        let inner = Inner { next: 0, due: Instant::now(), rounds, retry_queue: again, random, stats };
+        let inner =
+            Inner { next: 0, due: Instant::now(), rounds, retry_queue: again, random, stats: LoadStats::default() };
         Load {
             tracker,
             records,
@@ -281,7 +281,9 @@ impl Load {
         };
         {
             let mut inner = self.inner();
-            inner.stats.retried += u64::from(attempts > 1);
+            if attempts > 1 {
+                inner.stats.retried += 1;
+            }
             inner.stats.record_outcome(number, outcome);
         }
         self.settled.send_modify(|settled| *settled += 1);

@@ -84,7 +84,9 @@ impl LoadStats {
         let before = self.states[record];
         self.states[record] = match outcome {
             Ok(Latency { latency_us, node }) => {
-                self.acknowledged += u64::from(before != Some(RecordState::Acknowledged));
+                if before != Some(RecordState::Acknowledged) {
+                    self.acknowledged += 1;
+                }
                 self.latencies_us.push(latency_us);
                 self.latency_nodes.push(node);
                 Some(RecordState::Acknowledged)

@@ -46,8 +46,13 @@ impl NodeTracker {
         let record = NodeRecord { up: true, kills: 0, stopping: false };
         let mut records = vec![record; up];
         records.resize(names.len(), NodeRecord { up: false, ..record });
-        let (last_fault_ms, tally) = Default::default();
-        NodeTracker { started: Instant::now(), names, nodes: Mutex::new(records), last_fault_ms, tally }
+        NodeTracker {
+            started: Instant::now(),
+            names,
+            nodes: Mutex::new(records),
+            last_fault_ms: Mutex::default(),
+            tally: Mutex::default(),
+        }
     }
 
     /// Returns the run time: milliseconds since the start of the run.

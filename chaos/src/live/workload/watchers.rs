@@ -107,7 +107,10 @@ async fn apply_events(mut watch: Watch, copy: latest::Sender<(Contents, usize)>)
         copy.send_modify(|(contents, resets)| match event {
             WatchEvent::Put { key, item, .. } => _ = contents.insert(key, state_of(&item)),
             WatchEvent::Delete { key } => _ = contents.remove(&key),
-            WatchEvent::Reset => (*contents, *resets) = (Contents::new(), *resets + 1),
+            WatchEvent::Reset => {
+                *contents = Contents::new();
+                *resets += 1;
+            }
             WatchEvent::Synced => {}
         });
     }

@@ -109,7 +109,7 @@ impl Rollout {
             self.wait_for_status(harness).await?;
         }
         let pause = harness.duration() / (PHASES.len() * (NODES + 1)) as u32;
-        let victim = phase.has_kill().then(|| harness.any_node());
+        let victim = if phase.has_kill() { Some(harness.any_node()) } else { None };
         for node in 0..NODES {
             sleep(pause).await;
             if victim == Some(node) {

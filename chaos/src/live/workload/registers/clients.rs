@@ -128,8 +128,17 @@ impl Registers {
         prefix: String,
         random: Random,
     ) -> Registers {
-        let (registers, additions_drawn, sets, gets, report, violations) = Default::default();
-        let inner = Inner { random, now: 0, drawn: 0, registers, additions_drawn, sets, gets, report, violations };
+        let inner = Inner {
+            random,
+            now: 0,
+            drawn: 0,
+            registers: Vec::new(),
+            additions_drawn: 0,
+            sets: Vec::new(),
+            gets: Vec::new(),
+            report: RegisterReport::default(),
+            violations: Vec::new(),
+        };
         let client = client.with_timeout(RESPONSE_TIMEOUT);
         let inner = Mutex::new(inner);
         let halted = AtomicBool::new(false);
@@ -323,7 +332,9 @@ impl Registers {
         let (began, Sent { result, latency_us }) = self.get(register, attempt.node, quorum).await;
         let read = self.record_read(register, attempt.node, quorum, began, &result);
         self.count_read(attempt, quorum, &result);
-        self.inner().gets.extend(read.is_ok().then_some(Latency { latency_us, node: attempt.node }));
+        if read.is_ok() {
+            self.inner().gets.push(Latency { latency_us, node: attempt.node });
+        }
         read.ok()
     }
 
@@ -376,7 +387,9 @@ impl Registers {
             let name = self.tracker.name(node);
             inner.violations.push(format!("register {register} through {name}: {wrong}"));
         })?;
-        inner.report.reads += u64::from(quorum != Quorum::All);
+        if quorum != Quorum::All {
+            inner.report.reads += 1;
+        }
         inner.report.max_siblings = inner.report.max_siblings.max(shown.len());
         inner.register(register).reads.push(Read { quorum, began, ended, shown: shown.clone() });
         for (id, dot) in shown.iter().zip(view.values).filter_map(|(id, (_, dot))| Some((*id, dot?))) {
@@ -443,7 +456,9 @@ impl Registers {
         };
         let omitted = wrong.len().saturating_sub(MAX_REPORTED);
         wrong.truncate(MAX_REPORTED);
-        wrong.extend((omitted > 0).then(|| format!("and {omitted} more register violations")));
+        if omitted > 0 {
+            wrong.push(format!("and {omitted} more register violations"));
+        }
         (report, wrong)
     }
 
@@ -468,7 +483,9 @@ impl Registers {
         let inner = &mut *self.inner();
         inner.sets[number].additions[element] = WriteStatus::of(outcome, inner.tick());
         inner.count(quorum, outcome, self.tracker.since_fault_ms(attempt));
-        inner.report.additions += u64::from(outcome == Outcome::Acknowledged);
+        if outcome == Outcome::Acknowledged {
+            inner.report.additions += 1;
+        }
         if let Outcome::Failed(FailureClass::Rejected, _) = outcome {
             inner.violations.push(format!("{name}: unexpected response {:?}", Observed::of(&result)));
         }

@@ -97,17 +97,29 @@ impl From<Group> for String {
 impl Operation {
     /// Returns an operation without reads or writes, whose outcome is not known yet.
     pub(super) fn new(group: Group, node: usize, start_us: u64) -> Operation {
-        let reads = Vec::new();
-        let writes = Vec::new();
-        Operation { group, node, start_us, end_us: None, reads, mismatch: None, writes, revision: None }
+        Operation {
+            group,
+            node,
+            start_us,
+            end_us: None,
+            reads: Vec::new(),
+            mismatch: None,
+            writes: Vec::new(),
+            revision: None,
+        }
     }
 }
 
 impl History {
     pub(super) fn new() -> History {
-        let groups = BTreeMap::new();
-        let violations = Vec::new();
-        History { started: Instant::now(), last_serial: 0, current: (0, 0), groups, refused: 0, violations }
+        History {
+            started: Instant::now(),
+            last_serial: 0,
+            current: (0, 0),
+            groups: BTreeMap::new(),
+            refused: 0,
+            violations: Vec::new(),
+        }
     }
 
     pub(super) fn now_us(&self) -> u64 {
