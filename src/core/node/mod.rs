@@ -27,6 +27,7 @@ mod coordinator;
 mod core;
 mod handoff;
 mod local;
+mod prefetch;
 mod rate_control;
 mod rebalance;
 mod replica;

@@ -13,6 +13,7 @@ use super::local::{
     Change, Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, RestoredClock,
     Update,
 };
+use super::prefetch::prefetch_keys;
 use super::rate_control::RateControl;
 use super::rebalance::{Rebalance, Resync, Transition};
 use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
@@ -21,8 +22,7 @@ use super::strong::{self, Strong};
 use super::watch::ChangeLog;
 use crate::control::View;
 use crate::replication::{
-    AntiEntropyMessage, ClockReport, Failure, Forwarding, Message, ReadRequest, Refusal, ReplicateRequest, RequestId,
-    StrongMessage, StrongResponse,
+    AntiEntropyMessage, ClockReport, Failure, Forwarding, Message, Refusal, RequestId, StrongMessage, StrongResponse,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{NodeId, Now, Time};
@@ -540,18 +540,7 @@ impl Shard {
 
     /// Loads the state of the keys that `inputs` refer to into the CPU cache.
     pub(super) fn prefetch(&self, inputs: &[Input]) {
-        let mut appended = self.store.appended_keys();
-        let keys = inputs.iter().filter_map(|input| match input {
-            Input::Store { response: StoreResponse::Appended { .. }, .. } => appended.next().flatten(),
-            Input::Command { command, .. } => Some(&command.key),
-            Input::Message { message, .. } => match message {
-                Message::Read(ReadRequest { key, .. }) | Message::Replicate(ReplicateRequest { key, .. }) => Some(key),
-                Message::ReadResponse { request: RequestId::Write(id), .. } => self.coordinator.key_of(*id),
-                _ => None,
-            },
-            _ => None,
-        });
-        self.store.prefetch(self.cx.view.layout(), keys);
+        prefetch_keys(&self.cx, &self.store, &self.coordinator, inputs);
     }
 
     pub(super) fn deadline(&self) -> Time {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `acceptor` | Votes on registers and reports them to readers |
 //! | `proposer` | Runs the Paxos rounds of one partition |
+//! | `backoff` | Lengthens a proposer's timeouts and pauses while its rounds fail |
 //! | `edit`, `evaluate`, `voters` | Compute the next register |
 //! | `replicate` | Stores chosen writes as ordinary objects |
 //! | `read` | Reads registers from a quorum |
@@ -12,6 +13,7 @@
 //! | `trace` | Records the calls of the requests that have `?explain` |
 
 pub(super) mod acceptor;
+mod backoff;
 mod edit;
 pub(super) mod evaluate;
 pub(super) mod executor;

@@ -2,6 +2,7 @@
 //!
 //! The proposer keeps its ballot until a round fails, so a round normally costs one round trip and one fsync.
 
+use super::backoff::Backoff;
 use super::edit::Edit;
 use super::executor::Io;
 use super::losses::Loss;
@@ -48,16 +49,8 @@ const MAX_DEFERRAL: Duration = Duration::from_millis(600);
 /// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
 const MAX_ANCESTRY: usize = 8;
 
-/// Time limit of a Paxos phase. It doubles with each consecutive failure, so that slow disks still make progress.
-const MIN_PHASE_TIMEOUT: Duration = Duration::from_secs(1);
-const MAX_PHASE_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Longest random pause after the first failure. It doubles with each consecutive failure.
-const MIN_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_millis(250);
-
-/// Longest random pause after a repeated preemption, which also grows with the duration of the failed round.
-const MAX_PREEMPTED_BACKOFF: Duration = Duration::from_secs(2);
+/// The pause while the register is too full for any waiting step.
+const FULL_REGISTER_PAUSE: Duration = Duration::from_millis(10);
 
 /// A step and the task that waits for its result.
 #[derive(Debug)]
@@ -119,7 +112,7 @@ struct Proposer {
     /// The acceptors of the last round.
     responders: Voters,
     maintenance: Maintenance,
-    failures: u32,
+    backoff: Backoff,
 }
 
 /// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
@@ -162,7 +155,7 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
         unchanged_since: Default::default(),
         responders: Voters::new(),
         maintenance: Maintenance::None,
-        failures: 0,
+        backoff: Backoff::default(),
     };
     io.spawn(proposer.run());
     ProposerHandle(sender)
@@ -219,8 +212,8 @@ impl Proposer {
                         self.reply(&proposal, Err(failure.clone()));
                     }
                 }
-                self.io.sleep_until(self.io.jittered(self.backoff(began))).await;
-                self.failures += 1;
+                self.io.sleep_until(self.io.jittered(self.max_pause(began))).await;
+                self.backoff.on_failure();
             }
         }
     }
@@ -270,23 +263,18 @@ impl Proposer {
         }
     }
 
-    fn scaled(&self, duration: Duration) -> Duration {
-        duration * (1 << self.failures.min(8))
-    }
-
     /// Returns the longest pause after a failed round that started at `began`.
-    ///
-    /// A competing proposer needs two round trips. If every pause were shorter, proposers with slow disks or links
-    /// would keep preempting each other.
-    fn backoff(&self, began: Time) -> Duration {
+    fn max_pause(&self, began: Time) -> Duration {
         let is_preempted = self.highest_ballot.proposer != self.id;
-        let rounds = if is_preempted { 2 * self.failures.min(4) } else { 0 };
-        let for_competitor = (self.io.now().time.since(began) * rounds).min(MAX_PREEMPTED_BACKOFF);
-        self.scaled(MIN_BACKOFF).min(MAX_BACKOFF).max(for_competitor)
+        if is_preempted {
+            self.backoff.max_pause_after_preemption(self.io.now().time.since(began))
+        } else {
+            self.backoff.max_pause()
+        }
     }
 
     fn phase_deadline(&self) -> Time {
-        self.io.after(self.scaled(MIN_PHASE_TIMEOUT).min(MAX_PHASE_TIMEOUT))
+        self.io.after(self.backoff.phase_timeout())
     }
 
     /// Fails if too few of the register's voters are up. Nothing is proposed then, so no outcome becomes unknown.
@@ -451,7 +439,7 @@ impl Proposer {
         let batch = self.take_batch(edit.register().bytes());
         if batch.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
             // The register is full. Wait until some of its writes are stored.
-            self.io.sleep_until(self.io.after(MIN_BACKOFF)).await;
+            self.io.sleep_until(self.io.after(FULL_REGISTER_PAUSE)).await;
             return Ok(());
         }
         self.stored = DotSet::EMPTY;
@@ -541,7 +529,7 @@ impl Proposer {
             }
         }
         self.io.emit(NodeEvent::StrongRoundChosen);
-        self.failures = 0;
+        self.backoff.reset();
         self.resolve_doubts(&next);
         self.store_pending(&next);
         if maintenance == Maintenance::ChangeVoters {
