@@ -45,7 +45,7 @@ use dunlin_runtime::memory::fit_settings;
 use dunlin_runtime::service::{AccessAdmin, KeyValueService, ServiceConfig, TokenSecrets};
 use dunlin_runtime::shard::builder::{DriverParts, Drivers};
 use dunlin_runtime::shard::driver::DriverExit;
-use dunlin_runtime::storage::backend::{open_disk, open_store};
+use dunlin_runtime::storage::backend::{NodeDisk, open_disk, open_store};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorCertificates;
 use dunlin_runtime::transport::limits::max_frame_bytes;
@@ -70,8 +70,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let boot_id = rand::random::<u64>();
     let certificates = CertificateWatcher::new(&settings.tls);
     let tls = initial_tls(&settings, &identity)?;
-    let disk = open_disk(&settings)?;
-    unknown_files::report(&disk);
+    let disk = open_data_directory(&settings)?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
     let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
     let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards.per_node(1));
@@ -129,16 +128,35 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator), clock.clone());
     secure_remote_access(&settings, &identity, &authenticator, &access).await?;
     state.tls = http_tls;
-    let services = &mut state.admin_services;
-    services.insert(Arc::new(access));
-    services.insert(Arc::new(StrongAdmin::new(control.clone(), cluster.clone(), &settings)));
-    services.insert(Arc::new(LayoutService::new(control, cluster, &drivers, &settings)));
-    services.insert(Arc::clone(&drivers.reports));
-    services.insert(admission);
-    services.insert(history);
-    services.insert(issuer);
+    add_cluster_services(&mut state, access, control, cluster, &drivers, &settings);
+    state.admin_services.insert(admission);
+    state.admin_services.insert(history);
+    state.admin_services.insert(issuer);
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
+}
+
+/// Locks the data directory and reports the unknown files in it.
+fn open_data_directory(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError> {
+    let disk = open_disk(settings)?;
+    unknown_files::report(&disk);
+    Ok(disk)
+}
+
+/// Adds the services with which the admin routes change policies and layouts, and query the other nodes.
+fn add_cluster_services(
+    state: &mut HttpState,
+    access: AccessAdmin,
+    control: ControlHandle,
+    cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+    drivers: &Drivers,
+    settings: &Settings,
+) {
+    let services = &mut state.admin_services;
+    services.insert(Arc::new(access));
+    services.insert(Arc::new(StrongAdmin::new(control.clone(), cluster.clone(), settings)));
+    services.insert(Arc::new(LayoutService::new(control, cluster, drivers, settings)));
+    services.insert(Arc::clone(&drivers.reports));
 }
 
 /// Loads the peer certificates, with the saved rules for admitting peers.

@@ -12,10 +12,10 @@ use crate::cluster::control_handle::ControlHandle;
 use crate::cluster::reports::ReportExchange;
 use crate::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::maintenance::compactor::{self, NodeLoad};
-use crate::maintenance::handle::{MaintenanceHandle, MaintenanceSenders, StopOnDrop};
+use crate::maintenance::handle::{MaintenanceHandle, MaintenanceRequest, MaintenanceSenders, StopOnDrop};
 use crate::maintenance::{indexer, scrubber};
 use crate::memory::{MemoryBudget, MemoryMeter};
-use crate::service::{ConsistencyMap, CoreHandle, REQUEST_QUEUE_CAPACITY};
+use crate::service::{ConsistencyMap, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 use crate::storage::backend::{NodeDisk, reserve_of};
 use crate::storage::flusher::FlushRequest;
 use crate::storage::handle::StorageHandle;
@@ -28,6 +28,7 @@ use crate::usage::Scanner;
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
+use dunlin_core::replication::Message;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::Settings;
 use dunlin_store::{DiskSpace, KeyFinder, Opened, Reader};
@@ -141,19 +142,9 @@ impl Drivers {
             consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),
         };
         let mut supervisor = Some(supervisor);
-        let mut requests = Vec::new();
+        let (requests, inputs) = shard_inputs(settings, storage, parts.received, own_messages, maintenance);
         let mut drivers = Vec::new();
-        let per_shard = node
-            .into_parts()
-            .into_iter()
-            .zip(storage)
-            .zip(parts.received)
-            .zip(maintenance.into_iter().zip(own_messages));
-        for (shard, (((node, storage), messages), (maintenance, loopback))) in per_shard.enumerate() {
-            let (sender, incoming) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
-            requests.push(sender);
-            let clients = ClientRequests::new(incoming, settings.limits.max_requests_in_flight as usize);
-            let inputs = ShardInputs { clients, storage, messages, loopback, maintenance };
+        for (shard, (node, inputs)) in node.into_parts().into_iter().zip(inputs).enumerate() {
             drivers.push(ShardDriver::new(shard, node, Arc::clone(&view), context.clone(), inputs, supervisor.take()));
         }
         let mut drivers = drivers.into_iter();
@@ -162,6 +153,26 @@ impl Drivers {
         let core = core.with_activity(activity);
         Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports: context.reports })
     }
+}
+
+/// Groups the sources of inputs by shard. Also returns the senders of each shard's client requests.
+fn shard_inputs(
+    settings: &Settings,
+    storage: Vec<StorageHandle>,
+    received: Vec<mpsc::Receiver<Received>>,
+    own_messages: Vec<mpsc::Receiver<Message>>,
+    maintenance: Vec<mpsc::Receiver<MaintenanceRequest>>,
+) -> (Vec<mpsc::Sender<CoreRequest>>, Vec<ShardInputs>) {
+    let mut requests = Vec::new();
+    let mut inputs = Vec::new();
+    let per_shard = storage.into_iter().zip(received).zip(own_messages).zip(maintenance);
+    for (((storage, messages), loopback), maintenance) in per_shard {
+        let (sender, incoming) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+        requests.push(sender);
+        let clients = ClientRequests::new(incoming, settings.limits.max_requests_in_flight as usize);
+        inputs.push(ShardInputs { clients, storage, messages, loopback, maintenance });
+    }
+    (requests, inputs)
 }
 
 fn finder_of(
