@@ -4,6 +4,7 @@ use super::counts::RegisterReport;
 use super::dot_checker;
 use super::register::{Kind, Quorum, Read, Register, Supersedes, Write, WriteStatus};
 use super::set::{self, Set};
+use super::task::{Action, Context, Task};
 use super::value::{value_of, write_of};
 use super::value_checker::{Disks, check};
 use super::view::{ENVELOPE, ReadError, View};
@@ -90,33 +91,11 @@ struct Inner {
     violations: Vec<String>,
 }
 
-/// A context token and the writes that the same response returned.
-#[derive(Debug)]
-struct Context {
-    token: String,
-    shown: Vec<WriteId>,
-}
-
 /// The result and latency of a request.
 #[derive(Debug)]
 struct Sent {
     result: Result<Response, ClientError>,
     latency_us: u32,
-}
-
-/// The next request of a client.
-#[derive(Debug)]
-struct Task {
-    attempt: Attempt,
-    register: usize,
-    quorum: Quorum,
-    action: Action,
-}
-
-#[derive(Debug)]
-enum Action {
-    Read,
-    Write(Kind, Option<Context>),
 }
 
 impl Registers {
@@ -199,10 +178,6 @@ impl Registers {
     }
 
     /// Draws the next request for a client that holds `contexts`. Returns `None` if no node is up.
-    ///
-    /// A third of the registers is always written with a context, a third never, and a third at random. Independently,
-    /// a third always uses strict quorums, a third never, and a third at random. The checkers can prove the most about
-    /// the registers that do not mix modes.
     fn draw(&self, contexts: &mut BTreeMap<usize, Context>) -> Option<Task> {
         let inner = &mut *self.inner();
         let attempt = self.tracker.choose(&mut inner.random)?;
@@ -212,24 +187,7 @@ impl Registers {
         // Drop the contexts of registers that are no longer in use.
         *contexts = contexts.split_off(&(first as usize));
         let context = contexts.remove(&register);
-        let uses_context = match register % 3 {
-            0 => true,
-            1 => false,
-            _ => inner.random.chance(0.5),
-        };
-        let is_strict = match register / 3 % 3 {
-            0 => true,
-            1 => false,
-            _ => inner.random.chance(0.5),
-        };
-        let quorum = if is_strict { Quorum::Strict } else { Quorum::Sloppy };
-        let action = match inner.random.below(10) {
-            _ if uses_context && context.is_none() => Action::Read,
-            0..3 => Action::Read,
-            3..5 => Action::Write(Kind::Delete, context.filter(|_| uses_context)),
-            _ => Action::Write(Kind::Put, context.filter(|_| uses_context)),
-        };
-        Some(Task { attempt, register, quorum, action })
+        Some(Task::draw(&mut inner.random, attempt, register, context))
     }
 
     /// Sends the request and returns the context from the response, or `None` if the request failed.

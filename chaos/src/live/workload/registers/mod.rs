@@ -12,6 +12,7 @@ mod dot_checker;
 mod lineage;
 mod register;
 mod set;
+mod task;
 #[cfg(test)]
 mod tests;
 mod value;
