@@ -201,3 +201,25 @@ fn public_functions_take_no_bool() {
         "pub fn f(g: impl Fn(u8) -> bool) -> bool {} fn put(sloppy: bool) {}",
     );
 }
+
+fn no_tuple_bindings(source: &Source) -> Vec<String> {
+    if source.is_test() {
+        return Vec::new();
+    }
+    let violation = |line| format!("{}:{line}: bind or assign each variable in its own statement", source.path);
+    source.tuple_bindings.iter().map(violation).collect()
+}
+
+#[test]
+fn each_variable_has_its_own_statement() {
+    assert_repository_follows(no_tuple_bindings);
+    for bad in ["let (a, b) = (x, y);", "let (a, mut b): (u8, u8) = (x, y);", "(self.a, *b) = (x, y);"] {
+        let function = format!("fn f() {{ {bad} }}");
+        assert_reports(no_tuple_bindings, "src/a.rs", &function);
+        assert_allows(no_tuple_bindings, "src/a/tests.rs", &function);
+        assert_allows(no_tuple_bindings, "src/a.rs", &format!("#[cfg(test)]\n{function}"));
+    }
+    for good in ["let (a, b) = split(x);", "let pair = (x, y);", "let (Some(a), Some(b)) = (x, y) else { return };"] {
+        assert_allows(no_tuple_bindings, "src/a.rs", &format!("fn f() {{ {good} }}"));
+    }
+}

@@ -3,7 +3,7 @@
 use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-use syn::{Attribute, Expr, FnArg, Item, Signature, Token, Type, UseTree, Visibility};
+use syn::{Attribute, Expr, FnArg, Item, Pat, Signature, Token, Type, UseTree, Visibility};
 
 /// One parsed Rust file.
 #[derive(Default)]
@@ -26,6 +26,8 @@ pub(super) struct Source {
     pub(super) modules: Vec<String>,
     /// The names of the public functions that have a `bool` parameter.
     pub(super) bool_functions: Vec<String>,
+    /// The lines of statements such as `let (a, b) = (x, y);` and `(a, b) = (x, y);`.
+    pub(super) tuple_bindings: Vec<usize>,
 }
 
 /// One use of a path such as `crate::ring::Layout`.
@@ -49,7 +51,7 @@ impl Source {
 
     /// Returns whether the whole file is test code.
     pub(super) fn is_test(&self) -> bool {
-        self.path.split('/').any(|part| part == "tests" || part == "tests.rs")
+        self.path.split('/').any(|part| part == "tests" || part == "tests.rs" || part.ends_with("_tests.rs"))
     }
 
     /// Returns the directory that contains the file.
@@ -127,6 +129,28 @@ impl Visit<'_> for Source {
             self.add_function(&function.vis, &function.sig);
             visit::visit_impl_item_fn(self, function);
         }
+    }
+
+    fn visit_local(&mut self, local: &syn::Local) {
+        let pattern = match &local.pat {
+            Pat::Type(typed) => &*typed.pat,
+            pattern => pattern,
+        };
+        // With `else`, the tuple is one condition on several values.
+        if let Some(init) = &local.init
+            && init.diverge.is_none()
+            && matches!((pattern, &*init.expr), (Pat::Tuple(_), Expr::Tuple(_)))
+        {
+            self.tuple_bindings.push(local.let_token.span.start().line);
+        }
+        visit::visit_local(self, local);
+    }
+
+    fn visit_expr_assign(&mut self, assignment: &syn::ExprAssign) {
+        if matches!((&*assignment.left, &*assignment.right), (Expr::Tuple(_), Expr::Tuple(_))) {
+            self.tuple_bindings.push(assignment.span().start().line);
+        }
+        visit::visit_expr_assign(self, assignment);
     }
 
     fn visit_path(&mut self, path: &syn::Path) {
