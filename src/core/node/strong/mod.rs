@@ -162,7 +162,7 @@ impl Strong {
             StrongRequest::Read(key) => acceptor::read(cx, store, caller, &key),
             StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
             StrongRequest::Propose { partition, step, timeout_ms, explain } => {
-                if let Err(failure) = proposer::check_step(cx, store, partition, &step) {
+                if let Err(failure) = check_step(cx, store, partition, &step) {
                     return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure)));
                 }
                 let promised = store.replica(partition).pending_vote().promised;
@@ -223,4 +223,24 @@ impl Strong {
         self.executor.enter(cx, |io| io.abandon(|peer| previous.boot_id_of(peer) != view.boot_id_of(peer)));
         Sweep::schedule(cx);
     }
+}
+
+/// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
+fn check_step(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
+    let has_strong_keys = cx.view.layouts.newest().strong_generation().is_some();
+    // The proposer's clock decides when a key expires (strong-expiry rule).
+    if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {
+        return Err(Failure::NotReady);
+    }
+    // The coordinator of a two-phase commit checks the space, because a decided write must be released.
+    if matches!(step, Step::Write { .. } | Step::Execute(_))
+        && step.new_bytes().is_some()
+        && cx.view.lacks_space(partition)
+    {
+        return Err(Failure::DiskFull);
+    }
+    if matches!(step, Step::Write { content: Some(content), .. } if !store.may_create(cx, partition, content)) {
+        return Err(Failure::NotReady);
+    }
+    Ok(())
 }

@@ -8,8 +8,8 @@ use super::executor::Io;
 use super::losses::Loss;
 use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters};
 use super::{read, replicate};
-use crate::node::context::{Context, NodeConfig, NodeEvent, transfer_time};
-use crate::node::local::{LocalStore, StrongCaller};
+use crate::node::context::{NodeConfig, NodeEvent, transfer_time};
+use crate::node::local::StrongCaller;
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
 use dunlin_model::base::Time;
 use dunlin_model::causal::DotSet;
@@ -113,26 +113,6 @@ struct Proposer {
     responders: Voters,
     maintenance: Maintenance,
     backoff: Backoff,
-}
-
-/// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
-pub(crate) fn check_step(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
-    let has_strong_keys = cx.view.layouts.newest().strong_generation().is_some();
-    // The proposer's clock decides when a key expires (strong-expiry rule).
-    if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {
-        return Err(Failure::NotReady);
-    }
-    // The coordinator of a two-phase commit checks the space, because a decided write must be released.
-    if matches!(step, Step::Write { .. } | Step::Execute(_))
-        && step.new_bytes().is_some()
-        && cx.view.lacks_space(partition)
-    {
-        return Err(Failure::DiskFull);
-    }
-    if matches!(step, Step::Write { content: Some(content), .. } if !store.may_create(cx, partition, content)) {
-        return Err(Failure::NotReady);
-    }
-    Ok(())
 }
 
 /// Starts the proposer of a partition. It runs for as long as the shard exists.
