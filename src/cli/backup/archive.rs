@@ -11,7 +11,7 @@
 //! header, the block's index and the block. Blocks therefore cannot be reordered or mixed between files, and the flag
 //! on the last one reveals truncation (the STREAM construction, Hoang et al., 2015).
 
-use crate::data::import::BACKUP_MAGIC;
+use crate::data::input::open::BACKUP_MAGIC;
 use dunlin_model::base::ClusterId;
 use dunlin_store::{ArchiveCipher, SecretKey};
 use std::io::{self, BufRead, Cursor, ErrorKind, Read, Write};

@@ -3,7 +3,7 @@
 use super::archive::ArchiveReader;
 use super::manifest::Manifest;
 use crate::data::entry::{Line, key_bytes};
-use crate::data::import::BACKUP_MAGIC;
+use crate::data::input::open::BACKUP_MAGIC;
 use anyhow::{Result, anyhow, bail, ensure};
 use dunlin_model::base::ClusterId;
 use dunlin_store::SecretKey;

@@ -34,7 +34,15 @@ pub(super) struct Sibling {
     pub(super) content_type: String,
     pub(super) metadata: BTreeMap<String, String>,
     pub(super) headers: BTreeMap<String, String>,
-    pub(super) expires_at: Option<SystemTime>,
+    pub(super) expiry: Expiry,
+}
+
+/// When a value expires.
+pub(super) enum Expiry {
+    Never,
+    At(SystemTime),
+    /// The `ttl` parameter of the write. Without it, the default of the namespace applies.
+    Ttl(Option<String>),
 }
 
 /// The bytes of a value.
@@ -111,7 +119,7 @@ impl Line {
 impl Entry {
     /// Returns whether a value has not expired at `time`.
     pub(crate) fn is_live_at(&self, time: SystemTime) -> bool {
-        self.siblings.iter().any(|sibling| sibling.expires_at.is_none_or(|at| at > time))
+        self.siblings.iter().any(|sibling| sibling.is_live_at(time))
     }
 
     /// Returns whether the cluster had lost a part of one of the values.
@@ -120,10 +128,24 @@ impl Entry {
     }
 }
 
+impl Sibling {
+    /// Returns whether the value has not expired at `time`.
+    pub(super) fn is_live_at(&self, time: SystemTime) -> bool {
+        match self.expiry {
+            Expiry::At(at) => at > time,
+            Expiry::Never | Expiry::Ttl(_) => true,
+        }
+    }
+}
+
 impl EncodedSibling {
     fn decode(self) -> Result<Sibling> {
         let EncodedSibling { value_b64, size, incomplete, content_type, metadata, headers, expires_at } = self;
-        let expires_at = expires_at.as_deref().map(humantime::parse_rfc3339).transpose();
+        let expiry = match expires_at.as_deref().map(humantime::parse_rfc3339) {
+            None => Expiry::Never,
+            Some(Ok(at)) => Expiry::At(at),
+            Some(Err(_)) => bail!("expires_at is not an RFC 3339 timestamp in UTC"),
+        };
         let content = match (value_b64, size) {
             _ if incomplete => Content::Incomplete,
             (Some(value), _) => {
@@ -132,13 +154,7 @@ impl EncodedSibling {
             (None, Some(size)) => Content::InParts { size, upload: None },
             (None, None) => bail!("invalid siblings field: missing field `value_b64`"),
         };
-        Ok(Sibling {
-            content,
-            content_type: content_type.unwrap_or_default(),
-            metadata,
-            headers,
-            expires_at: expires_at.map_err(|_| anyhow!("expires_at is not an RFC 3339 timestamp in UTC"))?,
-        })
+        Ok(Sibling { content, content_type: content_type.unwrap_or_default(), metadata, headers, expiry })
     }
 }
 
@@ -253,7 +269,8 @@ mod tests {
         else {
             panic!("the line is valid");
         };
-        let expires_at = entry.siblings[0].expires_at.unwrap().duration_since(std::time::UNIX_EPOCH).unwrap();
+        let Expiry::At(expires_at) = entry.siblings[0].expiry else { panic!("the value expires") };
+        let expires_at = expires_at.duration_since(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(expires_at.as_millis(), 3_981_312_000_500);
         for wrong in [
             json!({"value": "x"}),

@@ -1,7 +1,10 @@
-//! `dunlin import`: writes the output of `dunlin export` into a cluster.
+//! `dunlin import`: writes JSON lines, CSV, a directory or an export into a cluster.
 
+use super::duplicates::Duplicates;
 use super::entry::{Content, Entry, Line, Part};
 use super::export::failed;
+use super::input::open::{InputArgs, Records};
+use super::input::record::{Location, NewValue, Record};
 use super::kv::{Exit, Output};
 use super::parts::{KeyParts, missing_part};
 use super::replace::{ReplaceError, Replaced, replace};
@@ -10,40 +13,46 @@ use crate::process::escape;
 use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::fmt;
-use std::io::{self, BufRead, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
+use std::thread;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// The first bytes of a file written by `dunlin backup`.
-pub(crate) const BACKUP_MAGIC: [u8; 8] = *b"DUNLINBK";
+/// Number of records that wait between the reading thread and the writes. Each can be as large as a line.
+const MAX_QUEUED_RECORDS: usize = 1;
 
-/// Number of lines imported concurrently: enough to benefit from group commit without starving other clients.
-const MAX_CONCURRENT_LINES: usize = 32;
+/// Number of records imported concurrently: enough to benefit from group commit without starving other clients.
+const MAX_CONCURRENT_WRITES: usize = 32;
 
 /// Number of problems that are printed individually. Later failures are only counted.
 const MAX_REPORTED_PROBLEMS: usize = 1000;
 
-/// Import the output of `dunlin export`, overwriting existing values
+/// Import JSON lines, CSV, a directory or an export, overwriting existing values
 ///
-/// Preserves siblings, content types, metadata, headers and expiry times, whatever the namespace's blind_writes and TTL settings.
-/// Repeating an import is safe. Each key that cannot be written is reported.
+/// Without --key, each line is like {"key": "a", "value": "b"}, where the value can be any JSON. Optional fields are
+/// content_type, ttl, metadata and headers. Lines from `dunlin export` also keep their siblings and expiry times.
+///
+/// With --key 'user/{id}', each JSON line or CSV row is stored as a JSON object. CSV needs a header row.
+///
+/// The files of a directory are stored under their relative paths, with content types from their names.
+///
+/// Repeating an import is safe. A bad line is reported with its number, and the other lines are written.
 ///
 /// Exit status: 0 success, 3 at least one key was not written.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ImportArgs {
-    /// File to import, or - for standard input
-    #[arg(default_value = "-")]
-    pub(super) file: OsString,
+    #[command(flatten)]
+    input: InputArgs,
     /// Print the numbers of written, expired and failed keys as JSON
     #[arg(long)]
-    pub(super) json: bool,
+    json: bool,
     #[command(flatten)]
-    pub(super) cluster: ClusterArgs,
+    cluster: ClusterArgs,
 }
 
-/// Number of lines by outcome.
+/// Number of records by outcome.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Summary {
     written: usize,
@@ -52,33 +61,63 @@ pub(crate) struct Summary {
     /// Keys with a value that was already incomplete when it was exported.
     #[serde(skip_serializing_if = "is_zero")]
     incomplete: usize,
+    /// Symbolic links and special files that were not imported.
+    #[serde(skip_serializing_if = "is_zero")]
+    skipped: usize,
     /// The error that ended the import before the last line, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<String>,
 }
 
+/// Whether a write comes from an export, in which a key occurs twice if the export was resumed.
+#[derive(Clone, Copy)]
+enum Origin {
+    Export,
+    NewValue,
+}
+
+struct FinishedWrite {
+    location: Location,
+    key: Vec<u8>,
+    origin: Origin,
+    outcome: Result<Replaced, ReplaceError>,
+}
+
 /// The writes in flight, and the outcomes so far.
 struct Importer<'a> {
-    /// Each task returns its line number, key and outcome.
-    writes: JoinSet<(usize, Vec<u8>, Result<Replaced, ReplaceError>)>,
+    session: &'a Arc<Session>,
+    writes: JoinSet<FinishedWrite>,
     keys_in_flight: BTreeSet<Vec<u8>>,
-    /// The part lines whose key line has not been read yet, with the number of the first.
-    parts: Option<(usize, KeyParts)>,
+    /// The part lines whose key line has not been read yet, with the location of the first.
+    parts: Option<(Location, KeyParts)>,
+    duplicates: Duplicates,
+    /// The earliest record that failed because the cluster took no more writes.
+    stopped_at: Option<Location>,
     summary: Summary,
     problems: usize,
     stderr: &'a mut dyn Write,
 }
 
-/// Runs the command. Returns `Err` only if reading the input or writing the output fails.
-pub(super) async fn import(args: &ImportArgs, input: &mut dyn BufRead, mut output: Output<'_>) -> io::Result<Exit> {
-    if input.fill_buf()?.starts_with(&BACKUP_MAGIC) {
-        return failed(&mut output, "the input is a cluster backup, not an export; use `dunlin restore`");
-    }
+/// Runs the command. Returns `Err` only if writing the output fails.
+pub(super) async fn import(args: &ImportArgs, mut output: Output<'_>) -> io::Result<Exit> {
+    let records = match args.input.open() {
+        Ok(records) => records,
+        Err(error) => return failed(&mut output, error),
+    };
     let session = match args.cluster.session() {
         Ok(session) => Arc::new(session),
         Err(error) => return failed(&mut output, error),
     };
-    let summary = import_lines(&session, input.split(b'\n'), output.stderr).await?;
+    let mut importer = Importer::new(&session, output.stderr);
+    importer.add_all(records).await?;
+    importer.finish().await?;
+    let Importer { summary, duplicates, stopped_at, .. } = importer;
+    if let Some(warning) = duplicates.warning() {
+        writeln!(output.stderr, "dunlin: {}", escape::line(warning))?;
+    }
+    if let Some(location) = stopped_at {
+        writeln!(output.stderr, "dunlin: the import stopped at {}", escape::line(location.to_string()))?;
+    }
     writeln!(output.stderr, "{summary}")?;
     if args.json {
         writeln!(output.stdout, "{}", serde_json::to_value(&summary)?)?;
@@ -92,95 +131,189 @@ pub(crate) async fn import_lines(
     lines: impl Iterator<Item = io::Result<Vec<u8>>>,
     stderr: &mut dyn Write,
 ) -> io::Result<Summary> {
-    let writes = JoinSet::new();
-    let keys_in_flight = BTreeSet::new();
-    let mut importer =
-        Importer { writes, keys_in_flight, parts: None, summary: Summary::default(), problems: 0, stderr };
+    let mut importer = Importer::new(session, stderr);
     for (number, line) in (1..).zip(lines) {
         let line = line?;
         if line.trim_ascii().is_empty() {
             continue;
         }
-        match Line::parse(&line) {
-            Ok(Line::Entry(entry)) => importer.start(session, number, entry).await?,
-            Ok(Line::Part(part)) => importer.add_part(session, number, part).await?,
-            Err(error) => {
-                importer.summary.failed += 1;
-                importer.report(format_args!("line {number}: {error}"))?;
-            }
-        }
+        importer.add_exported(Location::Line(number), &line).await?;
         if importer.summary.stopped.is_some() {
             break;
         }
     }
-    importer.take_parts(&[]).await?;
-    while !importer.writes.is_empty() {
-        importer.finish_one().await?;
-    }
+    importer.finish().await?;
     Ok(importer.summary)
 }
 
-impl Importer<'_> {
-    async fn add_part(&mut self, session: &Session, number: usize, part: Part) -> io::Result<()> {
+impl<'a> Importer<'a> {
+    fn new(session: &'a Arc<Session>, stderr: &'a mut dyn Write) -> Self {
+        Importer {
+            session,
+            writes: JoinSet::new(),
+            keys_in_flight: BTreeSet::new(),
+            parts: None,
+            duplicates: Duplicates::default(),
+            stopped_at: None,
+            summary: Summary::default(),
+            problems: 0,
+            stderr,
+        }
+    }
+
+    /// Reads `records` on another thread, so that a slow pipe does not stall the requests in flight.
+    async fn add_all(&mut self, records: Records) -> io::Result<()> {
+        let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_RECORDS);
+        let reader = thread::Builder::new().spawn(move || -> io::Result<()> {
+            for record in records {
+                if sender.blocking_send(record?).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        })?;
+        loop {
+            tokio::select! {
+                Some(finished) = self.writes.join_next() => self.on_finished(finished?)?,
+                received = receiver.recv() => match received {
+                    Some((location, record)) => self.add(location, record).await?,
+                    None => break,
+                },
+            }
+            if self.summary.stopped.is_some() {
+                // The thread may be waiting for input, so it ends with the process.
+                return Ok(());
+            }
+        }
+        if let Err(error) = reader.join().unwrap_or_else(|_| Err(io::Error::other("the reading thread panicked"))) {
+            self.summary.failed += 1;
+            self.summary.stopped = Some(error.to_string());
+        }
+        Ok(())
+    }
+
+    async fn add(&mut self, location: Location, record: Record) -> io::Result<()> {
+        match record {
+            Record::Exported(line) => self.add_exported(location, &line).await,
+            Record::New(value) => self.add_value(location, value).await,
+            Record::Skipped(reason) => {
+                self.summary.skipped += 1;
+                // These do not count as problems, so that many links cannot hide a failure.
+                writeln!(self.stderr, "dunlin: {}: skipped, because {reason}", escape::line(location.to_string()))
+            }
+            Record::Invalid(error) => self.reject(&location, &error),
+        }
+    }
+
+    async fn add_exported(&mut self, location: Location, line: &[u8]) -> io::Result<()> {
+        match Line::parse(line) {
+            Ok(Line::Part(part)) => self.add_part(location, part).await,
+            Ok(Line::Entry(entry)) => {
+                let parts = match self.take_parts(&entry.key).await? {
+                    Some((_, parts)) => parts,
+                    None => KeyParts::new(entry.key.clone()),
+                };
+                self.start(location, entry, parts, Origin::Export).await
+            }
+            Err(error) => self.reject(&location, &error),
+        }
+    }
+
+    async fn add_value(&mut self, location: Location, value: NewValue) -> io::Result<()> {
+        let mut parts = KeyParts::new(value.key.clone());
+        match parts.add_value(self.session, value).await {
+            Ok(entry) => self.start(location, entry, parts, Origin::NewValue).await,
+            Err(error) => {
+                self.count(location, parts.key(), Err(error))?;
+                // An open upload would count towards the quota until it expires.
+                parts.discard().await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn add_part(&mut self, location: Location, part: Part) -> io::Result<()> {
         let earlier = self.take_parts(&part.key).await?;
-        let (first, mut parts) = earlier.unwrap_or_else(|| (number, KeyParts::new(part.key.clone())));
-        parts.add(session, part).await;
+        let (first, mut parts) = earlier.unwrap_or_else(|| (location, KeyParts::new(part.key.clone())));
+        parts.add(self.session, part).await;
         self.parts = Some((first, parts));
         Ok(())
     }
 
     /// Returns the pending parts if they belong to `key`. Those of another key lack their key line, which is a failure.
-    async fn take_parts(&mut self, key: &[u8]) -> io::Result<Option<(usize, KeyParts)>> {
-        if let Some((number, parts)) = self.parts.take_if(|(_, parts)| parts.key() != key) {
-            self.count(number, parts.key(), Err(missing_part()))?;
+    async fn take_parts(&mut self, key: &[u8]) -> io::Result<Option<(Location, KeyParts)>> {
+        if let Some((location, parts)) = self.parts.take_if(|(_, parts)| parts.key() != key) {
+            self.count(location, parts.key(), Err(missing_part()))?;
             parts.discard().await;
         }
         Ok(self.parts.take())
     }
 
-    async fn start(&mut self, session: &Arc<Session>, number: usize, mut entry: Entry) -> io::Result<()> {
-        let parts = self.take_parts(&entry.key).await?;
-        let mut parts = parts.map_or_else(|| KeyParts::new(entry.key.clone()), |(_, parts)| parts);
+    async fn start(
+        &mut self,
+        location: Location,
+        mut entry: Entry,
+        mut parts: KeyParts,
+        origin: Origin,
+    ) -> io::Result<()> {
         let attached = parts.attach(&mut entry);
         if entry.is_incomplete() {
             self.summary.incomplete += 1;
             let problem = "a value was already incomplete when it was exported, and is left out";
-            self.report(format_args!("line {number}: key \"{}\": {problem}", entry.key.escape_ascii()))?;
+            self.report(format_args!("{location}: key \"{}\": {problem}", entry.key.escape_ascii()))?;
             entry.siblings.retain(|sibling| !matches!(sibling.content, Content::Incomplete));
             if entry.siblings.is_empty() {
                 parts.discard().await;
                 return Ok(());
             }
         }
-        while self.writes.len() >= MAX_CONCURRENT_LINES || self.keys_in_flight.contains(&entry.key) {
+        while self.writes.len() >= MAX_CONCURRENT_WRITES || self.keys_in_flight.contains(&entry.key) {
             self.finish_one().await?;
         }
-        if self.summary.stopped.is_none() {
-            self.keys_in_flight.insert(entry.key.clone());
-            let session = Arc::clone(session);
-            self.writes.spawn(async move {
-                let outcome = async {
-                    attached?;
-                    replace(&session, &entry).await
-                }
-                .await;
-                if !matches!(outcome, Err(ReplaceError::Cluster(_))) {
-                    parts.discard().await;
-                }
-                (number, entry.key, outcome)
-            });
+        if self.summary.stopped.is_some() {
+            parts.discard().await;
+            return Ok(());
+        }
+        self.keys_in_flight.insert(entry.key.clone());
+        let session = Arc::clone(self.session);
+        self.writes.spawn(async move {
+            let outcome = async {
+                attached?;
+                replace(&session, &entry).await
+            }
+            .await;
+            if !matches!(outcome, Err(ReplaceError::Cluster(_))) {
+                parts.discard().await;
+            }
+            FinishedWrite { location, key: entry.key, origin, outcome }
+        });
+        Ok(())
+    }
+
+    /// Waits for all writes in flight.
+    async fn finish(&mut self) -> io::Result<()> {
+        self.take_parts(&[]).await?;
+        while !self.writes.is_empty() {
+            self.finish_one().await?;
         }
         Ok(())
     }
 
     async fn finish_one(&mut self) -> io::Result<()> {
         let Some(finished) = self.writes.join_next().await else { return Ok(()) };
-        let (number, key, outcome) = finished?;
-        self.keys_in_flight.remove(&key);
-        self.count(number, &key, outcome)
+        self.on_finished(finished?)
     }
 
-    fn count(&mut self, number: usize, key: &[u8], outcome: Result<Replaced, ReplaceError>) -> io::Result<()> {
+    fn on_finished(&mut self, finished: FinishedWrite) -> io::Result<()> {
+        let FinishedWrite { location, key, origin, outcome } = finished;
+        if outcome.is_ok() && matches!(origin, Origin::NewValue) {
+            self.duplicates.add(&location, &key);
+        }
+        self.keys_in_flight.remove(&key);
+        self.count(location, &key, outcome)
+    }
+
+    fn count(&mut self, location: Location, key: &[u8], outcome: Result<Replaced, ReplaceError>) -> io::Result<()> {
         let problem = match outcome {
             Ok(Replaced::Completely) => {
                 self.summary.written += 1;
@@ -193,6 +326,9 @@ impl Importer<'_> {
             Err(ReplaceError::Cluster(error)) => {
                 self.summary.failed += 1;
                 self.summary.stopped.get_or_insert(error);
+                if self.stopped_at.as_ref().is_none_or(|earliest| location < *earliest) {
+                    self.stopped_at = Some(location);
+                }
                 return Ok(());
             }
             Ok(Replaced::NewestOnly) => {
@@ -204,7 +340,12 @@ impl Importer<'_> {
                 error
             }
         };
-        self.report(format_args!("line {number}: key \"{}\": {problem}", key.escape_ascii()))
+        self.report(format_args!("{location}: key \"{}\": {problem}", key.escape_ascii()))
+    }
+
+    fn reject(&mut self, location: &Location, error: &dyn fmt::Display) -> io::Result<()> {
+        self.summary.failed += 1;
+        self.report(format_args!("{location}: {error}"))
     }
 
     fn report(&mut self, problem: fmt::Arguments<'_>) -> io::Result<()> {
@@ -227,10 +368,13 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { written, expired, failed, incomplete, stopped } = self;
+        let Summary { written, expired, failed, incomplete, skipped, stopped } = self;
         write!(f, "{written} keys written, {expired} expired, {failed} failed")?;
         if *incomplete > 0 {
             write!(f, ", {incomplete} incomplete")?;
+        }
+        if *skipped > 0 {
+            write!(f, ", {skipped} skipped")?;
         }
         stopped.iter().try_for_each(|error| write!(f, "; stopped before the end: {error}"))
     }

@@ -2,12 +2,14 @@
 //!
 //! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
+mod duplicates;
 pub(super) mod entry;
 pub(super) mod export;
 pub(super) mod exporter;
 mod files;
 pub(super) mod find;
 pub(super) mod import;
+pub(super) mod input;
 pub mod kv;
 pub(super) mod pages;
 mod parts;
@@ -21,8 +23,7 @@ use crate::process::exit::ExitStatus;
 use export::{ExportArgs, ListArgs};
 use import::ImportArgs;
 use kv::{DeleteArgs, Destination, Exit, GetArgs, Output, PutArgs};
-use std::fs::File;
-use std::io::{self, BufReader, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 /// Runs `dunlin put`.
@@ -70,13 +71,7 @@ pub(super) fn export(args: &ExportArgs) -> ExitCode {
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
     let (mut stdout, mut stderr) = streams();
     let output = Output { stdout: &mut stdout, stderr: &mut stderr };
-    run(async {
-        if args.file == "-" {
-            return import::import(args, &mut BufReader::new(io::stdin()), output).await;
-        }
-        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", args.file.display()));
-        import::import(args, &mut BufReader::new(File::open(&args.file).map_err(named)?), output).await
-    })
+    run(import::import(args, output))
 }
 
 /// Treats a closed pipe, as in `dunlin list | head`, as success.

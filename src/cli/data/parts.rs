@@ -1,10 +1,13 @@
-//! Uploads the part lines of an export, so that the line of their key can complete the uploads.
+//! Uploads the parts of imported large values, so that the write of their key can complete the uploads.
 
-use super::entry::{Content, Entry, Part};
+use super::entry::{Content, Entry, Expiry, Part, Sibling};
+use super::input::record::NewValue;
 use super::replace::ReplaceError;
 use super::session::Session;
-use dunlin_client::{RequestError, Upload};
+use dunlin_client::{RequestError, Upload, UploadOptions};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use std::collections::BTreeMap;
+use std::io::Read;
 
 /// The parts of one key that have been read so far.
 pub(super) struct KeyParts {
@@ -35,6 +38,35 @@ impl KeyParts {
         if self.failure.is_none() {
             self.failure = self.upload(session, part).await.err();
         }
+    }
+
+    /// Reads a value and returns its entry. A large value is uploaded part by part, so the entry holds at most 1 MiB.
+    pub(super) async fn add_value(&mut self, session: &Session, value: NewValue) -> Result<Entry, ReplaceError> {
+        let NewValue { key, bytes: mut reader, size, options } = value;
+        let mut read_part = || {
+            let mut part = Vec::new();
+            match reader.by_ref().take(Upload::part_size(size)).read_to_end(&mut part) {
+                Ok(_) => Ok(part),
+                Err(error) => Err(ReplaceError::Key(error.to_string())),
+            }
+        };
+        let mut bytes = read_part()?;
+        let content = if bytes.len() <= MAX_INLINE_VALUE_BYTES {
+            Content::Inline(bytes.into())
+        } else {
+            let mut offset = 0;
+            while !bytes.is_empty() {
+                let part = Part { key: key.clone(), sibling: 0, offset, bytes, options: options.clone() };
+                offset += part.bytes.len() as u64;
+                self.upload(session, part).await?;
+                bytes = read_part()?;
+            }
+            Content::InParts { size: offset, upload: None }
+        };
+        let UploadOptions { content_type, metadata, headers, ttl } = options;
+        let content_type = content_type.unwrap_or_default();
+        let sibling = Sibling { content, content_type, metadata, headers, expiry: Expiry::Ttl(ttl) };
+        Ok(Entry { key, siblings: vec![sibling] })
     }
 
     async fn upload(&mut self, session: &Session, part: Part) -> Result<(), ReplaceError> {

@@ -1,9 +1,9 @@
-//! Replaces the values of one key with those of an export line, whatever the settings of its namespace.
+//! Replaces the values of one key with those of an imported record, whatever the settings of its namespace.
 //!
 //! The first value is a conditional write without a context. Such a write supersedes all current values, and
 //! `blind_writes` does not apply to it. Each further value has a context that covers no value, so it becomes a sibling.
 
-use super::entry::{Content, Entry, Sibling};
+use super::entry::{Content, Entry, Expiry, Sibling};
 use super::session::{Session, describe_problem};
 use bytes::Bytes;
 use dunlin_api::header;
@@ -49,7 +49,7 @@ struct KeyWriter<'a> {
 pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced, ReplaceError> {
     let key = entry.key.as_slice();
     let now = SystemTime::now();
-    let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.expires_at.is_none_or(|at| at > now)).collect();
+    let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.is_live_at(now)).collect();
     // An upload can be completed only once, so another round would remove its value.
     let max_rounds = if live.iter().all(|one| inline(one).is_some()) { MAX_ROUNDS } else { 1 };
     for Sibling { content_type, metadata, headers, .. } in &live {
@@ -157,17 +157,27 @@ fn inline(sibling: &Sibling) -> Option<&Bytes> {
     }
 }
 
-/// Builds the write of one value. The TTL is always explicit, so that the namespace's default does not apply.
+/// Adds the `ttl` parameter for `expiry` to a write.
+fn with_expiry(request: Request, expiry: &Expiry) -> Request {
+    match expiry {
+        Expiry::Never => request.query("ttl", "none"),
+        Expiry::At(at) => {
+            let left = at.duration_since(SystemTime::now()).unwrap_or_default();
+            request.query("ttl", &format!("{}ms", left.as_millis().clamp(1, MAX_TTL_MS.into())))
+        }
+        Expiry::Ttl(Some(ttl)) => request.query("ttl", ttl),
+        Expiry::Ttl(None) => request,
+    }
+}
+
+/// Builds the write of one value.
 fn put(key: &[u8], sibling: &Sibling) -> Request {
-    let ttl = sibling.expires_at.map_or("none".into(), |at| {
-        let left = at.duration_since(SystemTime::now()).unwrap_or_default();
-        format!("{}ms", left.as_millis().clamp(1, MAX_TTL_MS.into()))
-    });
     if let Content::InParts { upload: Some(upload), .. } = &sibling.content {
-        return upload.completion().query("ttl", &ttl);
+        return with_expiry(upload.completion(), &sibling.expiry);
     }
     let value = inline(sibling).cloned().unwrap_or_default();
-    let mut request = Request::put(key, value).query("ttl", &ttl).header(CONTENT_TYPE, &sibling.content_type);
+    let mut request =
+        with_expiry(Request::put(key, value), &sibling.expiry).header(CONTENT_TYPE, &sibling.content_type);
     // `replace` has checked that the names are valid.
     let metadata =
         sibling.metadata.iter().map(|(name, value)| (format!("{}{name}", header::META_PREFIX), value.clone()));

@@ -1,10 +1,14 @@
-//! An export imports into any namespace and over any existing values.
+//! Exports, JSON lines, CSV and directories import into any namespace and over any existing values.
 
-use super::commands::{contents, fails, path, send, set_namespace, succeeds, write_samples, write_siblings};
-use crate::support::manual_cluster::single_node;
+use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples, write_siblings};
+use crate::support::guide::run_examples;
+use crate::support::manual_cluster::{make_strong, single_node};
+use crate::support::process::{dunlin, wait_for};
 use dunlin_client::Request;
 use serde_json::json;
 use std::fs;
+use std::io::Write;
+use std::process::Stdio;
 
 #[test]
 fn import_is_independent_of_namespace_settings_and_existing_values() {
@@ -81,4 +85,83 @@ fn import_reproduces_a_conflict_between_equal_values() {
     let conflict = node.send(Request::get(b"k"));
     assert_eq!(conflict.status, 409);
     assert_eq!(conflict.json().unwrap()["siblings"].as_array().unwrap().len(), 4);
+}
+
+#[test]
+fn import_examples_print_what_the_guide_says() {
+    let (_cluster, node) = single_node(&[]);
+    assert_eq!(run_examples(include_str!("../../../docs/guide/import.md"), &node.url()), 7);
+}
+
+#[test]
+fn last_line_of_a_key_replaces_its_values_in_any_namespace() {
+    let (cluster, node) = single_node(&[]);
+    assert!(make_strong(&node, "strong/").status.is_success());
+    write_siblings(&node, b"sibling/k", 2, |number| number.to_string());
+    set_namespace(&node, "sibling/", r#"{"blind_writes":"sibling"}"#);
+    set_namespace(&node, "ttl/", r#"{"blind_writes":"reject","ttl_ms":129600000}"#);
+    let mut lines = vec![
+        json!({"key": "ttl/none", "value": 1, "ttl": "none", "metadata": {"a": "b"}}),
+        json!({"key": "bad", "value": 1, "ttl": "soon"}),
+        json!({"key": "ttl/own", "value": 1, "ttl": 216_000}),
+    ];
+    let keys = ["strong/k", "sibling/k", "ttl/k"];
+    for key in keys {
+        lines.extend((0..3).map(|value| json!({"key": key, "value": value})));
+    }
+    let file = path(&cluster, "lines");
+    fs::write(&file, Vec::from_iter(lines.iter().map(ToString::to_string)).join("\n")).unwrap();
+    for _ in 0..2 {
+        let (status, output) = run(&["import", &file, "--url", &node.url()]);
+        assert_eq!(status, Some(3), "{output}");
+        for part in ["line 2: key \"bad\": 400", "6 of the records replaced", "11 keys written, 0 expired, 1 failed"] {
+            assert!(output.contains(part), "{part}: {output}");
+        }
+        for key in keys {
+            assert_eq!(node.send(Request::get(key.as_bytes())).body, "2", "{key}");
+        }
+    }
+    let stored = contents(&["--url", &node.url()]);
+    assert_eq!(stored[r#"{"key":"ttl/k"}"#][0]["expires_at"], 1);
+    assert_eq!(stored[r#"{"key":"ttl/own"}"#][0]["expires_at"], 2);
+    let unlimited = json!([{"value_b64": "MQ==", "content_type": "application/json", "metadata": {"a": "b"}}]);
+    assert_eq!(stored[r#"{"key":"ttl/none"}"#], unlimited);
+}
+
+#[test]
+fn directory_import_uploads_large_files_and_stops_at_a_quota() {
+    let (cluster, node) = single_node(&[]);
+    let directory = path(&cluster, "files");
+    // Two parts, whose boundary is not a multiple of the pattern.
+    let film = b"1234567".repeat(1_200_000);
+    fs::create_dir(&directory).unwrap();
+    fs::write(format!("{directory}/a.mp4"), &film).unwrap();
+    fs::write(format!("{directory}/empty"), "").unwrap();
+    std::os::unix::fs::symlink(".", format!("{directory}/loop")).unwrap();
+    send(&node, Request::put(b"a.mp4", "old"));
+    let output = succeeds(&["import", &directory, "--url", &node.url()]);
+    assert!(output.ends_with("2 keys written, 0 expired, 0 failed, 1 skipped\n"), "{output}");
+    let stored = node.send(Request::get(b"a.mp4"));
+    assert_eq!(stored.header("content-type"), Some("video/mp4"));
+    assert!(stored.body == film);
+    assert_eq!(node.send(Request::get(b"empty")).body, "");
+
+    set_namespace(&node, "small/", r#"{"max_bytes":1000}"#);
+    let output = fails(&["import", &directory, "--key", "small/{path}", "--url", &node.url()], "quota");
+    assert!(output.contains(&format!("stopped at {directory}/a.mp4")), "{output}");
+}
+
+#[test]
+fn rows_are_written_while_standard_input_stays_open() {
+    let (_cluster, node) = single_node(&[]);
+    let arguments = ["import", "--key", "user/{id}", "--url", &node.url()];
+    let mut import = dunlin().args(arguments).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    import.stdin.as_ref().unwrap().write_all(b"id\n1\n").unwrap();
+    wait_for("the first row", || (node.send(Request::get(b"user/1")).status == 200).then_some(()));
+    // A row above the limits ends the input, but the write of the row before it finishes.
+    import.stdin.take().unwrap().write_all(format!("2\n{}", ",".repeat(1 << 16)).as_bytes()).unwrap();
+    let output = import.wait_with_output().unwrap();
+    let summary = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(3));
+    assert!(summary.starts_with("2 keys written, 0 expired, 1 failed; stopped before the end: line 4"), "{summary}");
 }

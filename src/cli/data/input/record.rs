@@ -1,0 +1,109 @@
+//! The records that all input formats produce.
+
+use dunlin_client::UploadOptions;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use std::fmt;
+use std::io::{self, Cursor, Read};
+use std::path::PathBuf;
+
+/// The content type of a value that is JSON.
+pub(super) const JSON: &str = "application/json";
+
+/// The position of a record in the input.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Location {
+    /// The line on which the record starts, counted from 1.
+    Line(usize),
+    File(PathBuf),
+}
+
+/// A JSON line, a CSV row or a file.
+pub(crate) enum Record {
+    /// A line of an export, not yet decoded.
+    Exported(Vec<u8>),
+    New(NewValue),
+    /// A directory entry that is not imported, with the reason.
+    Skipped(&'static str),
+    Invalid(RecordError),
+}
+
+/// A value that does not come from an export.
+pub(crate) struct NewValue {
+    pub(crate) key: Vec<u8>,
+    pub(crate) bytes: Box<dyn Read + Send>,
+    /// The expected number of bytes.
+    pub(crate) size: u64,
+    pub(crate) options: UploadOptions,
+}
+
+/// Why one record cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    #[error("the line exceeds {0} bytes")]
+    LineTooLong(u64),
+    #[error("invalid JSON: {0}")]
+    Json(String),
+    #[error("the text is not UTF-8; convert it, for example with iconv")]
+    NotUtf8,
+    #[error("the field {0:?} is missing")]
+    MissingField(String),
+    #[error("the field {name:?} {problem}")]
+    InvalidField { name: String, problem: &'static str },
+    #[error(
+        "expected either \"{0}\" or \"{0}_b64\"; to store whole lines, pass a template such as --key 'user/{{id}}'"
+    )]
+    ExpectedOneOf(&'static str),
+    #[error("unknown field {0:?}; to store whole lines, pass a template such as --key '{{key}}'")]
+    UnknownField(String),
+    #[error("the key has {0} bytes, but must have 1 to {MAX_KEY_BYTES}")]
+    KeyLength(usize),
+    #[error("the row has {found} fields, but the header has {expected}")]
+    FieldCount { found: usize, expected: usize },
+    #[error("a quoted field is not closed, or contains a quote that is not doubled; the row ends on line {0}")]
+    Quoting(usize),
+    #[error("the row repeats the header")]
+    RepeatedHeader,
+}
+
+impl NewValue {
+    /// Returns a value with the default TTL of its namespace. Fails if the key is empty or too long.
+    pub(super) fn new(
+        key: Vec<u8>,
+        bytes: Box<dyn Read + Send>,
+        size: u64,
+        content_type: Option<&str>,
+    ) -> Result<NewValue, RecordError> {
+        if key.is_empty() || key.len() > MAX_KEY_BYTES {
+            return Err(RecordError::KeyLength(key.len()));
+        }
+        let options = UploadOptions { content_type: content_type.map(str::to_owned), ..UploadOptions::default() };
+        Ok(NewValue { key, bytes, size, options })
+    }
+
+    /// Like [`Self::new`], for bytes that are in memory.
+    pub(super) fn from_bytes(
+        key: Vec<u8>,
+        bytes: Vec<u8>,
+        content_type: Option<&str>,
+    ) -> Result<NewValue, RecordError> {
+        let size = bytes.len() as u64;
+        NewValue::new(key, Box::new(Cursor::new(bytes)), size, content_type)
+    }
+}
+
+impl RecordError {
+    pub(super) fn field(name: &str, problem: &'static str) -> RecordError {
+        RecordError::InvalidField { name: name.to_owned(), problem }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Location::Line(number) => write!(f, "line {number}"),
+            Location::File(path) => write!(f, "{}", path.display()),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+use super::csv::MAX_FIELDS;
+use super::json::JsonLines;
+use super::open::InputArgs;
+use super::record::{Location, Record};
+use super::template::KeyTemplate;
+use clap::Parser;
+use std::fs;
+use std::io::{self, Cursor, Read};
+use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixListener;
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    input: InputArgs,
+}
+
+/// Returns one byte per read, as a slow pipe can.
+struct SingleBytes(Cursor<Vec<u8>>);
+
+impl Read for SingleBytes {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(&mut buffer[..1])
+    }
+}
+
+fn describe((location, record): (Location, Record)) -> String {
+    match record {
+        Record::Exported(_) => format!("{location}: exported"),
+        Record::Skipped(_) => format!("{location}: skipped"),
+        Record::Invalid(error) => format!("{location}: {error}"),
+        Record::New(value) => {
+            let bytes = io::read_to_string(value.bytes).unwrap();
+            let content_type = value.options.content_type.unwrap_or_default();
+            format!("{location}: {} = {bytes} ({content_type})", value.key.escape_ascii())
+        }
+    }
+}
+
+/// Asserts how the description of each record or error starts.
+#[track_caller]
+fn check(arguments: &str, input: impl AsRef<[u8]>, expected: &[&str]) {
+    let args = Command::parse_from(format!("import {arguments}").split_whitespace()).input;
+    let bytes = Cursor::new(input.as_ref().to_vec());
+    let readers: [Box<dyn Read + Send>; 2] = [Box::new(bytes.clone()), Box::new(SingleBytes(bytes))];
+    for reader in readers {
+        let found = match args.open_stream(reader).and_then(|records| Ok(records.collect::<io::Result<Vec<_>>>()?)) {
+            Ok(records) => records.into_iter().map(describe).collect(),
+            Err(error) => vec![error.to_string()],
+        };
+        assert_eq!(found.len(), expected.len(), "{found:#?}");
+        for (found, expected) in found.iter().zip(expected) {
+            assert!(found.starts_with(expected), "{found}\n{expected}");
+        }
+    }
+}
+
+#[test]
+fn line_with_key_and_value_is_stored_exactly_or_refused() {
+    for (line, expected) in [
+        (r#"{"key": "a", "value": "b\n"}"#, "a = b\n (text/plain; charset=utf-8)"),
+        (r#"{"key":7,"value":{"z": 1.10,"a":1e999}}"#, r#"7 = {"z": 1.10,"a":1e999} (application/json)"#),
+        (r#"{"key":"a","value":123456789012345678901234}"#, "a = 123456789012345678901234 (application/json)"),
+        (r#"{"key":"a","value":null,"ttl":null}"#, "a = null (application/json)"),
+        (r#"{"key":"a","value":"","content_type":"x/y"}"#, "a =  (x/y)"),
+        (r#"{"key_b64":"/w==","value_b64":"eA=="}"#, r"\xff = x ()"),
+        (r#"{"key":"a","siblings":[],"other":1}"#, "exported"),
+        (r#"{"key":"a"}"#, r#"expected either "value""#),
+        (r#"{"key":"a","value":"","value_b64":""}"#, r#"expected either "value""#),
+        (r#"{"id":1}"#, r#"expected either "key""#),
+        (r#"{"key":"","value":1}"#, "the key has 0 bytes"),
+        (r#"{"key":"a","value":1,"tll":5}"#, r#"unknown field "tll""#),
+        (r#"{"key":"a","value":1,"ttl":-1}"#, r#"the field "ttl" must be"#),
+        (r#"{"key":"a","value":"\ud83d"}"#, r#"the field "value" has an unpaired surrogate"#),
+        (r#"{"key":"a","value":1}{}"#, "invalid JSON: trailing characters at column 22"),
+        ("[1, 2]", "invalid JSON: expected one object per line; convert"),
+    ] {
+        check("", format!("\u{feff}\r\n{line}\r\n"), &[&format!("line 2: {expected}")]);
+    }
+}
+
+#[test]
+fn key_template_takes_only_scalar_fields() {
+    for (line, expected) in [
+        (r#"{"a": {"b":18446744073709551617}}"#, r#"{18446744073709551617} = {"a": {"b":18446744073709551617}} ("#),
+        (r#"{"a.b":"007","a":{"b":1},"siblings":[]}"#, "{007} = "),
+        (r#"{"a":1}"#, r#"the field "a.b" is missing"#),
+        (r#"{"a.b":null}"#, r#"the field "a.b" is null"#),
+        (r#"{"a.b":""}"#, r#"the field "a.b" is empty"#),
+        (r#"{"a.b":[1]}"#, r#"the field "a.b" is an object or array"#),
+    ] {
+        check("--key {{{a.b}}}", format!("\u{feff}\n {line}\r\n"), &[&format!("line 2: {expected}")]);
+    }
+    for invalid in ["", "user/", "{{id}}", "{}", "{id", "{id}}", "{a{b}"] {
+        assert!(invalid.parse::<KeyTemplate>().is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn reading_continues_after_a_line_that_is_too_long() {
+    let input = b"{\"key\":1,\"value\":23456}\n{\"key\":1,\"value\":2}\n";
+    let mut lines = JsonLines::new(input.as_slice(), None, 19);
+    assert_eq!(describe(lines.read().unwrap().unwrap()), "line 1: the line exceeds 19 bytes");
+    assert_eq!(describe(lines.read().unwrap().unwrap()), "line 2: 1 = 2 (application/json)");
+}
+
+#[test]
+fn csv_rows_have_the_number_of_their_first_line() {
+    for (line_break, escaped) in [("\n", r"\n"), ("\r\n", r"\r\n"), ("\r", r"\r")] {
+        let input = "\u{feff}\"id\",a\n007,\"x,\n\"\"y\"\"\"\n\n2\n3,x,y\n,x\nid,a\n4,5\" disk\n5,";
+        let expected = [
+            &format!(r#"line 2: 007 = {{"id":"007","a":"x,{escaped}\"y\""}} (application/json)"#),
+            "line 5: the row has 1 fields, but the header has 2",
+            "line 6: the row has 3 fields",
+            r#"line 7: the field "id" is empty"#,
+            "line 8: the row repeats the header",
+            r#"line 9: 4 = {"id":"4","a":"5\" disk"}"#,
+            r#"line 10: 5 = {"id":"5","a":""}"#,
+        ];
+        check("--key {id}", input.replace('\n', line_break), &expected);
+    }
+}
+
+#[test]
+fn malformed_csv_row_is_not_stored() {
+    let merged =
+        "line 2: a quoted field is not closed, or contains a quote that is not doubled; the row ends on line 3";
+    check("--key {id}", "id,a\n1,\"x\n2,y\n", &[merged]);
+    check("--key {id}", "id,a\n1,\"x\n2,\"y\"\n3,\"\"", &[merged, "line 4: 3 = "]);
+    check("--key {id}", b"id\n\xe9\n2", &["line 2: the text is not UTF-8", "line 3: 2 = "]);
+    check("--key {id}", format!("id\n{}", ",".repeat(MAX_FIELDS)), &["line 2: the row exceeds"]);
+}
+
+#[test]
+fn number_columns_keep_their_digits() {
+    let expected = [
+        r#"line 2: a = {"id":"a","n":-12345678901234567890.10}"#,
+        r#"line 3: b = {"id":"b","n":null}"#,
+        r#"line 4: the field "n" is not a JSON number"#,
+        r#"line 5: the field "n" is not a JSON number"#,
+    ];
+    check("--key {id} --numbers n", "id,n\na,-12345678901234567890.10\nb,\nc,007\nd,true", &expected);
+}
+
+#[test]
+fn format_and_header_are_checked_before_the_first_record() {
+    for (arguments, input, expected) in [
+        ("a.TSV --key {id}", "\tid\n0\t1", r#"line 2: 1 = {"":"0","id":"1"}"#),
+        ("--key {id} --format csv --delimiter ;", "[a];id\n0,5;1", r#"line 2: 1 = {"[a]":"0,5","id":"1"}"#),
+        ("a.jsonl --key {id}", "id", "line 1: invalid JSON"),
+        ("a.csv", r#"{"key":"a","siblings":[]}"#, "line 1: exported"),
+        ("a.csv", "id\n1", "CSV needs a key template"),
+        ("--key {id}", "id,a,a\n1,2,3", r#"line 1: the CSV header has two columns named "a""#),
+        ("--key {id}", "id;a\n1;2", r#"line 1: the CSV header has no column "id", only ["id;a"]"#),
+        ("--key {id} --numbers n", "id\n1", r#"line 1: the CSV header has no column "n""#),
+        ("--key {id} --numbers id", "{}", "--delimiter and --numbers apply only to CSV"),
+    ] {
+        check(arguments, input, &[expected]);
+    }
+    check("", b"\xff\xfe{\0", &["the input is UTF-16"]);
+    check("", b"\x1f\x8b\x08", &["the input is compressed"]);
+    for empty in ["", "\u{feff}\n", "id\n"] {
+        check("--key {id}", empty, &[]);
+    }
+}
+
+#[test]
+fn directory_yields_only_its_own_regular_files() {
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path().join("root");
+    fs::create_dir_all(root.join("a")).unwrap();
+    for (name, contents) in [("../secret", "s"), (".empty", ""), ("a/b.HTML", "b")] {
+        fs::write(root.join(name), contents).unwrap();
+    }
+    for (name, target) in [("a/up", ".."), ("in.txt", "a/b.HTML"), ("loop", "loop"), ("out", "../secret")] {
+        symlink(target, root.join(name)).unwrap();
+    }
+    UnixListener::bind(root.join("socket")).unwrap();
+    let link = temporary.path().join("link");
+    symlink(&root, &link).unwrap();
+
+    let open = |key| Command::parse_from(["import", link.to_str().unwrap(), "--key", key]).input.open();
+    let found = Vec::from_iter(open("s/{path}").unwrap().map(|record| describe(record.unwrap())));
+    let expected = [
+        ".empty: s/.empty =  ()",
+        "a/b.HTML: s/a/b.HTML = b (text/html)",
+        "a/up: skipped",
+        "in.txt: s/in.txt = b (text/plain)",
+        "loop: skipped",
+        "out: skipped",
+        "socket: skipped",
+    ];
+    assert_eq!(found, expected.map(|line| format!("{}/{line}", link.display())));
+    assert!(open("{id}").is_err());
+}
+
+#[test]
+fn file_that_changes_after_it_was_opened_is_an_error() {
+    let root = tempfile::tempdir().unwrap();
+    fs::write(root.path().join("log"), "a").unwrap();
+    let mut records = Command::parse_from(["import", root.path().to_str().unwrap()]).input.open().unwrap();
+    let Some(Ok((_, Record::New(value)))) = records.next() else { panic!("the file is readable") };
+    fs::write(root.path().join("log"), "ab").unwrap();
+    assert_eq!(io::read_to_string(value.bytes).unwrap_err().to_string(), "the file changed while it was read");
+}
