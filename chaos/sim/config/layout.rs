@@ -1,7 +1,7 @@
 //! Builds the layouts, views and identities of simulated nodes.
 
 use super::run_config::RunConfig;
-use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
+use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use dunlin_core::membership::Identity;
 use dunlin_model::base::{ClusterId, NodeId, Random, VersionRange};
 use dunlin_model::ring::{Layout, LayoutError, LayoutNode, Partitioning, ReplicaGroup};
@@ -70,6 +70,7 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
     };
     let others = layout.nodes.iter().enumerate().filter(|(number, _)| *number != me);
     let peers: BTreeMap<NodeId, PeerState> = others.map(|(number, node)| (node.id, state(number))).collect();
+    let layouts = Arc::new(LiveLayouts::single(layout.clone()));
     Arc::new(View {
         configured_zone: Default::default(),
         round_trips: Default::default(),
@@ -80,7 +81,8 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
         time: ClusterTime::default(),
         store_check: StoreCheck::Confirmed,
         checked_by: peers.keys().copied().collect(),
-        layouts: Arc::new(LiveLayouts::single(layout.clone())),
+        owner_table: Arc::new(OwnerTable::new(layout.nodes[me].id, &layouts)),
+        layouts,
         peers,
     })
 }

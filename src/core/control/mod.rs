@@ -17,6 +17,7 @@
 mod actor_gc;
 mod cluster_time;
 mod layouts;
+mod owners;
 mod paxos;
 mod plane;
 mod policies;
@@ -35,6 +36,8 @@ pub use layouts::{
     ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator,
     LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,
 };
+pub(crate) use owners::Ownership;
+pub use owners::{OwnerTable, Owners};
 pub use plane::{Control, ControlEffect, ControlInput};
 pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
 pub use runs::{ModeConflict, Removal, RunHistory, RunInput, StoreCheck};

@@ -431,7 +431,7 @@ impl Control {
                     if !layouts.newest().fenced.is_empty() {
                         self.policies.on_takeover(layouts.newest().nodes.iter().map(|node| node.id));
                     }
-                    self.publish_view(View { layouts, ..(*self.view).clone() }, effects);
+                    self.publish_view(View::clone(&self.view).with_layouts(layouts), effects);
                     self.update_identity(now, effects);
                 }
             }

@@ -2,9 +2,10 @@
 
 use super::cluster_time::ClusterTime;
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
+use super::owners::{OwnerTable, Owners};
 use super::runs::StoreCheck;
 use crate::replication::Sloppiness;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, majority};
 use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +17,10 @@ use std::time::Duration;
 pub struct View {
     /// This node.
     pub me: NodeId,
-    /// The live layout versions.
+    /// The live layout versions. Replace them only with [`Self::with_layouts`].
     pub layouts: Arc<LiveLayouts>,
+    /// The owners of each partition under `layouts`.
+    pub owner_table: Arc<OwnerTable>,
     /// The state of every other member.
     pub peers: BTreeMap<NodeId, PeerState>,
     /// The nodes that refuse puts for lack of space.
@@ -61,6 +64,7 @@ impl View {
         View {
             me,
             layouts: Arc::clone(layouts.live()),
+            owner_table: Arc::new(OwnerTable::new(me, layouts.live())),
             peers: BTreeMap::new(),
             full: BTreeSet::new(),
             confirmation: layouts.confirmation(),
@@ -73,6 +77,11 @@ impl View {
         }
     }
 
+    /// Returns the view with other layouts, and computes the owners of all partitions.
+    pub fn with_layouts(self, layouts: Arc<LiveLayouts>) -> Self {
+        View { owner_table: Arc::new(OwnerTable::new(self.me, &layouts)), layouts, ..self }
+    }
+
     /// Returns the view with the namespaces defined in `policies`. Invalid entries are ignored.
     pub fn with_namespaces(self, policies: &Policies) -> Self {
         View { namespaces: Arc::new(parse_namespaces(policies, |_, _| {})), ..self }
@@ -83,21 +92,10 @@ impl View {
         self.layouts.read_layout()
     }
 
-    /// Returns the layout that reads of `partition` use. If all its owners in [`Self::layout`] are declared dead, that is the next
-    /// version with a surviving owner, which has the writes since then.
-    pub fn layout_of(&self, partition: PartitionId) -> &Arc<Layout> {
-        let reading = self.layout();
-        if self.layouts.versions.len() == 1 {
-            return reading;
-        }
-        let has_survivor =
-            |layout: &&Arc<Layout>| layout.primaries(partition).iter().any(|owner| !self.layouts.declared_dead(*owner));
-        self.layouts
-            .versions
-            .iter()
-            .filter(|layout| layout.version >= reading.version)
-            .find(has_survivor)
-            .unwrap_or(reading)
+    /// Returns the effective owners of a partition. A partition that does not exist has none.
+    pub fn owners(&self, partition: PartitionId) -> &Owners {
+        assert!(self.owner_table.is_computed_from(&self.layouts), "the owner table is outdated");
+        self.owner_table.get(partition)
     }
 
     /// Returns whether requests may be sent to `node`. Always true for this node, and never for a peer while the local
@@ -150,7 +148,7 @@ impl View {
     /// Like [`Self::lacks_space_among`], for a majority of the partition's owners in every live layout.
     pub(crate) fn lacks_space(&self, partition: PartitionId) -> bool {
         let mut owners = self.layouts.versions.iter().map(|layout| layout.primaries(partition));
-        owners.any(|owners| self.lacks_space_among(owners, owners.len() / 2 + 1))
+        owners.any(|owners| self.lacks_space_among(owners, majority(owners.len())))
     }
 
     /// Returns whether the local copy may count toward a read quorum of `required`.

@@ -1,7 +1,7 @@
 //! Selects the replicas for a key listing and merges their pages.
 
 use super::Failure;
-use dunlin_model::base::{Key, NodeId};
+use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{KeyPage, PageEnd};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,8 +59,8 @@ impl ListingTally {
         ListingTally { layout, later_layouts: BTreeMap::new(), required, statuses, pages: Vec::new() }
     }
 
-    /// Lists `partition` from its primaries in `layout`. Must precede all other calls. A layout with more replicas is
-    /// ignored, because the quorum would not overlap its writes.
+    /// Lists `partition` from its primaries in `layout`. Must precede all other calls for it. A layout with more
+    /// replicas is ignored, because the quorum would not overlap its writes.
     pub fn use_layout(&mut self, partition: PartitionId, layout: &Arc<Layout>) {
         if layout.version > self.layout.version && layout.copies() <= self.layout.copies() {
             self.later_layouts.insert(partition, Arc::clone(layout));
@@ -118,9 +118,11 @@ impl ListingTally {
         self.set(node, partitions, ReplicaStatus::Unavailable);
     }
 
-    /// Records that `node` is fenced, which limits the quorum of its partitions to their other primaries.
-    pub fn mark_fenced(&mut self, node: NodeId) {
-        self.set(node, &self.layout.partitioning.all().collect::<Vec<_>>(), ReplicaStatus::Fenced);
+    /// Records the fenced owners of a partition, which limits its quorum to its other primaries.
+    pub fn mark_fenced(&mut self, partition: PartitionId, nodes: &[NodeId]) {
+        for node in nodes {
+            self.set(*node, &[partition], ReplicaStatus::Fenced);
+        }
     }
 
     /// Makes each partition need a majority of its [`Layout::local_primaries`] in `zone`.
@@ -129,7 +131,7 @@ impl ListingTally {
         for partition in self.layout.partitioning.all() {
             let layout = Arc::clone(self.layout_of(partition));
             let local = layout.local_primaries(partition, zone);
-            self.required = self.required.max(local.len() / 2 + 1);
+            self.required = self.required.max(majority(local.len()));
             for node in layout.primaries(partition).iter().filter(|node| !local.contains(node)) {
                 self.set(*node, &[partition], ReplicaStatus::Remote);
             }
@@ -138,7 +140,7 @@ impl ListingTally {
 
     fn required_in(&self, row: &[ReplicaStatus]) -> usize {
         let members = row.len() - count(row, ReplicaStatus::Remote);
-        let required = if members < row.len() { members / 2 + 1 } else { self.required };
+        let required = if members < row.len() { majority(members) } else { self.required };
         // Without any response the partition would count as empty, although other nodes may have keys of it.
         required.min(members - count(row, ReplicaStatus::Fenced)).max(1)
     }
@@ -268,7 +270,7 @@ mod tests {
         let nodes = (1..=3).map(|id| LayoutNode { zone: id.to_string(), ..LayoutNode::numbered(id) }).collect();
         let layout = Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 3, nodes).unwrap();
         let mut tally = ListingTally::new(layout.into(), 2);
-        tally.mark_fenced(NodeId(1));
+        tally.mark_fenced(PartitionId(0), &[NodeId(1)]);
         tally.restrict_to_zone("1");
         assert!(!tally.is_complete());
         assert_eq!(tally.missing(|node| Some(node.0)), Err(Uncovered { required: 1, reachable: 0 }));

@@ -5,6 +5,7 @@
 mod id;
 mod key;
 pub mod limits;
+mod majority;
 mod node_map;
 mod prefix;
 mod random;
@@ -15,6 +16,7 @@ mod version;
 
 pub use id::{ClusterId, IdError, NodeId};
 pub use key::{Key, KeyError, Keyspace};
+pub use majority::majority;
 pub use node_map::{NodeMap, Nodes};
 pub use prefix::{KeyPrefix, PrefixError, PrefixMap};
 pub use random::Random;

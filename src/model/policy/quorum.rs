@@ -1,5 +1,6 @@
 //! Quorum sizes for reads and writes.
 
+use crate::base::majority;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -32,14 +33,15 @@ impl Quorum {
     /// Returns this quorum, or a majority of all `replicas` if this one may be smaller.
     #[must_use]
     pub fn at_least_majority(self, replicas: usize) -> Quorum {
-        let is_smaller = self == Quorum::LocalMajority || self.of(replicas).is_some_and(|size| size <= replicas / 2);
+        let is_smaller =
+            self == Quorum::LocalMajority || self.of(replicas).is_some_and(|size| size < majority(replicas));
         if is_smaller { Quorum::Majority } else { self }
     }
 
     /// Returns the quorum size among the `replicas` that count toward it, or `None` if a fixed number is out of range.
     pub fn of(self, replicas: usize) -> Option<usize> {
         match self {
-            Quorum::Majority | Quorum::LocalMajority => Some(replicas / 2 + 1),
+            Quorum::Majority | Quorum::LocalMajority => Some(majority(replicas)),
             Quorum::All => Some(replicas),
             Quorum::Count(count) => Some(usize::from(count)).filter(|count| (1..=replicas).contains(count)),
         }

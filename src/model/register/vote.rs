@@ -1,7 +1,7 @@
 //! Ballots, voters and the durable state of an acceptor.
 
 use super::state::Register;
-use crate::base::NodeId;
+use crate::base::{NodeId, majority};
 use crate::ring::{Layout, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -56,7 +56,7 @@ pub struct RegisterVote {
 impl RegisterHead {
     /// Returns the number of voters that form a quorum.
     pub fn quorum(&self) -> usize {
-        self.voters.len() / 2 + 1
+        majority(self.voters.len())
     }
 
     /// Returns whether `voters` include a majority of this register's voters. Each node may appear only once.

@@ -3,7 +3,7 @@
 use dunlin_api::Unavailable;
 use dunlin_core::control::View;
 use dunlin_core::node::NodeStatus;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, majority};
 use dunlin_model::ring::PartitionId;
 
 /// Returns the partitions that this node knows to be unavailable. It does not know which replicas of its peers are
@@ -21,7 +21,7 @@ fn without_write_quorum(view: &View) -> Option<Unavailable> {
     let layout = Some(view.layouts.newest()).filter(|newest| newest.version > view.layout().version)?;
     let up = |partition| layout.primaries(partition).iter().filter(|owner| view.is_up(**owner)).count();
     let partitions: Vec<u32> =
-        layout.partitioning.all().filter(|p| 2 * up(*p) <= layout.copies()).map(|p| p.0).collect();
+        layout.partitioning.all().filter(|p| up(*p) < majority(layout.copies())).map(|p| p.0).collect();
     let down: Vec<_> = layout.nodes.iter().filter(|node| !view.is_up(node.id)).map(|node| node.name.as_str()).collect();
     let names = down.join(", ");
     let force = if 2 * down.len() >= layout.nodes.len() { " --force" } else { "" };
@@ -38,8 +38,8 @@ fn without_quorum(view: &View, node: &NodeStatus) -> Option<Unavailable> {
         let is_usable = |owner: &&NodeId| {
             view.is_up(**owner) && (**owner != view.me || node.bootstrapping.binary_search(partition).is_err())
         };
-        let owners = view.layout_of(*partition).primaries(*partition);
-        owners.iter().filter(is_usable).count() < view.layouts.surviving_quorum(owners, owners.len() / 2 + 1).max(1)
+        let owners = view.owners(*partition);
+        owners.primaries().iter().filter(is_usable).count() < owners.majority_size(owners.primaries()).max(1)
     };
     let partitions: Vec<u32> = layout.partitioning.all().filter(lacks_quorum).map(|partition| partition.0).collect();
     let names = down.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");

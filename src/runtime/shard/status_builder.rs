@@ -12,7 +12,7 @@ use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
 use dunlin_core::membership::Member;
 use dunlin_core::node::{PartitionReport, Transfer};
 use dunlin_host::data_dir::removal::REMOVAL_ADVICE;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, majority};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::{LayoutNode, PartitionId};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ impl StatusBuilder {
         let mut reasons = Vec::new();
         let up = view.layout().nodes.iter().filter(|n| view.is_up(n.id)).count();
         let all = view.layout().nodes.len();
-        let needed = view.layout().copies() / 2 + 1;
+        let needed = majority(view.layout().copies());
         if up < needed && !reaches_local_quorum(view) {
             reasons.push(format!("{up} of {all} nodes are reachable, but a quorum needs {needed}"));
         }
@@ -212,7 +212,7 @@ fn reaches_local_quorum(view: &View) -> bool {
     layout.partitioning.all().all(|partition| {
         let local = layout.local_primaries(partition, view.zone());
         let up = local.iter().filter(|owner| view.is_up(**owner)).count();
-        up > 1 && 2 * up > local.len()
+        up > 1 && up >= majority(local.len())
     })
 }
 

@@ -445,6 +445,7 @@ mod tests {
             time: ClusterTime::default(),
             store_check: dunlin_core::control::StoreCheck::Confirmed,
             checked_by: Default::default(),
+            owner_table: Arc::new(dunlin_core::control::OwnerTable::new(ISSUER, &layouts)),
             layouts,
             peers: Default::default(),
         });

@@ -120,7 +120,7 @@ impl LiveLayouts {
     }
 
     /// Returns the distinct owners of the partition in all live versions, starting with those of the read version.
-    pub fn replicas(&self, partition: PartitionId) -> Nodes {
+    pub(in crate::control) fn replicas(&self, partition: PartitionId) -> Nodes {
         let mut replicas = Nodes::from_slice(self.read_layout().primaries(partition));
         for node in self.versions.iter().flat_map(|layout| layout.primaries(partition)) {
             if !replicas.contains(node) {
@@ -133,17 +133,6 @@ impl LiveLayouts {
     /// Returns the oldest live version in which `node` owns the partition.
     pub fn owned_since(&self, partition: PartitionId, node: NodeId) -> Option<u64> {
         self.versions.iter().find(|layout| layout.is_primary(partition, node)).map(|layout| layout.version)
-    }
-
-    /// Returns whether `node` owned the partition, lost it, and now owns it again. It has missed the writes in between.
-    ///
-    /// A node learns of such a gap before it has synced the version that returns the partition. If the first version ends
-    /// later, as it does after a revert, some live version has always included the node.
-    pub fn regained(&self, partition: PartitionId, node: NodeId) -> bool {
-        let Some(since) = self.owned_since(partition, node).filter(|since| *since > self.synced) else { return false };
-        let before = self.ending.iter().chain(&self.versions).filter(|layout| layout.version < since);
-        let owned: Vec<bool> = before.map(|layout| layout.is_primary(partition, node)).collect();
-        owned.contains(&true) && owned.last() == Some(&false)
     }
 
     /// Returns whether `node` was declared dead. Its requests are rejected, and layout changes do not wait for it.
@@ -159,22 +148,6 @@ impl LiveLayouts {
 
     fn changes_generation(&self) -> bool {
         self.oldest().strong.base_revision != self.newest().strong.base_revision
-    }
-
-    /// Limits a quorum to those of `owners` that are not fenced. They all take part in every request then.
-    pub fn surviving_quorum(&self, owners: &[NodeId], required: usize) -> usize {
-        required.min(owners.iter().filter(|owner| !self.is_fenced(**owner)).count())
-    }
-
-    /// Returns whether a revert has given the partition back to the owners that serve its reads, and `node` is not one of
-    /// them. Its copy is then neither completed nor handed over. A new generation of registers needs all copies.
-    pub fn is_abandoned(&self, partition: PartitionId, node: NodeId) -> bool {
-        let reading = self.read_layout();
-        let newest = self.newest();
-        !newest.is_primary(partition, node)
-            && reading.version < newest.version
-            && reading.primaries(partition) == newest.primaries(partition)
-            && self.oldest().strong_generation() == newest.strong_generation()
     }
 
     /// Plans the version that undoes the changes in progress. It declares those of their new nodes dead that are down,
@@ -222,10 +195,17 @@ impl LiveLayouts {
         next
     }
 
-    /// Returns whether `peer` is in no live version and reads from a version older than this node's read version.
-    /// Layout changes do not wait for such a peer, so its version may have ended and its owners may be missing writes.
-    pub fn is_stale_non_member(&self, peer: NodeId, layout: u64) -> bool {
-        layout < self.read_version && self.versions.iter().all(|version| version.node(peer).is_none())
+    /// Returns whether `peer` uses a layout version that has ended, or has been declared dead. Its quorums may then not
+    /// intersect the current ones (complete-replica rule).
+    pub(crate) fn refuses_writes_from(&self, peer: NodeId, layout: u64) -> bool {
+        layout < self.oldest().version || self.declared_dead(peer)
+    }
+
+    /// Returns whether `peer`, which reads from the version `layout`, may miss writes because layout changes do not wait
+    /// for it: it is declared dead, or it is in no live version and is behind this node's read version.
+    pub(crate) fn is_stale_reader(&self, peer: NodeId, layout: u64) -> bool {
+        self.declared_dead(peer)
+            || (layout < self.read_version && self.versions.iter().all(|version| version.node(peer).is_none()))
     }
 
     /// Returns the nodes of all live versions, including those declared dead.

@@ -38,8 +38,7 @@ impl ResidualPush {
         partition: PartitionId,
         epoch: u64,
     ) -> bool {
-        let others: BTreeSet<NodeId> =
-            cx.other_replicas(partition).into_iter().filter(|node| !cx.view.layouts.declared_dead(*node)).collect();
+        let others: BTreeSet<NodeId> = cx.view.owners(partition).living().filter(|node| *node != cx.me.node).collect();
         let table = store.replica(partition).table();
         let mut unsent = Vec::new();
         for (key, context) in &table.residuals {

@@ -198,12 +198,7 @@ impl Bootstrap {
     /// Returns whether all other owners that are not declared dead have been synchronized. Each request chooses its own
     /// W, so any one of them may have the last copy of a write that this replica acknowledged on a lost disk.
     fn has_enough_sources(&self, cx: &Context, rebalance: &Rebalance, partition: PartitionId) -> bool {
-        let owners = cx.primaries(partition);
-        let others: Nodes = owners
-            .iter()
-            .copied()
-            .filter(|node| *node != cx.me.node && !cx.view.layouts.declared_dead(*node))
-            .collect();
+        let others: Nodes = cx.view.owners(partition).living_primaries().filter(|node| *node != cx.me.node).collect();
         let Some(sources) = self.sources.get(&partition) else {
             // If the layout may be outdated, the partition may have owners that this node is not aware of.
             return others.is_empty()

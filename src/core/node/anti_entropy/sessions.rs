@@ -135,7 +135,8 @@ impl SyncSessions {
         } else if rebalance.may_bootstrap(cx, partition) && cx.primaries(partition).contains(&peer) {
             self.bootstrap.on_report(&report);
             // Listings fail until a partition without a surviving owner is complete, so it must not wait for larger ones.
-            let is_urgent = cx.view.layout_of(partition).version > cx.view.layout().version && !is_bootstrap_paused(cx);
+            let is_urgent =
+                cx.view.owners(partition).layout().version > cx.view.layout().version && !is_bootstrap_paused(cx);
             if self.free_bootstrap_slots(cx) == 0 && !(is_urgent && self.bootstrap_slots.has_urgent_slot()) {
                 return;
             }

@@ -202,7 +202,7 @@ impl Context {
 
     /// Returns the partition's owners in the layout version that reads use.
     pub(crate) fn primaries(&self, partition: PartitionId) -> &[NodeId] {
-        self.view.layout_of(partition).primaries(partition)
+        self.view.owners(partition).primaries()
     }
 
     /// Returns whether this node owns the partition in the layout version that reads use.
@@ -212,7 +212,7 @@ impl Context {
 
     /// Returns the partition's owners in all live layout versions.
     pub(crate) fn replicas(&self, partition: PartitionId) -> Nodes {
-        self.view.layouts.replicas(partition)
+        Nodes::from_slice(self.view.owners(partition).all())
     }
 
     /// Returns the same nodes as [`Context::replicas`], without this node.
@@ -224,7 +224,7 @@ impl Context {
 
     /// Returns whether this node owns the partition in any live layout version.
     pub(crate) fn is_replica(&self, partition: PartitionId) -> bool {
-        self.view.layouts.is_replica(partition, self.me.node)
+        self.view.owners(partition).all().contains(&self.me.node)
     }
 
     /// Returns whether a node may hold hints. A node outside the newest layout may leave at any time and lose them.

@@ -4,7 +4,7 @@
 
 use crate::node::context::Context;
 use crate::replication::{Message, ReadId, ReadReply, ReadResult, ReadTally, ReplicateRequest, RequestId};
-use dunlin_model::base::{Key, NodeId, Nodes};
+use dunlin_model::base::{Key, NodeId, Nodes, majority};
 use dunlin_model::causal::{DotSet, Filled};
 use dunlin_model::ring::PartitionId;
 use std::time::Duration;
@@ -76,8 +76,9 @@ impl BlockingRepair {
         if !acknowledged.contains(&owner) {
             acknowledged.push(owner);
         }
-        let has_majority =
-            |owners: &[NodeId]| owners.iter().filter(|owner| acknowledged.contains(owner)).count() > owners.len() / 2;
+        let has_majority = |owners: &[NodeId]| {
+            owners.iter().filter(|owner| acknowledged.contains(owner)).count() >= majority(owners.len())
+        };
         cx.view.layouts.versions.iter().all(|layout| has_majority(layout.primaries(partition))).then(|| result.clone())
     }
 }

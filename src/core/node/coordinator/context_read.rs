@@ -4,7 +4,6 @@
 //! contexts of a majority achieves that, because write quorums intersect it. A client can give that up, with
 //! `r=1` or a local quorum.
 
-use super::quorum;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::LocalStore;
 use crate::replication::{
@@ -59,15 +58,16 @@ impl ContextRead {
         (options, dependency): (&Options, Dependency),
         forwarding: Forwarding,
     ) -> Self {
-        let layout = cx.view.layout_of(partition);
+        let owners = cx.view.owners(partition);
+        let layout = owners.layout();
         let want = if dependency == Dependency::Versions { Want::Values } else { Want::Outline };
         let r = match (dependency, options.r) {
             (Dependency::Context, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
             _ => options.r.at_least_majority(layout.copies()),
         };
-        let members = quorum::members(layout, partition, r, forwarding.zone_or(cx.view.zone()));
+        let members = owners.quorum_members(r, forwarding.zone_or(cx.view.zone()));
         let own = usize::from(members.contains(&cx.me.node) && store.replica(partition).is_readable());
-        let from_peers = |quorum| quorum::size(cx, &members, quorum).unwrap_or(members.len()).saturating_sub(own);
+        let from_peers = |quorum| owners.quorum_size(&members, quorum).unwrap_or(members.len()).saturating_sub(own);
         let mut tally = ReadTally::new(from_peers(r));
         for (node, outline) in forwarding.contexts {
             if want == Want::Outline

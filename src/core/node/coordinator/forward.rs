@@ -8,7 +8,6 @@
 //! primary with a read, so that a dead primary delays the write but does not leave its outcome unknown. The
 //! probe also reads the contexts of the primaries that are nearer, which usually saves the coordinator that round trip.
 
-use super::quorum;
 use crate::control::View;
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::replication::{
@@ -81,7 +80,7 @@ impl Forwards {
                 |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
             primaries.iter().copied().filter(is_usable).collect()
         } else {
-            let members = quorum::members(cx.view.layout_of(partition), partition, w, cx.view.zone());
+            let members = cx.view.owners(partition).quorum_members(w, cx.view.zone());
             let others: Nodes = primaries.iter().copied().filter(|node| !members.contains(node)).collect();
             [members, others].iter().flat_map(|nodes| cx.nearest_peers(nodes, Work::Forward)).collect::<Vec<_>>()
         };
@@ -220,9 +219,7 @@ impl Forwards {
             Stage::Forwarded => {
                 let partition = cx.partition_of(&forward.command.key);
                 let w = forward.command.options.w;
-                let required = w
-                    .of(quorum::members(cx.view.layout_of(partition), partition, w, cx.view.zone()).len())
-                    .unwrap_or(0);
+                let required = w.of(cx.view.owners(partition).quorum_members(w, cx.view.zone()).len()).unwrap_or(0);
                 Failure::OutcomeUnknown { required, acks: 0, coordinator: Some(forward.to) }
             }
         };

@@ -91,7 +91,7 @@ pub(crate) struct ListingContext<'a> {
 
 impl ListingContext<'_> {
     fn is_readable(&self, partition: PartitionId) -> bool {
-        self.view.layout_of(partition).is_primary(partition, self.view.me) && self.readable.contains(partition)
+        self.view.owners(partition).primaries().contains(&self.view.me) && self.readable.contains(partition)
     }
 
     fn send(&mut self, to: NodeId, message: ListMessage) {
@@ -138,9 +138,11 @@ impl Listings {
         let timeout = Duration::from_millis(options.timeout_ms);
         let mut tally = ListingTally::new(Arc::clone(layout), required);
         if cx.view.layouts.versions.len() > 1 {
-            layout.partitioning.all().for_each(|partition| tally.use_layout(partition, cx.view.layout_of(partition)));
-            let fenced = cx.view.layouts.members().into_iter().filter(|node| cx.view.layouts.is_fenced(*node));
-            fenced.for_each(|node| tally.mark_fenced(node));
+            for partition in layout.partitioning.all() {
+                let owners = cx.view.owners(partition);
+                tally.use_layout(partition, owners.layout());
+                tally.mark_fenced(partition, owners.fenced());
+            }
         }
         if options.r == Quorum::LocalMajority {
             tally.restrict_to_zone(cx.view.zone());
@@ -161,7 +163,7 @@ impl Listings {
             ListMessage::Request { request, query, partitions, layout } => {
                 let requester = Requester::Peer { node: from, request };
                 // As with reads, refuse a coordinator whose quorums may not intersect the current ones.
-                if cx.view.layouts.declared_dead(from) || cx.view.layouts.is_stale_non_member(from, layout) {
+                if cx.view.layouts.is_stale_reader(from, layout) {
                     return self.deliver(cx, requester, None, partitions);
                 }
                 self.list_locally(cx, requester, query, partitions);

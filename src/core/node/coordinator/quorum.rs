@@ -1,23 +1,9 @@
 //! Quorums. During a layout change, a write needs a quorum in every live layout version.
 
 use crate::node::context::Context;
-use crate::replication::{Failure, Options, Quorum, Sloppiness, TallyRow};
-use dunlin_model::base::{NodeId, Nodes};
+use crate::replication::{Failure, Options, Sloppiness, TallyRow};
+use dunlin_model::base::NodeId;
 use dunlin_model::ring::{Layout, PartitionId};
-
-/// Returns the primaries that count toward `quorum`, for a request that a node in `zone` has received.
-pub(super) fn members(layout: &Layout, partition: PartitionId, quorum: Quorum, zone: &str) -> Nodes {
-    match quorum {
-        Quorum::LocalMajority => layout.local_primaries(partition, zone),
-        Quorum::Majority | Quorum::All | Quorum::Count(_) => Nodes::from_slice(layout.primaries(partition)),
-    }
-}
-
-/// Returns the size of `quorum` among `members`, or fails if there are too few.
-pub(super) fn size(cx: &Context, members: &[NodeId], quorum: Quorum) -> Result<usize, Failure> {
-    let required = quorum.of(members.len()).ok_or(Failure::QuorumTooLarge { replicas: members.len() })?;
-    Ok(cx.view.layouts.surviving_quorum(members, required))
-}
 
 /// Returns the owners and the required number of copies for each live layout version.
 ///
@@ -28,19 +14,20 @@ pub(super) fn write_quorums(
     options: &Options,
     zone: &str,
 ) -> Result<Vec<TallyRow>, Failure> {
-    let replicas = cx.replicas(partition);
+    let owners = cx.view.owners(partition);
     let is_usable = |node: &&NodeId| {
-        options.sloppiness.of(options.w) == Sloppiness::Sloppy && !replicas.contains(node) && cx.may_hold_hints(**node)
+        options.sloppiness.of(options.w) == Sloppiness::Sloppy
+            && !owners.all().contains(node)
+            && cx.may_hold_hints(**node)
     };
     let quorum = |layout: &Layout| {
-        let owners = members(layout, partition, options.w, zone);
-        let required = size(cx, &owners, options.w)?;
+        let row = owners.write_quorum(layout, options.w, zone)?;
         let fallbacks = cx.view.layout().fallbacks(partition).iter().filter(is_usable);
-        let reachable = owners.iter().chain(fallbacks).filter(|node| cx.view.is_up(**node)).count();
-        if reachable < required {
-            return Err(Failure::TooFewReplicas { required, reachable });
+        let reachable = row.replicas.iter().chain(fallbacks).filter(|node| cx.view.is_up(**node)).count();
+        if reachable < row.required {
+            return Err(Failure::TooFewReplicas { required: row.required, reachable });
         }
-        Ok(TallyRow { version: layout.version, required, replicas: owners })
+        Ok(row)
     };
     cx.view.layouts.versions.iter().map(|layout| quorum(layout)).collect()
 }

@@ -1,7 +1,6 @@
 //! One coordinated read: query R replicas, hedge against slow ones, merge the responses and start read repair.
 
 use super::blocking_repair::{ALL_REPLICAS_TIMEOUT, BlockingRepair};
-use super::quorum;
 use super::read_repair::repair_stale_replicas;
 use crate::large::Entry;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin, Work};
@@ -54,9 +53,10 @@ impl Read {
     ) -> Result<Box<Read>, Failure> {
         let Command { key, options, .. } = command;
         let partition = cx.partition_of(&key);
-        let layout = Arc::clone(cx.view.layout_of(partition));
-        let members = quorum::members(&layout, partition, options.r, cx.view.zone());
-        let required = quorum::size(cx, &members, options.r)?.max(1);
+        let owners = cx.view.owners(partition);
+        let layout = Arc::clone(owners.layout());
+        let members = owners.quorum_members(options.r, cx.view.zone());
+        let required = owners.quorum_size(&members, options.r)?.max(1);
         let mut candidates = read_candidates(cx, store, partition, &members, options.sloppiness.of(options.r));
         if !cx.view.trusts_own_copy(required, options.sloppiness) {
             candidates.retain(|node| *node != cx.me.node);
@@ -310,7 +310,7 @@ fn read_candidates(
     }
     nodes.extend(cx.nearest_peers(primaries, Work::Read));
     if sloppiness == Sloppiness::Sloppy {
-        let fallbacks = cx.view.layout_of(partition).fallbacks(partition);
+        let fallbacks = cx.view.owners(partition).layout().fallbacks(partition);
         if fallbacks.contains(&cx.me.node) {
             nodes.push(cx.me.node);
         }

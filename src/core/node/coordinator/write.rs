@@ -18,7 +18,7 @@ use crate::replication::{
     Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
 };
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
-use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime};
+use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime, majority};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};
 use dunlin_model::policy::Conflicts;
 use dunlin_model::ring::PartitionId;
@@ -183,7 +183,7 @@ impl Write {
         // A plain write continues with the contexts it has. A condition can only be checked against a majority.
         let missing = read.missing_for_majority();
         if self.dependency != Dependency::Context && missing > 0 {
-            let required = cx.primaries(self.partition).len() / 2 + 1;
+            let required = majority(cx.primaries(self.partition).len());
             return Err(Failure::TooFewReplicas { required, reachable: required.saturating_sub(missing) });
         }
         let mut contexts = read.take_tally();

@@ -279,10 +279,9 @@ fn on_substitute_acknowledged(cx: &mut Context, store: &mut LocalStore, sequence
 /// Returns whether the substitutes have a hint in place of `target`, and the change can no longer be reverted. A revert
 /// would drop their copies, so `target` would need the hint again.
 fn is_replaced(cx: &Context, hint: &Hint, target: NodeId) -> bool {
-    let layouts = &cx.view.layouts;
     hint.has_former_owner(target)
         && hint.substitutes().next().is_none()
-        && (!layouts.is_replica(hint.partition(), target) || layouts.declared_dead(target))
+        && !cx.view.owners(hint.partition()).is_living(target)
 }
 
 fn mark_delivered(cx: &mut Context, store: &mut LocalStore, hint: Sequence, target: NodeId) {

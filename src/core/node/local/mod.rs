@@ -29,7 +29,7 @@ pub(crate) use readable::ReadablePartitions;
 pub(crate) use replica::Replica;
 pub(crate) use restore_check::RestoredClock;
 
-use crate::control::{LayoutFreshness, StoreCheck};
+use crate::control::{LayoutFreshness, Ownership, StoreCheck};
 use crate::large::Entry;
 use crate::node::context::{Context, Effect, NodeEvent};
 use crate::replication::{ClockReport, NewContent, WriteId};
@@ -510,8 +510,8 @@ impl LocalStore {
         let is_stale = self.restore_check.cancel(partition);
         let replica = self.replicas.get_or_create(partition);
         // A node that regains a partition may already have become a voter again.
-        let is_regained =
-            cx.view.layouts.regained(partition, cx.me.node) && cx.view.store_check == StoreCheck::Confirmed;
+        let is_regained = cx.view.owners(partition).ownership() == Ownership::Regained
+            && cx.view.store_check == StoreCheck::Confirmed;
         let keeps_vote = (((is_stale || is_regained) && !replica.is_corrupt()) || replica.has_lost_only_data())
             && replica.pending_vote().voter.is_some();
         let vote = if keeps_vote { Some(replica.pending_vote().clone()) } else { None };

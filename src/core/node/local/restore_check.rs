@@ -87,8 +87,8 @@ impl RestoreCheck {
         if cx.config.actor_gc == ActorGcMode::Never || bootstrapping(cx, replicas, partition).is_none() {
             return false;
         }
-        let is_unchecked = |node: &NodeId| !cx.view.layouts.declared_dead(*node) && !checks.owners.contains(node);
-        !checks.any_complete && cx.other_replicas(partition).iter().any(is_unchecked)
+        let is_unchecked = |node: NodeId| node != cx.me.node && !checks.owners.contains(&node);
+        !checks.any_complete && cx.view.owners(partition).living().any(is_unchecked)
     }
 }
 

@@ -13,10 +13,11 @@ mod resync;
 
 pub(crate) use resync::Resync;
 
+use crate::control::Ownership;
 use crate::node::context::{AntiEntropyTimer, Context, Effect, Timer};
 use crate::node::local::{Completion, LocalStore, Replica};
 use crate::replication::ClockReport;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, majority};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Body;
@@ -51,16 +52,6 @@ struct Handover {
     covered_by: BTreeSet<NodeId>,
 }
 
-/// This node's relation to a partition under the live layouts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Ownership {
-    /// Owned without interruption since the last version that this node acknowledged.
-    Kept,
-    /// Newly owned, or owned again after a gap. Any local data is outdated.
-    Gained,
-    Lost,
-}
-
 /// The action that a new layout revision requires for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Transition {
@@ -85,8 +76,8 @@ impl Rebalance {
     }
 
     pub(crate) fn transition(&mut self, cx: &Context, store: &mut LocalStore, partition: PartitionId) -> Transition {
-        match ownership(cx, partition) {
-            Ownership::Gained => {
+        match cx.view.owners(partition).ownership() {
+            Ownership::Gained | Ownership::Regained => {
                 let replica = store.replica(partition);
                 if replica.is_healthy() || replica.is_completing() { Transition::Reset } else { Transition::Bootstrap }
             }
@@ -109,10 +100,11 @@ impl Rebalance {
     /// (complete-replica rule). A gained partition also waits for the drain, which requires it to be incomplete.
     pub(crate) fn may_bootstrap(&self, cx: &Context, partition: PartitionId) -> bool {
         let layouts = &cx.view.layouts;
+        let owners = cx.view.owners(partition);
         let since = layouts.owned_since(partition, cx.me.node);
         since.is_some_and(|since| since == layouts.oldest().version || since <= layouts.settled)
-            && (self.is_drained(cx) || ownership(cx, partition) != Ownership::Gained)
-            && !layouts.is_abandoned(partition, cx.me.node)
+            && (self.is_drained(cx) || owners.ownership() == Ownership::Kept)
+            && !owners.is_copy_abandoned()
     }
 
     /// Returns whether this node hands a partition over and too few of the new owners have its data yet. A read under the
@@ -121,12 +113,12 @@ impl Rebalance {
         let newest = cx.view.layouts.newest();
         let is_covered = |handover: &Handover| {
             let has_majority = |owners: &[NodeId]| {
-                owners.iter().filter(|owner| handover.covered_by.contains(owner)).count() > owners.len() / 2
+                owners.iter().filter(|owner| handover.covered_by.contains(owner)).count() >= majority(owners.len())
             };
             has_majority(newest.primaries(partition))
                 && has_majority(&newest.local_primaries(partition, cx.view.zone()))
         };
-        must_hand_over(cx, partition) && !self.handovers.get(&partition).is_some_and(is_covered)
+        cx.view.owners(partition).must_hand_over() && !self.handovers.get(&partition).is_some_and(is_covered)
     }
 
     /// Records that a new owner has all data of a partition that this node hands over, if its clock shows so.
@@ -213,7 +205,7 @@ impl Rebalance {
             return;
         }
         for partition in cx.shard_partitions() {
-            if !must_hand_over(cx, partition) || self.handovers.contains_key(&partition) {
+            if !cx.view.owners(partition).must_hand_over() || self.handovers.contains_key(&partition) {
                 continue;
             }
             // A replica that reads rely on must be complete first. Any other one need not be, because the writes it
@@ -246,36 +238,13 @@ impl Rebalance {
     }
 }
 
-fn ownership(cx: &Context, partition: PartitionId) -> Ownership {
-    let layouts = &cx.view.layouts;
-    let me = cx.me.node;
-    match layouts.owned_since(partition, me) {
-        None => Ownership::Lost,
-        Some(since) if since > layouts.acknowledged || layouts.regained(partition, me) => Ownership::Gained,
-        Some(_) => Ownership::Kept,
-    }
-}
-
-/// Returns whether this node owns a partition only in older live layout versions, or shares it with a dead owner. The
-/// dead owner cannot hand over the writes that it acknowledged, and this node may have their last copy.
-fn must_hand_over(cx: &Context, partition: PartitionId) -> bool {
-    let layouts = &cx.view.layouts;
-    if layouts.newest().is_primary(partition, cx.me.node) {
-        layouts.versions.len() > 1
-            && cx.is_primary(partition)
-            && cx.primaries(partition).iter().any(|owner| layouts.declared_dead(*owner))
-    } else {
-        cx.is_replica(partition) && !layouts.is_abandoned(partition, cx.me.node)
-    }
-}
-
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.
 fn is_reset_if_needed(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
-    match (ownership(cx, partition), store.get(partition)) {
+    match (cx.view.owners(partition).ownership(), store.get(partition)) {
         (Ownership::Kept, _) | (Ownership::Lost, None) => true,
-        (Ownership::Gained, None) => !store.complete_by_default(),
+        (Ownership::Gained | Ownership::Regained, None) => !store.complete_by_default(),
         // A `Complete` record may precede the pending reset, so the reset itself must be durable.
-        (Ownership::Gained, Some(replica)) => !replica.is_complete() && !replica.is_corrupt(),
+        (Ownership::Gained | Ownership::Regained, Some(replica)) => !replica.is_complete() && !replica.is_corrupt(),
         (Ownership::Lost, Some(replica)) => replica.table().clock.is_empty(),
     }
 }

@@ -1,6 +1,5 @@
 //! Serves the reads that coordinators on other nodes request.
 
-use super::write::is_obsolete;
 use crate::node::context::Context;
 use crate::node::local::{Found, LocalStore, PeerRead, ReadTag};
 use crate::replication::{KnownState, Message, ReadReply, ReadRequest, RequestId, Want};
@@ -14,7 +13,8 @@ pub(crate) fn serve_read(cx: &mut Context, store: &mut LocalStore, from: NodeId,
     let read = PeerRead { from, request, known, want };
     // Reads use a layout version only once all nodes have it. If this node lacks it, the node has lost its state.
     let is_unknown = layout > cx.view.layouts.newest().version;
-    let found = if is_unknown || is_obsolete(cx, from, layout) || cx.view.layouts.is_stale_non_member(from, layout) {
+    let has_ended = layout < cx.view.layouts.oldest().version;
+    let found = if is_unknown || has_ended || cx.view.layouts.is_stale_reader(from, layout) {
         Some(Found::NotReadable)
     } else if !cx.is_replica(partition) {
         store.read_hints(cx, partition, key, ReadTag::Peer(read))

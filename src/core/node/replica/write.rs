@@ -125,7 +125,7 @@ fn check_request(
     request: &ReplicateRequest,
 ) -> Result<(), Refusal> {
     let ReplicateRequest { request, key, dots, hint_for, layout, .. } = request;
-    if is_obsolete(cx, from, *layout) {
+    if cx.view.layouts.refuses_writes_from(from, *layout) {
         return Err(Refusal::NotOwner);
     }
     if cx.disk.is_stalled() || (key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_INTERNAL) {
@@ -149,12 +149,6 @@ fn check_request(
         !hint_for.is_empty() && cx.may_hold_hints(cx.me.node)
     };
     if accepted { Ok(()) } else { Err(Refusal::NotOwner) }
-}
-
-/// Returns whether a peer uses a layout version that has ended, or has been declared dead. Its quorums may then not
-/// intersect the current ones (complete-replica rule).
-pub(super) fn is_obsolete(cx: &Context, peer: NodeId, layout: u64) -> bool {
-    layout < cx.view.layouts.oldest().version || cx.view.layouts.declared_dead(peer)
 }
 
 fn pending_ack(cx: &Context, to: NodeId, request: &ReplicateRequest) -> PendingAck {

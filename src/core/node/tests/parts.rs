@@ -1,6 +1,6 @@
 //! A node that is split into one part per shard, each driven separately.
 
-use crate::control::{ClusterTime, Confirmation, LiveLayouts, StoreCheck, View};
+use crate::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, StoreCheck, View};
 use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions};
 use crate::replication::{ListMessage, Message};
 use dunlin_model::base::{ClusterId, NodeId, Now, Time, WallTime};
@@ -14,6 +14,7 @@ const SHARDS: usize = 2;
 
 fn parts() -> Vec<Node> {
     let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![LayoutNode::numbered(1)]).unwrap();
+    let layouts = Arc::new(LiveLayouts::single(Arc::new(layout)));
     let view = Arc::new(View {
         configured_zone: Default::default(),
         round_trips: Default::default(),
@@ -22,7 +23,8 @@ fn parts() -> Vec<Node> {
         namespaces: Arc::default(),
         confirmation: Confirmation::Confirmed,
         time: ClusterTime::default(),
-        layouts: Arc::new(LiveLayouts::single(Arc::new(layout))),
+        owner_table: Arc::new(OwnerTable::new(NodeId(1), &layouts)),
+        layouts,
         peers: BTreeMap::new(),
         store_check: StoreCheck::Confirmed,
         checked_by: [1, 2].map(NodeId).into(),

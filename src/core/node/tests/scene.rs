@@ -1,6 +1,6 @@
 //! A hand-driven test cluster. Each test decides which logs are flushed, which messages arrive and when time passes.
 
-use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
+use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
 };
@@ -242,13 +242,15 @@ impl Scene {
         let peers = self.layout.nodes.iter().map(|node| node.id).filter(|id| *id != me);
         let layouts = self.nodes.get(&me).and_then(|test_node| test_node.layouts.clone());
         let distant = self.layout.nodes.iter().filter(|node| !self.layout.is_in_zone(me, &node.zone));
+        let layouts = layouts.unwrap_or_else(|| Arc::new(LiveLayouts::single(Arc::clone(&self.layout))));
         Arc::new(View {
             configured_zone: String::new(),
             round_trips: distant.map(|node| (node.id, Duration::from_millis(60))).collect(),
             full: Default::default(),
             me,
             namespaces: Arc::default(),
-            layouts: layouts.unwrap_or_else(|| Arc::new(LiveLayouts::single(Arc::clone(&self.layout)))),
+            owner_table: Arc::new(OwnerTable::new(me, &layouts)),
+            layouts,
             peers: peers.map(|id| (id, state(&id))).collect(),
             confirmation: Confirmation::Confirmed,
             time: ClusterTime::default(),

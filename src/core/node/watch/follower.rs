@@ -9,7 +9,7 @@ use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, NodePosition, Outcome, Positions, Wait, WatchMessage,
     WatchedKeys,
 };
-use dunlin_model::base::{Key, NodeId, Time};
+use dunlin_model::base::{Key, NodeId, Time, majority};
 use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -265,7 +265,7 @@ impl Follower {
             sources.push((node.id, source));
         }
         let copies = layout.copies();
-        let required = layout.copies() / 2 + 1;
+        let required = majority(layout.copies());
         let reachable = copies.saturating_sub(max_owners_among(layout, watched, &unreliable));
         if reachable < required {
             return Err(Failure::TooFewReplicas { required, reachable });

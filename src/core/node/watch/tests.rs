@@ -37,7 +37,7 @@ impl Harness {
         let (me, state) = (NodeId(1), LayoutState::new(layout.clone().into()));
         let mut view =
             View::initial(me, &LayoutReplicator::new(me, LayoutTimings::default(), state, Random::from_seed(1)));
-        view.layouts = Arc::new(LiveLayouts::single(layout.into()));
+        view = view.with_layouts(Arc::new(LiveLayouts::single(layout.into())));
         view.peers = (2..=4).map(|id| (NodeId(id), PeerState::Up { boot_id: 1 })).collect();
         let logs: Vec<_> = (0..4).map(|seed| ChangeLog::new(Random::from_seed(seed))).collect();
         Harness { now: Time(0), follower: Follower::new(logs[0].clone(), &view), view, logs, responses: Vec::new() }
@@ -107,7 +107,7 @@ impl Harness {
 
     fn adopt(&mut self, layout: Layout) {
         let previous = self.view.clone();
-        self.view.layouts = Arc::new(LiveLayouts::single(layout.into()));
+        self.view = previous.clone().with_layouts(Arc::new(LiveLayouts::single(layout.into())));
         self.run(|follower, cx| follower.on_view_change(cx, &previous));
     }
 }

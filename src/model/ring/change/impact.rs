@@ -1,6 +1,6 @@
 //! Computes the impact of a node or zone failure before, during and after a layout change.
 
-use crate::base::NodeId;
+use crate::base::{NodeId, majority};
 use crate::ring::{Layout, LayoutNode, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,7 +85,7 @@ impl States {
 impl Quorums {
     fn of(wanted: Option<usize>, copies: usize) -> usize {
         match wanted {
-            None => copies / 2 + 1,
+            None => majority(copies),
             Some(ALL_COPIES) => copies,
             Some(count) => count,
         }

@@ -5,7 +5,7 @@ use super::frames::message;
 use crate::support::memory::within;
 use crate::support::messages::{STRONG_PREFIX, key, layouts, messages, positions, strong_key};
 use crate::support::pieces::{joined, pieces};
-use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, PeerState, StoreCheck, View};
+use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use dunlin_core::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin_core::replication::{
     ChangesCommand, Command, Condition, Message, NewContent, Operation, Options, Positions, Quorum, StrongCommand,
@@ -103,6 +103,7 @@ impl TestNode {
                 time: ClusterTime::default(),
                 store_check: StoreCheck::Confirmed,
                 checked_by: (0..10).map(NodeId).collect(),
+                owner_table: Arc::new(OwnerTable::new(ME, &layouts)),
                 layouts,
                 peers,
             }),

@@ -95,7 +95,7 @@ pub(crate) fn on_vote_durable(
                 stored.insert_all(Actor::STRONG, revisions);
             }
             // An abandoned copy never completes, and its revisions are about to be dropped.
-            let abandoned = cx.view.layouts.is_abandoned(partition, cx.me.node).then_some(DotSet::EMPTY);
+            let abandoned = cx.view.owners(partition).is_copy_abandoned().then_some(DotSet::EMPTY);
             let stored = (replica.is_healthy() || cannot_complete).then_some(stored).or(abandoned);
             StrongResponse::Promised { vote: vote.clone(), stored }
         }

@@ -11,7 +11,7 @@ use super::{read, replicate};
 use crate::node::context::{NodeConfig, NodeEvent, transfer_time};
 use crate::node::local::StrongCaller;
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
-use dunlin_model::base::Time;
+use dunlin_model::base::{Time, majority};
 use dunlin_model::causal::DotSet;
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use dunlin_model::ring::PartitionId;
@@ -269,7 +269,7 @@ impl Proposer {
     async fn prepare(&mut self) -> Result<Register, Failure> {
         let view = self.io.view();
         let layouts = &view.layouts;
-        let owners = view.layouts.replicas(self.partition);
+        let owners = view.owners(self.partition).all();
         let generation = layouts.newest().strong_generation().ok_or(Failure::NotReady)?;
         // In memory, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
         let in_memory = self.config.durability == Durability::Memory;
@@ -280,12 +280,12 @@ impl Proposer {
             proposer: self.id,
         };
         let reachable = owners.iter().filter(|node| view.is_up(**node)).count();
-        if layouts.versions.len() == 1 && reachable <= owners.len() / 2 {
-            return Err(Failure::TooFewReplicas { required: owners.len() / 2 + 1, reachable });
+        if layouts.versions.len() == 1 && reachable < majority(owners.len()) {
+            return Err(Failure::TooFewReplicas { required: majority(owners.len()), reachable });
         }
         self.highest_ballot = ballot;
         let request = StrongRequest::Prepare(self.partition, ballot);
-        let mut call = self.io.call(&owners, request.clone(), self.phase_deadline());
+        let mut call = self.io.call(owners, request.clone(), self.phase_deadline());
         let mut is_repeated = false;
         let mut voters = Voters::new();
         let mut highest = None::<Arc<Register>>;
@@ -309,7 +309,7 @@ impl Proposer {
             // A generation starts only while the layout that introduces it is being applied, and only with promises
             // from all owners (generation rule).
             let may_start = current.is_none() && layouts.oldest().strong_generation() != Some(generation);
-            let has_all = owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner));
+            let has_all = view.owners(self.partition).living().all(|owner| voters.contains_key(&owner));
             let is_lost = in_memory && may_rebuild(highest.as_deref(), &voters, layouts, self.partition);
             if let Some(stored) = &all_stored
                 && (may_start || is_lost)
@@ -320,7 +320,7 @@ impl Proposer {
                 if highest.is_some() && !std::mem::replace(&mut is_repeated, true) {
                     voters = Voters::new();
                     all_stored = Some(DotSet::EMPTY);
-                    call = self.io.call(&owners, request.clone(), self.phase_deadline());
+                    call = self.io.call(owners, request.clone(), self.phase_deadline());
                     continue;
                 }
                 if !may_start {
@@ -334,9 +334,7 @@ impl Proposer {
                 return Ok(register);
             }
         }
-        if all_stored.is_some()
-            && owners.iter().all(|owner| voters.contains_key(owner) || layouts.declared_dead(*owner))
-        {
+        if all_stored.is_some() && view.owners(self.partition).living().all(|owner| voters.contains_key(&owner)) {
             self.io.report_loss(&view, self.partition, Loss::Votes);
         }
         Err(too_few_voters(highest.as_deref(), &voters, owners.len()))
@@ -436,10 +434,10 @@ impl Proposer {
         next.head.stamp = stamp;
         // The first round of a ballot keeps the voters, because the adopted register may not have been chosen.
         if stamp.round > 1 {
-            let layouts = Arc::clone(&self.io.view().layouts);
-            let voters = next_voters(&next, &layouts, self.partition, &self.responders);
+            let view = self.io.view();
+            let voters = next_voters(&next, &view, self.partition, &self.responders);
             next.voters_chosen = voters.is_none();
-            next.layout = next.layout.max(layouts.newest().version);
+            next.layout = next.layout.max(view.layouts.newest().version);
             if let Some(voters) = voters {
                 self.io.emit(NodeEvent::VotersChanged);
                 next.head.voters = voters;
@@ -494,11 +492,11 @@ impl Proposer {
 
     /// Runs Paxos phase 2.
     async fn accept(&mut self, next: Arc<Register>, maintenance: Maintenance) -> Result<(), Failure> {
-        let layouts = Arc::clone(&self.io.view().layouts);
-        let owners = layouts.replicas(self.partition);
+        let view = self.io.view();
+        let owners = view.owners(self.partition).all();
         let request = StrongRequest::Accept(self.partition, Arc::clone(&next));
         let mut call =
-            self.io.call(&owners, request, self.phase_deadline() + transfer_time(next.bytes() * owners.len()));
+            self.io.call(owners, request, self.phase_deadline() + transfer_time(next.bytes() * owners.len()));
         self.responders.clear();
         while !next.head.has_quorum(self.responders.iter().map(|(node, voter)| (*node, *voter))) {
             match call.next().await {
@@ -523,9 +521,9 @@ impl Proposer {
             }
         }
         self.responders.retain(|node, _| {
-            next.head.voters.contains_key(node) || has_lasting_voter_id(&layouts, self.partition, *node)
+            next.head.voters.contains_key(node) || has_lasting_voter_id(&view.layouts, self.partition, *node)
         });
-        if !next.voters_chosen || next_voters(&next, &layouts, self.partition, &self.responders).is_some() {
+        if !next.voters_chosen || next_voters(&next, &view, self.partition, &self.responders).is_some() {
             self.maintenance = Maintenance::ChangeVoters;
         }
         self.register = Some(next);
@@ -576,7 +574,7 @@ impl Proposer {
 
 /// Returns the failure of a prepare phase in which `voters` have promised.
 fn too_few_voters(highest: Option<&Register>, voters: &Voters, owners: usize) -> Failure {
-    let required = highest.map_or(owners / 2 + 1, |register| register.head.quorum());
+    let required = highest.map_or(majority(owners), |register| register.head.quorum());
     let is_voter = |(node, voter)| highest.is_some_and(|found| found.head.voters.get(node) == Some(voter));
     Failure::TooFewReplicas { required, reachable: voters.iter().filter(|entry| is_voter(*entry)).count() }
 }

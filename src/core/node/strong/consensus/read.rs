@@ -4,7 +4,7 @@ use super::executor::Io;
 use super::losses::Loss;
 use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
 use bytes::Bytes;
-use dunlin_model::base::{Key, NodeId, NodeMap, Time};
+use dunlin_model::base::{Key, NodeId, NodeMap, Time, majority};
 use dunlin_model::causal::{DotSet, Filled, Version};
 use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, revisions_up_to};
 use dunlin_model::ring::PartitionId;
@@ -25,8 +25,8 @@ pub(crate) struct KeyState {
 /// caller must then read through the proposer.
 pub(crate) async fn read_key(io: &Io, key: &Key, deadline: Time) -> Option<KeyState> {
     let view = io.view();
-    let owners = view.layouts.replicas(view.layout().partitioning.of(key));
-    let mut call = io.call(&owners, StrongRequest::Read(key.clone()), deadline);
+    let owners = view.owners(view.layout().partitioning.of(key)).all();
+    let mut call = io.call(owners, StrongRequest::Read(key.clone()), deadline);
     let mut reports = NodeMap::default();
     while let Some((node, response)) = call.next().await {
         let StrongResponse::Read(report) = response else { continue };
@@ -84,9 +84,9 @@ pub(crate) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time
     let view = io.view();
     let irrelevant = register.revisions_irrelevant_to(key);
     let partition = view.layout().partitioning.of(key);
-    let owners = view.layouts.replicas(partition);
+    let owners = view.owners(partition).all();
     let mut states = Vec::new();
-    for nodes in [&[view.me], owners.as_slice()] {
+    for nodes in [&[view.me], owners] {
         states.clear();
         let mut call = io.call(nodes, StrongRequest::Read(key.clone()), deadline);
         while let Some((_, response)) = call.next().await {
@@ -109,9 +109,8 @@ pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
     let layout = view.layout();
     let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<Vec<Key>>>> =
         layout.partitioning.all().map(|partition| (partition, NodeMap::default())).collect();
-    let required = layout.copies().min(view.layouts.newest().copies()) / 2 + 1;
-    let up =
-        |partition: &PartitionId| view.layouts.replicas(*partition).iter().filter(|node| view.is_up(**node)).count();
+    let required = majority(layout.copies().min(view.layouts.newest().copies()));
+    let up = |partition: &PartitionId| view.owners(*partition).all().iter().filter(|node| view.is_up(**node)).count();
     if let Some(reachable) = open.keys().map(up).min().filter(|reachable| *reachable < required) {
         return Err(Failure::TooFewReplicas { required, reachable });
     }

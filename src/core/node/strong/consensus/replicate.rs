@@ -30,16 +30,13 @@ pub(super) async fn store(
     write: &PendingWrite,
     large_bytes: usize,
 ) -> bool {
-    let layouts = Arc::clone(&io.view().layouts);
-    let owners = layouts.replicas(partition);
+    let view = io.view();
+    let layouts = &view.layouts;
+    let owners = view.owners(partition);
     let layout = layouts.newest().version;
     let row = |layout: &Arc<Layout>| {
         let replicas = Nodes::from_slice(layout.primaries(partition));
-        TallyRow {
-            version: layout.version,
-            required: layouts.surviving_quorum(&replicas, replicas.len() / 2 + 1),
-            replicas,
-        }
+        TallyRow { version: layout.version, required: owners.majority_size(&replicas), replicas }
     };
     let mut tally = WriteTally::new(layouts.versions.iter().map(row).collect(), Sloppiness::Strict);
     let bytes = write.change.as_ref().map_or(0, KeyChange::bytes);
@@ -58,7 +55,8 @@ pub(super) async fn store(
                 Message::Replicate(write)
             }
         };
-        let mut call = io.call_with(&owners, message, io.after(TIMEOUT + transfer_time(bytes * owners.len())));
+        let mut call =
+            io.call_with(owners.all(), message, io.after(TIMEOUT + transfer_time(bytes * owners.all().len())));
         while let Some((node, response)) = call.next().await {
             let StrongResponse::Stored(StoreReply::Durable { actor, rebuilt }) = response else { continue };
             match unconfirmed.iter().find(|copy| copy.node == node) {

@@ -7,7 +7,7 @@ use crate::replication::{
     Failure, Outcome, RecordStep, Step, StepResult, StrongRequest, StrongResponse, TransactionError,
 };
 use dunlin_model::base::limits::TRANSACTION_LEASE;
-use dunlin_model::base::{Key, KeyPrefix, Time};
+use dunlin_model::base::{Key, KeyPrefix, Nodes, Time, majority};
 use dunlin_model::register::{Attempt, TransactionRecord};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
@@ -137,9 +137,9 @@ impl Request {
     ///
     /// The step goes to another owner only if it is certain to have had no effect, or if it is repeatable.
     pub(crate) async fn step(&self, partition: PartitionId, step: Step) -> Result<StepResult, Failure> {
-        let mut owners = self.io.view().layouts.replicas(partition);
+        let mut owners = Nodes::from_slice(self.io.view().owners(partition).all());
         owners.sort_by_key(|owner| self.io.is_unresponsive(*owner));
-        let required = self.io.view().layout().copies() / 2 + 1;
+        let required = majority(self.io.view().layout().copies());
         let mut failure = Failure::TooFewReplicas { required, reachable: 0 };
         for owner in owners {
             if !self.io.view().is_up(owner) || self.remaining() < MIN_STEP_TIME {

@@ -1,6 +1,6 @@
 //! Chooses the voters of a register: one change at a time, or all at once for a new generation.
 
-use crate::control::LiveLayouts;
+use crate::control::{LiveLayouts, View};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::register::{PendingWrite, Register, VoterId, revision_dot, revisions_up_to};
@@ -15,19 +15,18 @@ pub(super) type Voters = BTreeMap<NodeId, VoterId>;
 /// Adding or removing a single voter keeps the old and new quorums intersecting (one-voter rule).
 pub(super) fn next_voters(
     register: &Register,
-    layouts: &LiveLayouts,
+    view: &View,
     partition: PartitionId,
     responders: &Voters,
 ) -> Option<Voters> {
-    if layouts.newest().version < register.layout {
+    let newest = view.layouts.newest();
+    if newest.version < register.layout {
         return None;
     }
-    let owners = layouts.newest().primaries(partition);
+    let owners = newest.primaries(partition);
     let mut voters = register.head.voters.clone();
     let is_gone = |node: NodeId, voter: &VoterId| {
-        responders.get(&node).is_some_and(|current| current != voter)
-            || layouts.declared_dead(node)
-            || !layouts.is_replica(partition, node)
+        responders.get(&node).is_some_and(|current| current != voter) || !view.owners(partition).is_living(node)
     };
     let gone = voters.iter().find(|(node, voter)| is_gone(**node, voter)).map(|(node, _)| *node);
     let mut missing = owners.iter().filter(|owner| !voters.contains_key(owner)).peekable();

@@ -15,7 +15,7 @@ use crate::replication::{
     StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, Time};
+use dunlin_model::base::{Key, Time, majority};
 use dunlin_model::register::Attempt;
 use futures_util::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +65,7 @@ impl Coordinator {
             Operation::Get => {
                 let replicas = request.io().view().layout().copies();
                 let result = read_result(request.get(&key).await?.version);
-                Ok(Outcome::Read(ReadResult { responses: replicas / 2 + 1, replicas, ..result }))
+                Ok(Outcome::Read(ReadResult { responses: majority(replicas), replicas, ..result }))
             }
             // The front end turns a context into a condition once it knows that the key is strong.
             Operation::Write { seen: Some(_), condition: Condition::Always, .. } => Err(Failure::NotReady),
@@ -100,7 +100,7 @@ impl Coordinator {
         let replicas = request.io().view().layout().copies();
         match self.forward(request, &transaction).boxed().await?.into_results().pop() {
             Some(Outcome::Written(written)) => {
-                Ok(Outcome::Written(WriteResult { acks: replicas / 2 + 1, replicas, ..written }))
+                Ok(Outcome::Written(WriteResult { acks: majority(replicas), replicas, ..written }))
             }
             Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
             _ => Err(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None }),

@@ -19,7 +19,7 @@ use crate::replication::{
 use dunlin_model::base::limits::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES,
 };
-use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime, majority};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Version};
 use dunlin_model::register::KeyChange;
 use futures_channel::mpsc::Receiver;
@@ -146,7 +146,7 @@ pub(crate) async fn begin(
 pub(crate) fn check_reachable(io: &Io) -> Result<(), Failure> {
     let view = io.view();
     let layout = view.layout();
-    let required = view.layout().copies() / 2 + 1;
+    let required = majority(view.layout().copies());
     let mut up = layout
         .partitioning
         .all()

@@ -3,7 +3,7 @@
 use crate::node::strong::consensus::executor::lock;
 use crate::node::strong::consensus::request::Request;
 use crate::replication::{Failure, StrongOutcome, Transaction, TransactionError};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, majority};
 use futures_channel::oneshot;
 use futures_util::future::{BoxFuture, Either, select};
 use std::collections::BTreeSet;
@@ -77,7 +77,7 @@ impl Member {
                 return Err(TransactionError::Contended.into());
             }
         }
-        Err(Failure::OutcomeUnknown { required: io.view().layout().copies() / 2 + 1, acks: 0, coordinator: None })
+        Err(Failure::OutcomeUnknown { required: majority(io.view().layout().copies()), acks: 0, coordinator: None })
     }
 
     pub(super) fn transaction(&self) -> &Transaction {
