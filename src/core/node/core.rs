@@ -287,9 +287,11 @@ impl Node {
         effects: &mut Vec<Effect>,
         run: impl FnOnce(&mut Listings, &mut ListingContext<'_>),
     ) {
+        // Listings run on the thread of the first shard, and share its record of slow peers.
+        let Some(peers) = self.shards.first_mut().map(Shard::peers_mut) else { return };
         run(
             &mut self.listings,
-            &mut ListingContext { now: now.time, view: &self.view, readable: &self.readable, effects },
+            &mut ListingContext { now: now.time, view: &self.view, readable: &self.readable, peers, effects },
         );
     }
 

@@ -5,7 +5,7 @@ use super::anti_entropy::{
     AntiEntropy, BootstrapProgress, Comparison, RestartCause, SyncKind, SyncSessions, SyncSource, TransferProgress,
 };
 use super::context::{
-    AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, QueryId, StoreResponse, Timer,
+    AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, Peers, QueryId, StoreResponse, Timer,
 };
 use super::coordinator::Coordinator;
 use super::handoff::Handoff;
@@ -78,6 +78,10 @@ impl Shard {
             cx,
             store,
         }
+    }
+
+    pub(super) fn peers_mut(&mut self) -> &mut Peers {
+        &mut self.cx.peers
     }
 
     pub(super) fn recover_partition(&mut self, partition: PartitionId, table: PartitionTable) {
@@ -432,7 +436,7 @@ impl Shard {
                 self.coordinator.hint_writes_for(cx, store, peer);
             }
             if after.is_some() {
-                cx.peers.on_message(peer);
+                cx.peers.on_peer_up(peer);
                 self.handoff.on_peer_up(store, peer);
                 cx.timers.set(cx.now.time, AntiEntropyTimer::Bootstrap);
             }

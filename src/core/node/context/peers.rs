@@ -18,6 +18,12 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(32);
 
+/// An unresponsive proposer is tried again this long after the first request that it has not answered.
+const STRONG_BACKOFF: Duration = Duration::from_secs(5);
+
+/// How long listings avoid a late peer. The alternative may be in another zone.
+const PAGE_BACKOFF: Duration = Duration::from_secs(30);
+
 /// The number of round trips in a forwarded write: the forward, the context read and the replication.
 const FORWARD_ROUND_TRIPS: u32 = 3;
 
@@ -39,6 +45,29 @@ pub(crate) enum Work {
     Forward,
 }
 
+/// What a peer is expected to send. The kinds are separate because a peer can be slow at one of them alone: with a slow
+/// disk it still sends messages, but no votes or pages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// Any message, after a request.
+    Message,
+    /// The response to any request about strong keys.
+    StrongResponse,
+    /// A page of a listing, after one has been late.
+    Page,
+}
+
+impl Awaited {
+    /// Returns the time after which a wait is forgotten. A peer that is avoided gets no requests, and may never end it.
+    fn expiry(self) -> Duration {
+        match self {
+            Awaited::Message => MAX_BACKOFF,
+            Awaited::StrongResponse => STRONG_BACKOFF,
+            Awaited::Page => PAGE_BACKOFF,
+        }
+    }
+}
+
 /// One shard's statistics about its peers. They only affect routing; the failure detector decides which peers are down.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
@@ -47,14 +76,21 @@ pub(crate) struct Peers {
 
 #[derive(Debug, Default)]
 struct Peer {
-    /// The time of the first request since the peer's last message.
-    waiting_since: Option<Time>,
+    waits: Waits,
     bulk_progress_at: Time,
     reads: Latency,
     forwards: Latency,
     values: HedgeDelay,
     /// Tracked separately, because outlines usually come from memory while values may come from disk.
     outlines: HedgeDelay,
+}
+
+/// The start of the current wait for each kind of [`Awaited`].
+#[derive(Debug, Default)]
+struct Waits {
+    message: Option<Time>,
+    strong_response: Option<Time>,
+    page: Option<Time>,
 }
 
 /// One peer's latency for one kind of request.
@@ -79,10 +115,32 @@ enum Rank {
 }
 
 impl Peers {
+    /// Starts to wait for a peer, unless a wait of this kind is in progress.
+    pub(crate) fn start_wait(&mut self, node: NodeId, awaited: Awaited, now: Time) {
+        let peer = self.peers.entry(node).or_default();
+        if peer.waited(awaited, now).is_none() {
+            peer.waits.set(awaited, Some(now));
+        }
+    }
+
+    /// Records that a peer has sent what was awaited.
+    pub(crate) fn end_wait(&mut self, node: NodeId, awaited: Awaited) {
+        self.peers.entry(node).or_default().waits.set(awaited, None);
+    }
+
+    /// Returns how long a wait has lasted, or `None` if it has ended or expired.
+    pub(crate) fn waited(&self, node: NodeId, awaited: Awaited, now: Time) -> Option<Duration> {
+        self.peers.get(&node)?.waited(awaited, now)
+    }
+
+    /// Ends all waits for a peer that has restarted or reconnected, because the requests are lost.
+    pub(crate) fn on_peer_up(&mut self, node: NodeId) {
+        self.peers.entry(node).or_default().waits = Waits::default();
+    }
+
     /// Records a request that expects a response.
     pub(crate) fn on_request(&mut self, node: NodeId, now: Time) {
-        let peer = self.peers.entry(node).or_default();
-        peer.waiting_since = peer.waiting_since.filter(|since| now.since(*since) < MAX_BACKOFF).or(Some(now));
+        self.start_wait(node, Awaited::Message, now);
     }
 
     /// Records a request whose latency is measured.
@@ -108,7 +166,7 @@ impl Peers {
 
     /// Records any message from a peer.
     pub(crate) fn on_message(&mut self, node: NodeId) {
-        self.peers.entry(node).or_default().waiting_since = None;
+        self.end_wait(node, Awaited::Message);
     }
 
     /// Records the response to a timed request, even if it is no longer needed.
@@ -169,9 +227,13 @@ impl Peers {
 }
 
 impl Peer {
-    /// Silence ends after [`MAX_BACKOFF`], because a peer that gets no requests may never send a message.
+    fn waited(&self, awaited: Awaited, now: Time) -> Option<Duration> {
+        let waited = now.since(self.waits.get(awaited)?);
+        if waited < awaited.expiry() { Some(waited) } else { None }
+    }
+
     fn is_silent(&self, now: Time, timeout: Duration) -> bool {
-        self.waiting_since.is_some_and(|since| now.since(since) > timeout && now.since(since) < MAX_BACKOFF)
+        self.waited(Awaited::Message, now).is_some_and(|waited| waited > timeout)
     }
 
     fn latency(&self, work: Work) -> &Latency {
@@ -185,6 +247,24 @@ impl Peer {
         match work {
             Work::Read => &mut self.reads,
             Work::Forward => &mut self.forwards,
+        }
+    }
+}
+
+impl Waits {
+    fn get(&self, awaited: Awaited) -> Option<Time> {
+        match awaited {
+            Awaited::Message => self.message,
+            Awaited::StrongResponse => self.strong_response,
+            Awaited::Page => self.page,
+        }
+    }
+
+    fn set(&mut self, awaited: Awaited, since: Option<Time>) {
+        match awaited {
+            Awaited::Message => self.message = since,
+            Awaited::StrongResponse => self.strong_response = since,
+            Awaited::Page => self.page = since,
         }
     }
 }
@@ -262,6 +342,22 @@ mod tests {
         assert_eq!(first(&peers, Work::Read, at(0) + MAX_BACKOFF), NodeId(1), "the request may be lost");
         peers.on_message(NodeId(1));
         assert_eq!(first(&peers, Work::Read, at(9_000)), NodeId(1));
+    }
+
+    #[test]
+    fn waits_end_and_expire_separately_but_all_end_with_a_restart() {
+        let mut peers = Peers::default();
+        let node = NodeId(1);
+        let kinds = [Awaited::Message, Awaited::StrongResponse, Awaited::Page];
+        let waiting = |peers: &Peers, now| kinds.map(|awaited| peers.waited(node, awaited, now).is_some());
+        for awaited in kinds {
+            peers.start_wait(node, awaited, at(0));
+        }
+        peers.on_message(node);
+        assert_eq!(waiting(&peers, at(1)), [false, true, true]);
+        assert_eq!(waiting(&peers, at(0) + STRONG_BACKOFF), [false, false, true]);
+        peers.on_peer_up(node);
+        assert_eq!(waiting(&peers, at(1)), [false; 3]);
     }
 
     #[test]

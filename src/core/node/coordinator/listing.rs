@@ -2,7 +2,7 @@
 //! pages. See docs/internals/listing.md.
 
 use crate::control::View;
-use crate::node::context::Effect;
+use crate::node::context::{Awaited, Effect, Peers};
 use crate::node::local::ReadablePartitions;
 use crate::replication::{
     Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum, Sloppiness,
@@ -25,9 +25,6 @@ const MAX_LOCAL_PAGES: usize = 256;
 /// Another replica is queried if a node has not responded within the listing's timeout divided by this number.
 const HEDGE_DIVISOR: u32 = 10;
 
-/// How long a late node is avoided. The alternative may be in another zone.
-const LATE_BACKOFF: Duration = Duration::from_secs(30);
-
 /// The listings that a node coordinates or serves. They span all partitions, so they do not belong to a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Listings {
@@ -35,8 +32,6 @@ pub(crate) struct Listings {
     requests: BTreeMap<u64, PageRequest>,
     local_pages: BTreeMap<u64, LocalPage>,
     timers: BTreeSet<(Time, ListingTimer)>,
-    /// Nodes that were late and have not responded since. They are queried last until the given time.
-    late: BTreeMap<NodeId, Time>,
     last_id: u64,
 }
 
@@ -86,6 +81,7 @@ pub(crate) struct ListingContext<'a> {
     pub(crate) now: Time,
     pub(crate) view: &'a View,
     pub(crate) readable: &'a ReadablePartitions,
+    pub(crate) peers: &'a mut Peers,
     pub(crate) effects: &'a mut Vec<Effect>,
 }
 
@@ -209,7 +205,8 @@ impl Listings {
     fn request_missing(&mut self, cx: &mut ListingContext<'_>, id: u64) {
         let Some(listing) = self.open.get_mut(&id) else { return };
         let rank = |node: NodeId| {
-            if node != cx.view.me && self.late.get(&node) > Some(&cx.now) { u64::MAX } else { cx.view.distance(node) }
+            let is_late = node != cx.view.me && cx.peers.waited(node, Awaited::Page, cx.now).is_some();
+            if is_late { u64::MAX } else { cx.view.distance(node) }
         };
         let up = cx
             .view
@@ -255,7 +252,7 @@ impl Listings {
 
     fn hedge(&mut self, cx: &mut ListingContext<'_>, request: u64) {
         let Some(PageRequest { listing: id, node, partitions }) = self.requests.get(&request) else { return };
-        self.late.insert(*node, cx.now + LATE_BACKOFF);
+        cx.peers.start_wait(*node, Awaited::Page, cx.now);
         if let Some(listing) = self.open.get_mut(id) {
             listing.tally.mark_late(*node, partitions);
         }
@@ -267,7 +264,7 @@ impl Listings {
         let Some(listing) = self.open.get_mut(&id) else { return };
         match page {
             Some(mut page) => {
-                self.late.remove(&node);
+                cx.peers.end_wait(node, Awaited::Page);
                 // The page may have keys of the refused partitions, which must not count toward a quorum.
                 if !refused.is_empty() {
                     page.entry_hashes.clear();

@@ -7,7 +7,7 @@
 use super::losses::{Loss, Losses};
 use super::trace::{TraceScope, Traces};
 use crate::control::View;
-use crate::node::context::{Context, NodeEvent, Origin, Timer};
+use crate::node::context::{Awaited, Context, NodeEvent, Origin, Peers, Timer};
 use crate::node::local::StrongCaller;
 use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
@@ -17,14 +17,13 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-/// A peer counts as unresponsive while its oldest unanswered request has an age in this range. The lower bound is far
-/// above a round trip with an fsync, because competing proposers are costly. After the upper bound it is tried again.
-const UNRESPONSIVE: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(5);
+/// A peer counts as unresponsive once its oldest unanswered request has this age. That is far above a round trip with
+/// an fsync, because competing proposers are costly.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
 
 type Task = BoxFuture<'static, ()>;
 
@@ -58,8 +57,8 @@ struct Environment {
     shards: u64,
     calls: BTreeMap<u64, OpenCall>,
     deadlines: BTreeSet<(Time, u64)>,
-    /// For each peer, the time of the first request since its last response.
-    waiting_since: BTreeMap<NodeId, Time>,
+    /// The shard's record of its peers, which is moved here for the duration of [`Executor::enter`].
+    peers: Peers,
     losses: Losses,
     traces: Traces,
     outputs: Vec<Output>,
@@ -110,7 +109,7 @@ impl Executor {
             random,
             calls: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            waiting_since: BTreeMap::new(),
+            peers: Peers::default(),
             losses: Losses::default(),
             traces: Traces::default(),
             outputs: Vec::new(),
@@ -135,6 +134,7 @@ impl Executor {
             let mut environment = self.io.lock();
             environment.now = cx.now;
             environment.view = Arc::clone(&cx.view);
+            std::mem::swap(&mut environment.peers, &mut cx.peers);
         }
         action(&self.io);
         while let Some(id) = self.next_woken() {
@@ -144,6 +144,7 @@ impl Executor {
             }
         }
         let mut environment = self.io.lock();
+        std::mem::swap(&mut environment.peers, &mut cx.peers);
         for output in environment.outputs.drain(..) {
             match output {
                 Output::Send(to, message) => cx.send(&to, message),
@@ -289,10 +290,7 @@ impl Io {
         let mut environment = self.lock();
         let now = environment.now.time;
         for node in to.iter().filter(|node| **node != view.me) {
-            let since = environment.waiting_since.entry(*node).or_insert(now);
-            if now.since(*since) >= UNRESPONSIVE.end {
-                *since = now;
-            }
+            environment.peers.start_wait(*node, Awaited::StrongResponse, now);
         }
         if to.is_empty() {
             environment.close(call.id);
@@ -326,14 +324,14 @@ impl Io {
     /// Returns whether a peer has stopped responding, although the failure detector still considers it up.
     pub(crate) fn is_unresponsive(&self, node: NodeId) -> bool {
         let environment = self.lock();
-        let since = environment.waiting_since.get(&node);
-        since.is_some_and(|since| UNRESPONSIVE.contains(&environment.now.time.since(*since)))
+        let waited = environment.peers.waited(node, Awaited::StrongResponse, environment.now.time);
+        waited.is_some_and(|waited| waited >= UNRESPONSIVE_AFTER)
     }
 
     /// Passes a response to its call. Duplicates and responses to closed calls are ignored.
     pub(crate) fn deliver(&self, from: NodeId, id: u64, response: StrongResponse) {
         let environment = &mut *self.lock();
-        environment.waiting_since.remove(&from);
+        environment.peers.end_wait(from, Awaited::StrongResponse);
         let Some(call) = environment.calls.get_mut(&id).filter(|call| call.waiting.contains_key(&from)) else { return };
         for origin in &call.traces {
             environment.traces.on_response(*origin, id, from, &response, environment.now.time);
@@ -351,7 +349,6 @@ impl Io {
     /// Stops waiting for the peers that `is_lost` selects.
     pub(crate) fn abandon(&self, is_lost: impl Fn(NodeId) -> bool) {
         let mut environment = self.lock();
-        environment.waiting_since.retain(|node, _| !is_lost(*node));
         let mut ended = Vec::new();
         for (id, call) in environment.calls.iter_mut().filter(|(_, call)| !call.waiting.is_empty()) {
             call.waiting.retain(|node| !is_lost(node));
