@@ -3,6 +3,7 @@
 use super::dev::{DEFAULT_STRONG_PREFIX, LocalCluster};
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
+use crate::process::optimization;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use crate::remote::login::LoginArgs;
@@ -137,6 +138,9 @@ impl Bench {
         OpenFiles::raise();
         let plan = self.plan()?;
         let baseline = self.output.baseline()?;
+        if let Some(warning) = optimization::warning() {
+            eprintln!("dunlin bench: {warning}");
+        }
         let report = block_on(self.measure(&plan)).map_err(|error| cannot_start(&error))??;
         print(&report.text())?;
         if let Some(baseline) = baseline {

@@ -15,6 +15,7 @@ use crate::cluster::ShardingFile;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::consistency::consistency_parser;
 use crate::process::exit::usage;
+use crate::process::optimization;
 use crate::process::shutdown::Signals;
 use anyhow::{Result, anyhow};
 use directory::{DevDirectory, DevNode};
@@ -82,6 +83,9 @@ impl Dev {
             None => home.prepare(self.nodes.map(|nodes| nodes as usize), self.http_port.unwrap_or(DEFAULT_HTTP_PORT)),
         }?;
 
+        if let Some(warning) = optimization::warning() {
+            eprintln!("dunlin dev: {warning}");
+        }
         block_on(supervise(&nodes, self.consistency)).map_err(|error| cannot_start(&error))?
     }
 }

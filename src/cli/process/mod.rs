@@ -6,6 +6,7 @@ pub(super) mod escape;
 pub(super) mod block_on;
 pub(super) mod consistency;
 pub(super) mod exit;
+pub(super) mod optimization;
 pub(super) mod password;
 pub(super) mod shutdown;
 pub(super) mod stdout;

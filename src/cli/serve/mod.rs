@@ -8,6 +8,7 @@ mod setup;
 
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
+use crate::process::optimization;
 use crate::process::shutdown::{Parent, Signals, requests};
 use anyhow::{Result, anyhow};
 use dunlin_host::process::wall_clock::WallClock;
@@ -68,6 +69,12 @@ impl Serve {
         let mut setup = Setup::new(sources.clone(), self.join.as_deref())?;
         let settings = setup.settings()?;
         logging::start(&settings.log);
+        // `dev` and `bench` warn once for all the nodes that they start.
+        if !self.exit_with_parent
+            && let Some(warning) = optimization::warning()
+        {
+            tracing::warn!("{warning}");
+        }
         for name in sources.unknown_variables() {
             tracing::warn!(
                 "ignoring environment variable {name}: it matches no setting (see docs/reference/configuration.md)"

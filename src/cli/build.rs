@@ -1,0 +1,8 @@
+//! Passes the optimization level to the crate. `cfg!(debug_assertions)` does not reveal it, because the `dev` profile
+//! turns debug assertions off.
+
+fn main() -> Result<(), std::env::VarError> {
+    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-env=BUILD_OPT_LEVEL={}", std::env::var("OPT_LEVEL")?);
+    Ok(())
+}
