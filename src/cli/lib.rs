@@ -18,6 +18,7 @@ mod completion;
 mod data;
 mod dev;
 mod inspect;
+mod man;
 mod remote;
 mod serve;
 mod strong;
@@ -83,6 +84,7 @@ enum Command {
     Inspect(inspect::Inspect),
     Bench(Box<bench::Bench>),
     Completion(completion::Completion),
+    Man(man::Man),
 }
 
 /// Runs the command given by the process's arguments.
@@ -131,6 +133,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Restore(restore) => restore.run(),
         Command::Bench(bench) => bench.run(),
         Command::Completion(completion) => completion.run(),
+        Command::Man(man) => man.run(),
     };
     match result {
         Ok(()) => ExitStatus::OK.into(),
