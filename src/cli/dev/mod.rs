@@ -16,7 +16,7 @@ use crate::process::block_on::{block_on, cannot_start};
 use crate::process::consistency::consistency_parser;
 use crate::process::exit::usage;
 use crate::process::optimization;
-use crate::process::shutdown::Signals;
+use crate::process::shutdown::{Parent, Signals, end_of_input};
 use anyhow::{Result, anyhow};
 use directory::{DevDirectory, DevNode};
 use dunlin_api::Consistency;
@@ -27,6 +27,7 @@ pub(super) use namespace::DEFAULT_STRONG_PREFIX;
 use process::{Exited, Processes};
 use std::io::Write;
 use std::path::PathBuf;
+use std::pin::pin;
 
 /// Upper bound on `--nodes`. Each node is a separate process.
 const MAX_NODES: u64 = 32;
@@ -64,6 +65,9 @@ pub(super) struct Dev {
     /// Keep keys and values in memory only. A cluster in DIR keeps the mode that it was created with
     #[arg(long)]
     memory: bool,
+    /// Also stop when standard input is closed. If a test passes a pipe, the cluster stops even when the test is killed
+    #[arg(long)]
+    exit_with_parent: bool,
 }
 
 impl Dev {
@@ -86,17 +90,24 @@ impl Dev {
         if let Some(warning) = optimization::warning() {
             eprintln!("dunlin dev: {warning}");
         }
-        block_on(supervise(&nodes, self.consistency)).map_err(|error| cannot_start(&error))?
+        let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };
+        block_on(supervise(&nodes, self.consistency, parent)).map_err(|error| cannot_start(&error))?
     }
 }
 
-/// Runs the nodes until a signal arrives. Fails if a node exits before the cluster is ready.
-async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Result<()> {
+/// Runs the nodes until a shutdown is requested. Fails if a node exits before the cluster is ready.
+async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>, parent: Parent) -> Result<()> {
     let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
+    let mut shutdown = pin!(async {
+        tokio::select! {
+            () = signals.next() => {}
+            () = end_of_input(parent) => {}
+        }
+    });
     let client = readiness::client(nodes)?;
     let mut processes = Processes::start(nodes)?;
     let ended = tokio::select! {
-        () = signals.next() => Startup::Interrupted,
+        () = &mut shutdown => Startup::Interrupted,
         exited = processes.next_exit() => Startup::NodeExited(exited),
         prepared = prepare(&client, nodes, consistency) => prepared.map_or_else(Startup::Failed, |()| Startup::Ready),
     };
@@ -106,7 +117,7 @@ async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>) -> Resul
         Startup::Failed(reason) => Err(reason),
         Startup::Ready => {
             announce(nodes);
-            watch(&mut processes, &mut signals).await;
+            watch(&mut processes, shutdown).await;
             Ok(())
         }
     };
@@ -140,11 +151,11 @@ enum Startup {
     NodeExited(Exited),
 }
 
-/// Reports node exits until a signal arrives.
-async fn watch(processes: &mut Processes, signals: &mut Signals) {
+/// Reports node exits until `shutdown` completes.
+async fn watch(processes: &mut Processes, mut shutdown: impl Future<Output = ()> + Unpin) {
     loop {
         tokio::select! {
-            () = signals.next() => return,
+            () = &mut shutdown => return,
             exited = processes.next_exit() => eprintln!("dunlin dev: {}", exited.with_restart_command()),
         }
     }

@@ -59,7 +59,8 @@ pub(crate) fn requests(mut signals: Signals, parent: Parent) -> mpsc::Receiver<(
     receiver
 }
 
-async fn end_of_input(parent: Parent) {
+/// Waits until standard input is closed. Never returns with [`Parent::Ignore`].
+pub(crate) async fn end_of_input(parent: Parent) {
     if parent == Parent::Ignore {
         return std::future::pending().await;
     }
