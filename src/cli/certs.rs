@@ -81,12 +81,14 @@ pub(super) struct Http {
 /// Writes DIR/clients/USER/certificate.pem and key.pem, valid for 20 years. Nodes accept the certificate if
 /// tls.http_client_ca is set to the cluster's ca.pem. Grant roles with `dunlin user add --no-password`.
 #[derive(clap::Args)]
+// Here `--user` names the subject of the certificate, so the password option of `LoginArgs` needs another name.
+#[command(mut_arg("user", |password| password.long("login")))]
 pub(super) struct IssueClient {
     /// Cluster directory, containing ca.pem and ca-key.pem
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// User name
-    #[arg(long, value_name = "USER")]
+    #[arg(id = "subject", long = "user", value_name = "USER")]
     user: String,
     /// Check the CA and register the certificate at this node, so that it is listed before its first use
     #[arg(long, env = "DUNLIN_URL", value_name = "URL")]
