@@ -3,4 +3,5 @@
 mod address_change;
 mod descriptors;
 mod ipv6;
+mod optimization;
 mod platform;
