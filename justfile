@@ -10,6 +10,13 @@ dev *args:
 bench *args:
     cargo run --release -- bench --local --json target/bench.json --html target/bench.html {{args}}
 
+# Build an archive, a .deb and a wheel in target/packages, from a given binary or the dist profile (needs cargo-deb)
+[group("release")]
+[no-cd]
+[positional-arguments]
+package *args:
+    @{{quote(justfile_directory() / ".ci/package")}} "$@"
+
 # Format the code and run clippy
 [group("check")]
 lint:

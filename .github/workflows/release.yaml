@@ -1,4 +1,4 @@
-# Pushing a tag such as v0.1.0 publishes binaries and the container image. A manual run builds and tests them without
+# Pushing a tag such as v0.1.0 publishes packages and the container image. A manual run builds and tests them without
 # publishing.
 name: Release
 
@@ -30,32 +30,25 @@ jobs:
           - {target: x86_64-apple-darwin, runner: macos-15-intel}
     runs-on: ${{ matrix.runner }}
     env:
-      TARGET: ${{ matrix.target }}
+      RUSTUP_TOOLCHAIN: stable
     steps:
       - uses: actions/checkout@v4
       - name: Check that the tag matches the version
         if: github.ref_type == 'tag'
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - name: Build
-        run: |
-          rustup toolchain install stable --profile minimal --component llvm-tools
-          CARGO_PROFILE_DIST_STRIP=debuginfo RUSTUP_TOOLCHAIN=stable .ci/pgo
-          mkdir package
-          cp target/pgo/dunlin LICENSE README.md package
-          tar -czf "dunlin-$TARGET.tar.gz" -C package dunlin LICENSE README.md
-      - name: Start a node, and write and read a key
-        working-directory: package
-        run: |
-          ./dunlin serve &
-          curl --fail --silent --retry 30 --retry-delay 1 --retry-all-errors http://127.0.0.1:8101/readyz
-          ./dunlin put greeting hello
-          test "$(./dunlin get greeting)" = hello
-          kill $!
-          wait $!
+      - run: rustup toolchain install stable --profile minimal --component llvm-tools
+      - run: cargo install --locked just@^1.40
+      - run: cargo install --locked cargo-deb@^3.8
+        if: runner.os == 'Linux'
+      - run: .ci/pgo
+      - run: just package target/pgo/dunlin
+      - run: tests/packages.sh archive wheel
+      - run: sudo tests/packages.sh deb
+        if: runner.os == 'Linux'
       - uses: actions/upload-artifact@v4
         with:
           name: binary-${{ matrix.target }}
-          path: dunlin-*.tar.gz
+          path: target/packages/*
 
   image:
     needs: binary
@@ -76,9 +69,9 @@ jobs:
       - name: Test the image
         run: |
           mkdir package
-          tar -xzf dunlin-*.tar.gz -C package
+          tar -xzf dunlin-*.tar.gz --strip-components 1 -C package
           sudo apt-get install --yes python3-yaml
-          DUNLIN_BINARY=package/dunlin tests/containers.sh
+          DUNLIN_BINARY=package/bin/dunlin tests/containers.sh
       - name: Push the image of this architecture
         if: github.event_name == 'push'
         env:
@@ -86,7 +79,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}-$ARCHITECTURE
-          docker build --build-context binary=package --tag "$image" \
+          docker build --build-context binary=package/bin --tag "$image" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           docker push "$image"
@@ -112,5 +105,5 @@ jobs:
           if [[ $version == *-* ]]; then options+=(--prerelease); else tags+=(--tag "$image:latest"); fi
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           docker buildx imagetools create "${tags[@]}" "$image:$version-amd64" "$image:$version-arm64"
-          sha256sum dunlin-*.tar.gz > SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" "${options[@]}" dunlin-*.tar.gz SHA256SUMS
+          sha256sum dunlin* > SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" "${options[@]}" dunlin* SHA256SUMS
