@@ -10,7 +10,7 @@ ARG BUILDER_IMAGE=docker.io/library/rust:1-bookworm
 ARG RUNTIME_IMAGE=docker.io/library/debian:bookworm-slim
 
 FROM ${BUILDER_IMAGE} AS build
-# The Cargo profile. `release` compiles several times faster than `dist`, and runs slower.
+# The Cargo profile. `release` compiles faster than `dist`, and runs slower.
 ARG PROFILE=dist
 WORKDIR /source
 COPY . .
