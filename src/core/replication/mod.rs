@@ -8,6 +8,7 @@
 mod anti_entropy_message;
 mod command;
 mod explanation;
+mod key_view;
 mod layout_message;
 mod listing_tally;
 mod message;
@@ -29,6 +30,7 @@ pub use command::{
 };
 pub use dunlin_model::policy::Quorum;
 pub use explanation::{CallKind, CallResult, CallRound, Explain, Explanation, ReplicaCall};
+pub use key_view::{KeyView, Sibling};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{

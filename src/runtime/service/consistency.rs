@@ -13,7 +13,6 @@ use dunlin_core::replication::{
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{Actor, Dot};
 use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,11 +96,6 @@ impl ConsistencyMap {
         }
         Err(Failure::NotReady)
     }
-}
-
-/// Returns the revision that a dot stands for, or `None` if the write is eventual or not committed.
-pub(super) fn revision_of(dot: Dot) -> Option<u64> {
-    (dot.actor == Actor::STRONG).then_some(dot.counter)
 }
 
 /// Returns the time at which the front end evaluates expiry. For a strong key only the core does, because this node's

@@ -4,7 +4,6 @@ use super::attributes::{Ttl, ValueAttributes};
 use super::consistency::{Mode, StrongCandidates, expiry_time};
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
-use super::key_view::KeyView;
 use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
 use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
@@ -20,7 +19,8 @@ use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    self, Command, Condition, Explanation, Failure, NewContent, NewExpiry, Options, Outcome, Quorum, ReadResult,
+    self, Command, Condition, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome, Quorum,
+    ReadResult,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};

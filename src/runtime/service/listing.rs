@@ -1,16 +1,17 @@
 //! Key listings. The core supplies pages of candidate keys, and a quorum read of each key decides whether it is listed.
 
-use super::consistency::{StrongCandidates, expiry_time, revision_of, unexpected};
+use super::consistency::{StrongCandidates, expiry_time, unexpected};
 use super::core_handle::CoreHandle;
 use super::error::ServiceError;
-use super::key_view::{KeyView, Sibling};
 use super::request::{ListDetail, ListRequest};
 use crate::auth::Authenticator;
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::{FairSemaphore, Permit, current_tenant};
 use bytes::Bytes;
 use dunlin_api::Consistency;
-use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Quorum, ReadRepair};
+use dunlin_core::replication::{
+    Command, KeyView, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Quorum, ReadRepair, Sibling,
+};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Filled, TokenSecret, entry_hash};
 use dunlin_model::filter::{Filter, IndexDefinition, Matcher};
@@ -358,7 +359,7 @@ impl Listing {
             modified: newest.written_at.wall(),
             expires_at: newest.expires_at,
             sibling_count: view.values.len(),
-            revision: view.values.first().and_then(|newest| revision_of(newest.dot)),
+            revision: view.values.first().and_then(Sibling::revision),
             values: (self.detail == ListDetail::Values).then(|| ListedValues {
                 context: view.token(
                     &self.secret,

@@ -16,7 +16,6 @@ mod consistency;
 mod core_handle;
 mod error;
 mod key_value;
-mod key_view;
 mod listing;
 mod preconditions;
 mod request;
@@ -33,9 +32,9 @@ pub use attributes::{
 };
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
+pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
-pub use key_view::{KeyView, Sibling};
 pub use listing::{ListItem, ListPage, ListedValues, Listing, Plan, successor};
 pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};

@@ -1,13 +1,11 @@
 //! Responses of the key-value service.
 
-use super::consistency::revision_of;
 use super::error::ServiceError;
-use super::key_view::{KeyView, Sibling};
 use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
 use super::token_secrets::TokenSecrets;
 use dunlin_api::Consistency;
-use dunlin_core::replication::{Explanation, WriteResult};
+use dunlin_core::replication::{Explanation, KeyView, Sibling, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Actor, Token, TokenSecret};
 use std::fmt;
@@ -150,7 +148,7 @@ impl WriteResponse {
 impl ReadResponse<'_> {
     /// Returns the revision of a strong key's value, unless the value is absent or not committed.
     pub fn revision(&self) -> Option<u64> {
-        revision_of(self.view.values.first()?.dot)
+        self.view.values.first()?.revision()
     }
 
     /// Returns the selected siblings, newest first.

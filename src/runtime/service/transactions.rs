@@ -4,7 +4,6 @@ use super::Ttl;
 use super::consistency::{Mode, Session, expiry_time, unexpected};
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
-use super::key_view::KeyView;
 use super::preconditions::Preconditions;
 use super::request::{Operation, RequestOptions, Selection, Update};
 use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
@@ -13,8 +12,8 @@ use crate::auth::{ACCESS_CHECK_INTERVAL, Caller};
 use crate::usage::Charge;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction,
-    OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
+    Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, KeyView,
+    OpenTransaction, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
 };
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, KeyPrefix};

@@ -1,7 +1,7 @@
 //! The client-visible state of a key, and the context tokens for it.
 
 use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
 use dunlin_model::policy::Namespace;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -35,7 +35,8 @@ pub struct KeyView {
 }
 
 impl KeyView {
-    pub(super) fn new(state: Filled, now: WallTime, namespace: &Namespace) -> KeyView {
+    /// Hides the versions that have expired at `now`, and applies the conflict policy of `namespace`.
+    pub fn new(state: Filled, now: WallTime, namespace: &Namespace) -> KeyView {
         let live = state.live_dots();
         let live_hash = state.live_hash();
         let all = state.versions.len();
@@ -59,13 +60,13 @@ impl KeyView {
     }
 
     /// Returns the hash that entity tags are compared with, or `None` if the key has no visible value.
-    pub(super) fn visible_hash(&self) -> Option<u64> {
+    pub fn visible_hash(&self) -> Option<u64> {
         (!self.values.is_empty()).then_some(self.live_hash)
     }
 
     /// Returns whether a response with `token` showed this state, in which the key may have no value. Expiry does not
     /// change the hash, but a token from before the expiry covers the version that is now hidden.
-    pub(super) fn is_described_by(&self, token: &Token) -> bool {
+    pub fn is_described_by(&self, token: &Token) -> bool {
         let visible: DotSet = self.values.iter().flat_map(|value| value.dots.iter().copied()).collect();
         let expired = self.live.difference(&visible);
         token.live_hash == self.live_hash && expired.difference(&token.context) == expired
@@ -73,12 +74,7 @@ impl KeyView {
 
     /// Returns a token that covers `values` and the versions that they superseded, but no other live version
     /// (write-context rule).
-    pub(super) fn token<'a>(
-        &self,
-        secret: &TokenSecret,
-        key: &Key,
-        values: impl Iterator<Item = &'a Sibling>,
-    ) -> String {
+    pub fn token<'a>(&self, secret: &TokenSecret, key: &Key, values: impl Iterator<Item = &'a Sibling>) -> String {
         let returned: DotSet = values.flat_map(|value| value.dots.iter().copied()).collect();
         let mut context = self.context.without(&self.live.difference(&returned));
         context.union(&returned);
@@ -87,8 +83,13 @@ impl KeyView {
 }
 
 impl Sibling {
+    /// Returns the revision of a strong value, or `None` if the value is eventual or not committed.
+    pub fn revision(&self) -> Option<u64> {
+        (self.dot.actor == Actor::STRONG).then_some(self.dot.counter)
+    }
+
     /// Returns whether `id` names one of the versions that this sibling stands for.
-    pub(super) fn has_id(&self, id: &str) -> bool {
+    pub fn has_id(&self, id: &str) -> bool {
         self.dots.iter().any(|dot| dot.to_string() == id)
     }
 
@@ -111,7 +112,6 @@ impl Sibling {
 mod tests {
     use super::*;
     use dunlin_model::causal::WriteMode;
-    use dunlin_model::causal::{Actor, Version};
 
     fn dot(counter: u64) -> Dot {
         Dot { actor: Actor(1), counter }
