@@ -5,10 +5,11 @@
 //! simulator, `dunlin-sim`.
 //!
 //! The data types are in `dunlin-model`, and the storage engine is `dunlin-store`. Each module here uses only the ones
-//! before it: [`membership`], [`replication`], [`control`] and [`large`], [`node`].
+//! before it: [`membership`], [`replication`], [`control`], [`large`], [`listing`], [`node`].
 
 pub mod control;
 pub mod large;
+pub mod listing;
 pub mod membership;
 pub mod node;
 pub mod replication;

@@ -5,16 +5,12 @@ use super::error::{ServiceError, failed};
 use super::request::RequestOptions;
 use crate::auth::Caller;
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use dunlin_api::Consistency;
 use dunlin_core::control::LiveLayouts;
 use dunlin_core::replication::{
-    Command, Failure, InteractiveOperation, InteractiveRequest, ListCommand, Operation, Outcome, Quorum, Sloppiness,
-    StrongCommand, StrongOperation, StrongOutcome, TransactionId,
+    Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_store::{KeyPage, KeyQuery, PageEnd};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -57,7 +53,7 @@ impl ConsistencyMap {
         let oldest = layouts.oldest();
         let newest = layouts.newest();
         let is_recovering = oldest.strong_generation() != newest.strong_generation();
-        let usable = if is_recovering && !layouts.is_settled() { Vec::new() } else { oldest.strong.prefixes.clone() };
+        let usable = layouts.usable_strong_prefixes().to_vec();
         self.prefixes.store(Arc::new(Prefixes { strong: newest.strong.prefixes.clone(), usable, is_recovering }));
     }
 
@@ -178,168 +174,10 @@ impl Mode {
     }
 }
 
-/// Completes the candidates of a listing with the strong keys that the replicas may not have stored yet, and with the
-/// writes of the listing's transaction.
-#[derive(Debug)]
-pub(super) struct StrongCandidates {
-    session: Option<Session>,
-    /// Whether the client asked for one replica. It then accepts that recent writes are missing.
-    is_best_effort: bool,
-    /// `None` until the first page that may have strong keys.
-    keys: Option<BTreeSet<Key>>,
-    needs_majority: bool,
-    own_writes: BTreeMap<Key, Outcome>,
-}
-
-impl StrongCandidates {
-    pub(super) fn new(caller: &Caller, options: &RequestOptions) -> StrongCandidates {
-        let session = options.transaction.map(|id| Session::new(id, caller));
-        let is_best_effort = options.r == Some(Quorum::Count(1)) && session.is_none();
-        StrongCandidates { session, is_best_effort, keys: None, needs_majority: false, own_writes: BTreeMap::new() }
-    }
-
-    /// Like [`CoreHandle::list`], with the additional candidates.
-    pub(super) async fn list(&mut self, core: &CoreHandle, mut command: ListCommand) -> Result<KeyPage, ServiceError> {
-        if self.keys.is_none() {
-            let strong = overlapping(core.consistency().strong_prefixes(), &command.query);
-            // Fetching the candidates visits every partition, so avoid it while the pages end before the strong keys.
-            let first = strong.iter().map(KeyPrefix::as_bytes).min().filter(|first| command.query.start() < *first);
-            if let Some(first) = first.filter(|_| self.session.is_none() && !self.is_best_effort) {
-                let page = stored_keys(core, command.clone()).await?;
-                if page.reach.through().is_some_and(|last| last.as_bytes() < first) {
-                    return Ok(page);
-                }
-            }
-            self.keys = Some(self.fetch(core, &command.query.prefix, &strong, command.options.timeout_ms).await?);
-        }
-        if self.needs_majority {
-            let replicas = core.status().replicas;
-            let options = &mut command.options;
-            options.r = options.r.at_least_majority(replicas);
-            options.sloppiness = Sloppiness::Strict;
-        }
-        let from = command.query.from.clone();
-        let limit = command.query.limit;
-        let page = stored_keys(core, command).await?;
-        Ok(merged(page, self.keys.iter().flatten().filter(|key| key.as_bytes() >= from.as_ref()), limit))
-    }
-
-    /// Returns the result of reading `key` within the transaction, if the transaction has written it.
-    pub(super) fn own_write(&self, key: &Key) -> Option<Outcome> {
-        self.own_writes.get(key).cloned()
-    }
-
-    /// Reads `key` within the listing's transaction, and returns whether it has no value. False outside a transaction.
-    pub(super) async fn has_expired_in_transaction(
-        &self,
-        core: &CoreHandle,
-        key: &Key,
-        timeout_ms: u64,
-    ) -> Result<bool, ServiceError> {
-        let Some(session) = &self.session else { return Ok(false) };
-        match session.run(core, InteractiveOperation::Key(key.clone(), Operation::Get), timeout_ms).await {
-            Outcome::Read(read) => Ok(read.state.versions.is_empty()),
-            other => Err(unexpected(other, core)),
-        }
-    }
-
-    async fn fetch(
-        &mut self,
-        core: &CoreHandle,
-        prefix: &Bytes,
-        strong: &[KeyPrefix],
-        timeout_ms: u64,
-    ) -> Result<BTreeSet<Key>, ServiceError> {
-        if let Some(session) = &self.session {
-            match session.run(core, InteractiveOperation::ListWrites(prefix.clone()), timeout_ms).await {
-                Outcome::Strong(StrongOutcome::Writes(writes)) => self.own_writes = writes.into_iter().collect(),
-                other => return Err(unexpected(other, core)),
-            }
-        }
-        self.needs_majority = !strong.is_empty() && !self.is_best_effort;
-        if !self.needs_majority {
-            return Ok(BTreeSet::new());
-        }
-        let strong: Vec<&[u8]> = strong.iter().map(KeyPrefix::as_bytes).collect();
-        let switched = core.consistency().await_switch(&strong, timeout_ms).await;
-        let timeout_ms = switched.map_err(|failure| failed(failure, core, None))?;
-        let keys = core.unstored_keys(prefix, timeout_ms).await.map_err(|outcome| unexpected(outcome, core))?;
-        Ok(keys.into_iter().chain(self.own_writes.keys().cloned()).collect())
-    }
-}
-
-async fn stored_keys(core: &CoreHandle, command: ListCommand) -> Result<KeyPage, ServiceError> {
-    match core.list(command).await {
-        Outcome::Listed(page) => Ok(page),
-        other => Err(unexpected(other, core)),
-    }
-}
-
-/// Keeps the prefixes that may have keys in the range of `query`.
-fn overlapping(mut prefixes: Vec<KeyPrefix>, query: &KeyQuery) -> Vec<KeyPrefix> {
-    prefixes.retain(|prefix| {
-        let prefix = prefix.as_bytes();
-        let start = query.start();
-        start.starts_with(prefix) || (start < prefix && prefix.starts_with(&query.prefix))
-    });
-    prefixes
-}
-
-/// Adds those of the ascending keys `more` that are within the range of `page`, and shortens it to `limit` keys.
-fn merged<'a>(mut page: KeyPage, more: impl Iterator<Item = &'a Key>, limit: usize) -> KeyPage {
-    let last = page.reach.through().cloned();
-    page.keys.extend(more.take_while(|key| last.as_ref().is_none_or(|last| *key <= last)).cloned());
-    page.keys.sort();
-    page.keys.dedup();
-    if page.keys.len() > limit {
-        page.keys.truncate(limit);
-        page.reach = page.keys.last().cloned().map_or(page.reach, PageEnd::Through);
-    }
-    page
-}
-
 /// Returns the error for an outcome that is not the success that a request expects.
 pub(super) fn unexpected(outcome: Outcome, core: &CoreHandle) -> ServiceError {
     match outcome {
         Outcome::Failed(failure) => failed(failure, core, None),
         _ => ServiceError::UnexpectedOutcome { in_doubt: false },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn keys(names: &str) -> Vec<Key> {
-        names.chars().map(|name| Key::new(name.to_string()).unwrap()).collect()
-    }
-
-    #[test]
-    fn only_prefixes_in_the_remaining_range_overlap() {
-        let overlaps = |prefix: &'static str, from: &'static str| {
-            let query = KeyQuery { prefix: prefix.into(), from: from.into(), ..KeyQuery::default() };
-            !overlapping(vec![KeyPrefix::new("st/")], &query).is_empty()
-        };
-        for (prefix, from) in
-            [("", ""), ("", "a"), ("", "st/z"), ("s", ""), ("st/", ""), ("st/a", ""), ("st/a", "st/ab")]
-        {
-            assert!(overlaps(prefix, from), "{prefix:?} from {from:?}");
-        }
-        for (prefix, from) in [("", "st0"), ("a", ""), ("s", "su"), ("t", ""), ("sta", "")] {
-            assert!(!overlaps(prefix, from), "{prefix:?} from {from:?}");
-        }
-    }
-
-    #[test]
-    fn merged_page_keeps_its_range_and_its_limit() {
-        let page = |names, last| KeyPage {
-            keys: keys(names),
-            reach: keys(last).pop().map_or(PageEnd::End, PageEnd::Through),
-            entry_hashes: Vec::new(),
-        };
-        let more = keys("abcz");
-        assert_eq!(merged(page("bd", "e"), more.iter(), 9), page("abcd", "e"));
-        assert_eq!(merged(page("bd", ""), more.iter(), 9), page("abcdz", ""));
-        assert_eq!(merged(page("bd", ""), more.iter(), 3), page("abc", "c"));
     }
 }

@@ -1,12 +1,12 @@
 //! Get, put, delete, list and batch.
 
 use super::attributes::{Ttl, ValueAttributes};
-use super::consistency::{Mode, StrongCandidates, expiry_time};
+use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::request::{GetRequest, ListRequest, Operation, WriteRequest};
+use super::request::{GetRequest, ListDetail, ListRequest, Operation, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
 use super::token_secrets::TokenSecrets;
@@ -18,6 +18,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
+use dunlin_core::listing::{ItemFormat, KeyRange, ListingMode, Pager};
 use dunlin_core::replication::{
     self, Command, Condition, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome, Quorum,
     ReadResult,
@@ -258,10 +259,18 @@ impl KeyValueService {
         caller.authorize(Role::Read, &request.prefix)?;
         let permits = self.listing_permits.clone();
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
-        let views = (clock.clone(), Arc::clone(authenticator));
-        let strong = StrongCandidates::new(caller, &request.options);
         let defaults = request.defaults(*defaults, &authenticator.rules().namespaces, core.status().replicas);
-        Ok(Listing::new(core.clone(), secrets.signing(), views, request, strong, defaults, permits))
+        let options = request.options.or(defaults);
+        let mode = match request.options.transaction {
+            Some(id) => ListingMode::Transaction { id, user: caller.name().to_owned() },
+            None => ListingMode::of_quorum(request.options.r),
+        };
+        let format = match request.detail {
+            ListDetail::Summary => ItemFormat::Summary,
+            ListDetail::Values => ItemFormat::Values(secrets.signing()),
+        };
+        let pager = Pager::new(KeyRange::new(request.prefix, request.start), request.filter, format, mode, options);
+        Ok(Listing::new(pager, options.timeout_ms, core.clone(), clock.clone(), Arc::clone(authenticator), permits))
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys

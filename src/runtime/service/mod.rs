@@ -32,10 +32,11 @@ pub use attributes::{
 };
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
+pub use dunlin_core::listing::{ListItem, ListPage, ListedValues, successor};
 pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
-pub use listing::{ListItem, ListPage, ListedValues, Listing, Plan, successor};
+pub use listing::{Listing, Plan};
 pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
 pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};

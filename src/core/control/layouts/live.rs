@@ -1,7 +1,7 @@
 //! The live layout versions, as published to the shards.
 
 use super::state::LayoutFreshness;
-use dunlin_model::base::{NodeId, Nodes, VersionError, VersionRange};
+use dunlin_model::base::{KeyPrefix, NodeId, Nodes, VersionError, VersionRange};
 pub use dunlin_model::ring::TransferMode;
 use dunlin_model::ring::{ChangeError, Layout, PartitionId};
 use std::collections::BTreeSet;
@@ -63,6 +63,12 @@ impl LiveLayouts {
     /// Returns the newest version, whose nodes vote on the next one.
     pub fn newest(&self) -> &Arc<Layout> {
         self.versions.last().expect("there is always a live version")
+    }
+
+    /// Returns the prefixes that all nodes treat as strong, in the same generation (switch rule).
+    pub fn usable_strong_prefixes(&self) -> &[KeyPrefix] {
+        let is_recovering = self.oldest().strong_generation() != self.newest().strong_generation();
+        if is_recovering && !self.is_settled() { &[] } else { &self.oldest().strong.prefixes }
     }
 
     /// Checks that a binary can run under these layouts.

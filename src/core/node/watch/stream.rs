@@ -1,6 +1,7 @@
 //! One watch: turns changed and existing keys into events.
 
 use super::cursor::WatchCursor;
+use crate::listing::successor;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
     Positions, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys,
@@ -179,7 +180,7 @@ impl Watch {
             Outcome::Listed(page) => page,
             other => return Err(failure_of(other)),
         };
-        batch.cursor.listing = page.reach.through().map(|last| [last.as_bytes(), &[0]].concat().into());
+        batch.cursor.listing = page.reach.through().map(successor);
         batch.keys.extend(page.keys.into_iter().map(|key| (key, Reason::Listed)));
         // Two concurrent reads of one key could complete in the wrong order (monotonic-read rule).
         let mut seen = BTreeSet::new();

@@ -1,0 +1,84 @@
+//! The interface between a listing and its driver.
+
+use crate::replication::{Command, Failure, KeyView, ListCommand, Options, Outcome, StrongCommand};
+use bytes::Bytes;
+use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::causal::Filled;
+use dunlin_model::filter::PatternError;
+
+/// The driver's side of one page of a listing. All requests go to the same node.
+pub trait ListingIo: Sync {
+    /// Fetches a page of the keys that the replicas have stored. The driver sets the tenant of the query.
+    fn list(&self, command: ListCommand) -> impl Future<Output = Outcome> + Send;
+
+    /// Executes a read of one key.
+    fn execute(&self, command: Command) -> impl Future<Output = Outcome> + Send;
+
+    /// Executes an operation of the listing's transaction.
+    fn execute_strong(&self, command: StrongCommand) -> impl Future<Output = Outcome> + Send;
+
+    /// Reads `keys` concurrently. Returns one state per key in the same order, or `None` for a read that has failed.
+    fn try_get_all(&self, keys: &[Key], options: Options) -> impl Future<Output = Vec<Option<Filled>>> + Send;
+
+    /// Waits until all nodes treat `prefixes` as strong (switch rule). Returns the rest of the timeout in milliseconds.
+    fn await_switch(
+        &self,
+        prefixes: &[KeyPrefix],
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<u64, Failure>> + Send;
+
+    /// Returns the strong keys with `prefix` that are pending or locked, or else the outcome of the request. Several
+    /// listings may share a request that starts after all of them have called this.
+    fn unstored_keys(&self, prefix: &Bytes, timeout_ms: u64) -> impl Future<Output = Result<Vec<Key>, Outcome>> + Send;
+
+    /// Runs `work`, which may compute for seconds. Its argument returns true once the result is no longer awaited.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, ListingError>> + Send;
+
+    /// Returns the values that a GET shows now for a key in `state`.
+    fn view_of(&self, key: &Key, state: Filled) -> KeyView;
+
+    /// Returns the strong prefixes of the newest layout.
+    fn strong_prefixes(&self) -> Vec<KeyPrefix>;
+
+    /// Returns whether `key` is strong.
+    fn is_strong(&self, key: &Key) -> bool;
+
+    /// Returns the replication factor N.
+    fn replicas(&self) -> usize;
+
+    /// Returns whether the page has used up its time, and must end before it is full.
+    fn is_page_due(&self) -> bool;
+}
+
+/// Why a listing made no progress.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ListingError {
+    /// A request to the node failed.
+    #[error("the request failed: {0:?}")]
+    Failed(Failure),
+    /// A regular expression of the filter does not compile.
+    #[error(transparent)]
+    InvalidPattern(#[from] PatternError),
+    /// [`ListingIo::compute`] did not finish in time.
+    #[error("the filter was not evaluated within the timeout")]
+    FilterTimeout,
+    /// The driver has stopped before [`ListingIo::compute`] finished.
+    #[error("the node is shutting down")]
+    ShuttingDown,
+    /// The node returned an outcome of the wrong kind, which is a bug.
+    #[error("the outcome does not match the request")]
+    UnexpectedOutcome,
+}
+
+impl ListingError {
+    /// Returns the error for an outcome that is not the success that a request expects.
+    pub fn of(outcome: Outcome) -> ListingError {
+        match outcome {
+            Outcome::Failed(failure) => ListingError::Failed(failure),
+            _ => ListingError::UnexpectedOutcome,
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The items of a listing.
+
+use crate::replication::{KeyView, Sibling};
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::TokenSecret;
+
+/// The parts of an item that a listing returns.
+#[derive(Debug, Clone)]
+pub enum ItemFormat {
+    /// All but the values.
+    Summary,
+    /// Also the values, with a context token that this secret signs.
+    Values(TokenSecret),
+}
+
+/// A key that has at least one value.
+#[derive(Debug)]
+pub struct ListItem {
+    /// The key.
+    pub key: Key,
+    /// The size of the newest value in bytes.
+    pub size: u64,
+    /// The content type of the newest value.
+    pub content_type: String,
+    /// The write time of the newest value.
+    pub modified: WallTime,
+    /// The expiry time of the newest value.
+    pub expires_at: Option<WallTime>,
+    /// The number of siblings.
+    pub sibling_count: usize,
+    /// The revision of a strong key, unless its value is not committed.
+    pub revision: Option<u64>,
+    /// The values, if the format is [`ItemFormat::Values`].
+    pub values: Option<ListedValues>,
+}
+
+/// The values of a listed key.
+#[derive(Debug)]
+pub struct ListedValues {
+    /// All siblings, newest first.
+    pub siblings: Vec<Sibling>,
+    /// A context token that covers all of them.
+    pub context: String,
+    /// Whether a read returns the newest sibling instead of a conflict.
+    pub newest_wins: bool,
+}
+
+impl ListItem {
+    /// Returns the item for a key, or `None` if the key has no visible value.
+    pub fn new(key: Key, view: KeyView, format: &ItemFormat) -> Option<ListItem> {
+        let newest = view.values.first()?;
+        Some(ListItem {
+            size: newest.content.size(),
+            content_type: newest.content.content_type.clone(),
+            modified: newest.content.written_at.wall(),
+            expires_at: newest.content.expires_at,
+            sibling_count: view.values.len(),
+            revision: newest.revision(),
+            values: match format {
+                ItemFormat::Summary => None,
+                ItemFormat::Values(secret) => Some(ListedValues::new(&key, view, secret)),
+            },
+            key,
+        })
+    }
+
+    /// Returns the size in bytes of the values that the item holds in memory.
+    pub(super) fn value_bytes(&self) -> usize {
+        let Some(values) = &self.values else { return 0 };
+        values.siblings.iter().map(|sibling| sibling.content.value.len()).sum()
+    }
+}
+
+impl ListedValues {
+    fn new(key: &Key, view: KeyView, secret: &TokenSecret) -> ListedValues {
+        // Conflicting values are covered only if the item includes them (write-context rule).
+        let is_resolved = view.newest_wins || view.values.len() == 1;
+        let covered = view.values.iter().filter(|sibling| is_resolved || !sibling.content.is_chunked());
+        ListedValues { context: view.token(secret, key, covered), newest_wins: view.newest_wins, siblings: view.values }
+    }
+}
