@@ -5,8 +5,9 @@
 //! simulator, `dunlin-sim`.
 //!
 //! The data types are in `dunlin-model`, and the storage engine is `dunlin-store`. Each module here uses only the ones
-//! before it: [`membership`], [`replication`], [`control`], [`large`], [`listing`], [`node`].
+//! before it: [`membership`], [`replication`], [`control`], [`large`], [`listing`], [`backup`], [`node`].
 
+pub mod backup;
 pub mod control;
 pub mod large;
 pub mod listing;

@@ -18,7 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/api", "src/core/membership"],
     &["src/client", "src/store"],
     &["src/bench", "src/core/replication"],
-    &["src/core/control", "src/core/large", "src/core/listing"],
+    &["src/core/control", "src/core/large", "src/core/listing", "src/core/backup"],
     &["src/core/node", "src/core/usage"],
     &["src/host"],
     &["src/runtime"],

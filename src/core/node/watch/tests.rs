@@ -1,16 +1,17 @@
 //! Tests of the follower, with the change logs of three nodes.
 
 use super::entries::MAX_LOG_BYTES;
-use super::{ChangeLog, Follower, FollowerContext, WatchCursor};
+use super::{ChangeLog, Follower, FollowerContext, WatchCursor, WatchIo, WatchRequest, changed_keys};
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
 use crate::replication::{
-    Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, NodePosition, Outcome, Positions, Wait,
-    WatchMessage, WatchedKeys,
+    Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, NodePosition, Outcome, Positions,
+    StrongOutcome, Wait, WatchMessage, WatchedKeys,
 };
 use dunlin_model::base::{ClusterId, Key, NodeId, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
-use std::sync::Arc;
+use futures_util::FutureExt;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The follower of the first node. It receives every message at once.
@@ -208,6 +209,33 @@ fn barrier_waits_for_one_replica_of_a_majority_write() {
     assert_eq!(harness.responses, []);
     harness.run(|follower, cx| follower.on_message(cx, NodeId(2), delayed));
     assert_eq!(harness.response().keys, [key("a1")]);
+}
+
+/// A cluster with two committed writes. One stays in its register. The other leaves it just before the registers are
+/// listed, and only a barrier waits for its log entry.
+#[derive(Default)]
+struct TwoWrites {
+    in_transit: Mutex<Vec<Key>>,
+}
+
+impl WatchIo for TwoWrites {
+    async fn execute(&self, request: WatchRequest) -> Outcome {
+        let mut in_transit = self.in_transit.lock().unwrap();
+        let WatchRequest::Changes(command) = request else {
+            in_transit.push(key("stored"));
+            return Outcome::Strong(StrongOutcome::Keys(vec![key("pending")]));
+        };
+        let keys = if command.wait == Wait::ForBarrier { in_transit.clone() } else { Vec::new() };
+        let positions = Positions { layout: 1, nodes: Vec::new() };
+        Outcome::Changes(Changes { keys, positions, extent: ChangesExtent::All, has_strong_keys: true })
+    }
+}
+
+#[test]
+fn changed_keys_cover_the_registers_and_then_the_logs() {
+    let cursor = WatchCursor { positions: Positions { layout: 1, nodes: Vec::new() }, listing: None };
+    let (keys, _) = changed_keys(&TwoWrites::default(), "".into(), Some(cursor)).now_or_never().unwrap().unwrap();
+    assert_eq!(keys, Some([key("pending"), key("stored")].into()));
 }
 
 #[test]
