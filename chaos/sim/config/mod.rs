@@ -13,3 +13,6 @@ pub use run_config::RunConfig;
 pub(crate) use run_config::{
     ChunkedWorkload, Detection, Encoding, MAX_DELAY, NetworkFaults, StrongWorkload, Survivors,
 };
+
+/// The prefix of all strong keys.
+pub(crate) const STRONG_PREFIX: &str = "strong/";

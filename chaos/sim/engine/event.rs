@@ -26,6 +26,8 @@ pub(crate) enum Event {
     Watcher { watcher: usize },
     /// A task of the chunked workload on a node continues after the call with this id.
     Chunked { node: usize, call: u64 },
+    /// A listing or a backup continues after a call that no node responds to.
+    BulkRead { call: u64 },
     /// The response to a request is due.
     RequestDeadline { request: u64 },
     /// A stopped node starts a new process.

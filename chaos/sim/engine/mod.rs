@@ -3,6 +3,7 @@
 mod context;
 mod counters;
 mod event;
+mod mailbox;
 mod packet;
 mod queue;
 mod trace;
@@ -10,6 +11,7 @@ mod trace;
 pub(crate) use context::{Context, Phase, Stream};
 pub use counters::Counters;
 pub(crate) use event::{Event, Gossip, Job, ProcessEvent, StoreResponses};
+pub(crate) use mailbox::Mailbox;
 pub(crate) use packet::{Packet, fingerprint};
 pub(crate) use trace::NO_NODE;
 pub use trace::Verbosity;

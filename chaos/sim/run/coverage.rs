@@ -9,6 +9,11 @@ use dunlin_store::RotationReason;
 /// Counter names, grouped by the number of seeds that must produce them. That number is about 20 times the mean, so a
 /// range misses a counter by chance about once in ten million.
 const EXPECTED: &[(u64, &[&str])] = &[
+    (100, &["listing: completed", "listing: read from one replica", "listing: quorum read", "listing: query matched"]),
+    (500, &["listing: page repeated", "listing: unstored keys merged", "listing: transaction committed"]),
+    (10_000, &["listing: expiry validated"]),
+    (500, &["snapshot: completed", "snapshot: key copied again", "snapshot: pause Committed"]),
+    (2_500, &["snapshot: pause Interrupted", "snapshot: changes missed"]),
     (500, &["chunked: value written", "chunked: value read", "chunked: garbage deleted", "chunked: audit passed"]),
     (
         100,

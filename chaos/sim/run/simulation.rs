@@ -136,6 +136,7 @@ impl Simulation {
             }
             Event::Client { client } => world.clients.send_next(&mut world.cx, &world.nodes, client),
             Event::Watcher { watcher } => world.watchers.start_call(&mut world.cx, &world.nodes, watcher),
+            Event::BulkRead { call } => world.clients.resume_bulk_read(&mut world.cx, &world.nodes, call),
             Event::RequestDeadline { request } => world.clients.check_deadline(&mut world.cx, request),
             Event::Restart { node } => world.restart(node),
             Event::InjectFault => self.faults.step(world),

@@ -1,9 +1,9 @@
 //! Runs the watchers, and compares their maps with the store at the end of a run.
 
-use super::io::Mailbox;
+use super::io::read_store;
 use super::map::WatchedMap;
 use crate::checkers::Property;
-use crate::engine::{Context, Event, ProcessEvent};
+use crate::engine::{Context, Event, Mailbox, ProcessEvent};
 use crate::node::Nodes;
 use bytes::Bytes;
 use dunlin_core::node::{Input, Watch, WatchCursor, WatchEvent, WatchRequest, WatchStart};
@@ -53,7 +53,7 @@ struct Watcher {
 /// One call of [`Watch::next`], which may be followed by a read of the whole store.
 struct Call {
     node: usize,
-    mailbox: Mailbox,
+    mailbox: Mailbox<WatchRequest>,
     future: Pin<Box<dyn Future<Output = CallResult>>>,
 }
 
@@ -100,7 +100,7 @@ impl Watchers {
         let future = Box::pin(async move {
             let events = watch.next(&io, WAIT_MS).await;
             let is_quiet = events.as_ref().is_ok_and(Vec::is_empty);
-            let store = if is_comparing && is_quiet { io.read_store(Bytes::new()).await } else { None };
+            let store = if is_comparing && is_quiet { read_store(&io, Bytes::new()).await } else { None };
             (watch, events, store)
         });
         watcher.call = Some(Call { node, mailbox, future });

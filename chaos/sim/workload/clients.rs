@@ -1,5 +1,6 @@
 //! Sends client requests to nodes and passes the responses to the checkers.
 
+use super::bulk_readers::{BulkReaders, strong_reads};
 use super::chunked::{self, ChunkedClients};
 use super::copies::DurableCopies;
 use super::executions::Executions;
@@ -40,6 +41,7 @@ pub(crate) struct Clients {
     /// The clients of strong keys. Their indices follow those of the other clients.
     strong: Option<StrongClients>,
     chunked: Option<ChunkedClients>,
+    bulk: BulkReaders,
     cluster_restores: usize,
     partitioning: Partitioning,
     in_flight: InFlightRequests,
@@ -57,6 +59,7 @@ impl Clients {
         Self {
             workload,
             chunked: config.chunked.map(|settings| ChunkedClients::new(settings, random.clone().fork())),
+            bulk: BulkReaders::new(random.clone().fork().fork().fork()),
             strong: StrongClients::new(config, random),
             cluster_restores: 0,
             partitioning,
@@ -85,9 +88,9 @@ impl Clients {
         self.workload.oracle_mut()
     }
 
-    /// Returns whether no request is in flight.
+    /// Returns whether no request, listing or backup is in progress.
     pub(crate) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty()
+        self.in_flight.is_empty() && self.bulk.is_idle()
     }
 
     /// Schedules the next request of `client` after a random think time.
@@ -120,6 +123,30 @@ impl Clients {
             }
         };
         self.send_request(cx, node, request, next);
+        if self.bulk.start_beside(cx, nodes, node, client, self.strong_keys()) {
+            self.run_bulk_readers(cx, nodes);
+        }
+    }
+
+    /// Continues a listing or a backup after a call that no node responds to.
+    pub(crate) fn resume_bulk_read(&mut self, cx: &mut Context, nodes: &Nodes, call: u64) {
+        self.bulk.end_call(call, None);
+        self.run_bulk_readers(cx, nodes);
+    }
+
+    /// Checks the listings and backups that have ended, and sends the requests of the others.
+    fn run_bulk_readers(&mut self, cx: &mut Context, nodes: &Nodes) {
+        for observation in self.bulk.poll(cx, nodes) {
+            cx.report(observation.check_eventual(self.oracle(), self.workload.keys(), cx.now()));
+            if let Some(strong) = &mut self.strong {
+                for transaction in strong_reads(&observation, strong.keys_in_use(), cx.now()) {
+                    strong.record(transaction);
+                }
+            }
+        }
+        for request in self.bulk.take_requests(cx) {
+            self.send(cx, &nodes[request.node], request.id, request.timeout_ms, request.input);
+        }
     }
 
     /// Sends a final read of a strong key, or a transaction on all of them. Returns the request's id.
@@ -164,6 +191,7 @@ impl Clients {
     /// Makes clients forget their tokens and switch to new strong keys.
     pub(crate) fn on_cluster_restore(&mut self) {
         self.cluster_restores += 1;
+        self.bulk.cancel();
         self.workload.forget_tokens();
         self.strong.iter_mut().for_each(StrongClients::on_cluster_restore);
     }
@@ -254,6 +282,10 @@ impl Clients {
         if let Some(violation) = self.in_flight.responded(request, node) {
             return cx.report([violation]);
         }
+        if let Some(call) = BulkReaders::call_of(request) {
+            self.bulk.end_call(call, Some(outcome));
+            return self.run_bulk_readers(cx, nodes);
+        }
         if self.probe == Some(request) {
             self.responses.insert(request, outcome);
             return;
@@ -309,6 +341,10 @@ impl Clients {
     pub(crate) fn node_stopped(&mut self, cx: &mut Context, node: usize) {
         self.chunked.iter_mut().for_each(|chunked| chunked.node_stopped(node));
         for request in self.in_flight.abandon_all(node) {
+            if let Some(call) = BulkReaders::call_of(request) {
+                cx.after(Duration::ZERO, Event::BulkRead { call });
+                continue;
+            }
             let strong = self.strong.as_mut().and_then(|strong| strong.on_outcome(request, None, cx.now()));
             if let Some(client) =
                 strong.or_else(|| self.workload.abandoned(request, cx.now())).filter(|client| *client != HARNESS)

@@ -193,6 +193,10 @@ impl Workload {
         self.scripted_request(HARNESS, key, Some(WriteKind::Put), FINAL_OPTIONS, request, now)
     }
 
+    pub(super) fn keys(&self) -> &[Key] {
+        &self.keys
+    }
+
     /// Replaces the randomly named keys.
     pub(crate) fn set_keys(&mut self, keys: Vec<Key>) {
         self.keys = keys;

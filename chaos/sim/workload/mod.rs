@@ -1,5 +1,7 @@
 //! Simulated clients: they generate requests, record the history, and check every response.
 
+mod bulk;
+mod bulk_readers;
 mod causal_history;
 mod chunked;
 mod clients;

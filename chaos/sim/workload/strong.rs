@@ -103,6 +103,11 @@ impl StrongClients {
         self.remaining == 0
     }
 
+    /// Adds the reads of a listing or a backup to the history.
+    pub(super) fn record(&mut self, transaction: ObservedTransaction) {
+        self.keys.record(transaction);
+    }
+
     pub(super) fn owns(&self, request: u64) -> bool {
         self.in_flight.contains_key(&request)
     }

@@ -8,8 +8,7 @@ use dunlin_model::register::revision_dot;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The prefix of all strong keys.
-pub(crate) const STRONG_PREFIX: &str = "strong/";
+pub(crate) use crate::config::STRONG_PREFIX;
 
 /// Share of the writes that are deletes.
 const DELETES: f64 = 0.15;
@@ -115,8 +114,7 @@ impl StrongKeys {
     pub(super) fn value_read(&mut self, key: usize, outcome: &Outcome) -> ValueId {
         let Outcome::Read(read) = outcome else { panic!("{outcome:?} is not the outcome of a read") };
         let version = read.state.versions.first();
-        let parse = |bytes: &[u8]| std::str::from_utf8(bytes).ok()?.trim_end().parse::<u64>().ok();
-        let value = version.map(|version| parse(&version.content.value).unwrap_or(u64::MAX));
+        let value = version.map(|version| value_in(&version.content.value));
         if let Some(dot) = version.map(|version| version.dot).filter(|dot| dot.actor == Actor::STRONG) {
             self.note_revision(key, value, dot.counter);
         }
@@ -167,6 +165,11 @@ impl StrongKeys {
         });
         self.violations.iter().cloned().chain(intruded).chain(check_serializable(&history)).collect()
     }
+}
+
+/// Returns the id of a value, or `u64::MAX` if no client has written these bytes.
+pub(super) fn value_in(bytes: &[u8]) -> u64 {
+    String::from_utf8_lossy(bytes).trim_end().parse().unwrap_or(u64::MAX)
 }
 
 /// Returns the hash of live dots that a key has at this revision.

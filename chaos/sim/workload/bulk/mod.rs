@@ -1,0 +1,13 @@
+//! Jobs that read many keys beside the writers: whole listings, queries and backups.
+//!
+//! They run the shipped code of [`dunlin_core::listing`], [`dunlin_core::backup`] and the barrier.
+
+mod backup;
+mod io;
+mod listing;
+mod observation;
+
+pub(super) use backup::back_up;
+pub(super) use io::{Call, ClusterIo};
+pub(super) use listing::{list_all, list_in_transaction};
+pub(super) use observation::{Guarantee, JobError, Observation, covers};
