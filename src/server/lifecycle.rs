@@ -334,7 +334,10 @@ async fn serve_until(
     let mut driven = first.run(Box::pin(async move {
         let threads = threads.served().await;
         leaving.send_replace(Lifecycle::Leaving);
-        tokio::time::sleep(LEAVE_GRACE).await;
+        let has_peers = !peers.connected().borrow().is_empty();
+        if has_peers {
+            tokio::time::sleep(LEAVE_GRACE).await;
+        }
         // Disconnect before the drivers exit, so that peers do not send requests that would get no response.
         peers.shutdown().await;
         threads.end().await;

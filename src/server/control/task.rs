@@ -207,7 +207,9 @@ impl ControlTask {
             }
         }
         self.handle(ControlInput::Detector(DetectorInput::Leave), &mut effects);
-        self.announce_leave(&mut effects).await;
+        if !self.control.view().peers.is_empty() {
+            self.announce_leave(&mut effects).await;
+        }
         // During a requested shutdown, keep the snapshot channel open until the drivers have exited. Otherwise exit
         // now: the closed channel signals the failure to the drivers.
         if *self.context.lifecycle.borrow() >= Lifecycle::Leaving {
