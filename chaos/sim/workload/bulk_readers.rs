@@ -153,10 +153,6 @@ impl BulkReaders {
             reads = size(config, replicas, options.r);
             zone = zone_of(options.r, node.view().and_then(|view| view.zone().parse().ok()));
         }
-        // A majority replaces the local quorum of a listing that overlaps a strong namespace.
-        if config.strong.is_some() && STRONG_PREFIX.starts_with(prefix) {
-            zone = None;
-        }
         let may_omit_strong_keys = mode == ListingMode::BestEffort || query.filter.is_some();
         let guarantee = Guarantee::Listing { reads, zone, may_omit_strong_keys };
         let node = self.cluster.connect((node.index(), node.boot()));

@@ -85,11 +85,19 @@ impl Candidates {
             self.unstored = self.fetch(io, mode, range, &strong, command.options.timeout_ms).await?;
         }
         let Unstored::Keys(unstored) = &self.unstored else { return stored_keys(io, command).await };
+        // A majority need not include a replica of an eventual write with a local quorum.
+        let mut local = None;
+        if command.options.r == Quorum::LocalMajority && !range.is_within(&io.strong_prefixes()) {
+            local = Some(stored_keys(io, command.clone()).await?);
+        }
         // A write that has left its register is only known to be on a majority (pending-write rule).
         command.options.r = command.options.r.at_least_majority(io.replicas());
         command.options.sloppiness = Sloppiness::Strict;
         let limit = command.query.limit;
-        let page = stored_keys(io, command).await?;
+        let mut page = stored_keys(io, command).await?;
+        if let Some(local) = local {
+            page = range.combine(local, page, limit);
+        }
         Ok(range.merge(page, unstored, limit))
     }
 

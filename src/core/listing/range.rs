@@ -50,6 +50,23 @@ impl KeyRange {
         self.start() < prefix.as_bytes()
     }
 
+    /// Returns whether all keys of the range have one of `prefixes`.
+    pub(super) fn is_within(&self, prefixes: &[KeyPrefix]) -> bool {
+        prefixes.iter().any(|prefix| self.prefix.starts_with(prefix.as_bytes()))
+    }
+
+    /// Returns up to `limit` keys of two first pages of this range, as far as both cover it. The entry hashes are those
+    /// of `page`.
+    pub(super) fn combine(&self, mut page: KeyPage, other: KeyPage, limit: usize) -> KeyPage {
+        if let PageEnd::Through(last) = other.reach
+            && page.reach.through().is_none_or(|own| *own > last)
+        {
+            page.keys.retain(|key| *key <= last);
+            page.reach = PageEnd::Through(last);
+        }
+        self.merge(page, &other.keys.into_iter().collect(), limit)
+    }
+
     /// Adds the keys of `more` that `page`, the first page of this range, covers. Then shortens it to `limit` keys.
     pub(super) fn merge(&self, mut page: KeyPage, more: &BTreeSet<Key>, limit: usize) -> KeyPage {
         for key in more {
@@ -116,5 +133,7 @@ mod tests {
         assert_eq!(range.merge(page("bd", "e"), &more, 9), page("abcd", "e"));
         assert_eq!(range.merge(page("bd", ""), &more, 9), page("abcdz", ""));
         assert_eq!(range.merge(page("bd", ""), &more, 3), page("abc", "c"));
+        assert_eq!(range.combine(page("bz", ""), page("ad", "e"), 9), page("abd", "e"));
+        assert_eq!(range.combine(page("ad", "e"), page("bz", "z"), 9), page("abd", "e"));
     }
 }

@@ -21,6 +21,7 @@ type States = BTreeMap<Key, Filled>;
 struct FakeNode {
     majority: States,
     nearest: States,
+    local_majority: States,
     /// Committed writes that are only in a register.
     pending: States,
     own_writes: States,
@@ -52,6 +53,14 @@ fn read(state: Option<&Filled>) -> Outcome {
 }
 
 impl FakeNode {
+    fn states_at(&self, r: Quorum) -> &States {
+        match r {
+            Quorum::Count(1) => &self.nearest,
+            Quorum::LocalMajority => &self.local_majority,
+            _ => &self.majority,
+        }
+    }
+
     fn respond(&self, request: String, state: Option<&Filled>) -> Outcome {
         let outcome = if request == self.failing { Outcome::Failed(Failure::NotReady) } else { read(state) };
         self.requests.lock().unwrap().push(request);
@@ -72,7 +81,7 @@ impl FakeNode {
 
 impl ListingIo for FakeNode {
     async fn list(&self, ListCommand { query, options }: ListCommand) -> Outcome {
-        let quorum = if options.r == Quorum::Count(1) { &self.nearest } else { &self.majority };
+        let quorum = self.states_at(options.r);
         let all: BTreeSet<Key> = quorum.keys().chain(self.nearest.keys()).cloned().collect();
         let keys: Vec<Key> = all.into_iter().filter(|key| key.as_bytes() >= query.start()).take(query.limit).collect();
         let reach = keys.get(query.limit - 1).cloned().map_or(PageEnd::End, PageEnd::Through);
@@ -80,8 +89,9 @@ impl ListingIo for FakeNode {
         Outcome::Listed(KeyPage { keys, reach, entry_hashes })
     }
 
-    async fn execute(&self, Command { key, .. }: Command) -> Outcome {
-        self.respond(format!("read {key}"), self.pending.get(&key).or(self.majority.get(&key)))
+    async fn execute(&self, Command { key, options, .. }: Command) -> Outcome {
+        let stored = if self.is_strong(&key) { &self.majority } else { self.states_at(options.r) };
+        self.respond(format!("read {key}"), self.pending.get(&key).or(stored.get(&key)))
     }
 
     async fn execute_strong(&self, command: StrongCommand) -> Outcome {
@@ -174,6 +184,14 @@ fn strong_keys_are_listed_from_a_majority_unless_the_client_requests_one_replica
     let one = Quorum::Count(1);
     assert_eq!(node.page(&mut pager(ListingMode::of_quorum(None), one, None), 9).unwrap(), ["s1=1"]);
     assert!(node.page(&mut pager(ListingMode::of_quorum(Some(one)), one, None), 9).unwrap().is_empty());
+}
+
+#[test]
+fn local_quorum_lists_local_writes_beside_strong_keys() {
+    let local_majority = states(&[("a", 1), ("z", 2)]);
+    let node = FakeNode { majority: states(&[("s1", 3)]), local_majority, ..FakeNode::default() };
+    let mut pager = pager(ListingMode::Committed, Quorum::LocalMajority, None);
+    assert_eq!(node.page(&mut pager, 9).unwrap(), ["a=1", "s1=3", "z=2"]);
 }
 
 #[test]
