@@ -28,7 +28,7 @@ const LAYOUT_FILE: &str = "layout.json";
 pub(super) const GENESIS_FILE: &str = "genesis";
 
 /// The ids of the node and cluster that own the directory.
-const NODE_FILE: &str = "node";
+pub const NODE_FILE: &str = "node";
 
 /// Keys of the QUIC endpoints. They are persistent so that a restarted node can reset its old connections.
 const ENDPOINT_SECRET_FILE: &str = "endpoint-secret";

@@ -146,6 +146,9 @@ fn directory_import_uploads_large_files_and_stops_at_a_quota() {
     assert!(stored.body == film);
     assert_eq!(node.send(Request::get(b"empty")).body, "");
 
+    fails(&["import", &path(&cluster, "cluster/a/data"), "--url", &node.url()], "the secrets of a node");
+    assert_eq!(node.send(Request::get(b"admin-token")).status, 404);
+
     set_namespace(&node, "small/", r#"{"max_bytes":1000}"#);
     let output = fails(&["import", &directory, "--key", "small/{path}", "--url", &node.url()], "quota");
     assert!(output.contains(&format!("stopped at {directory}/a.mp4")), "{output}");

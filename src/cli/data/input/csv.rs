@@ -19,6 +19,18 @@ pub(super) const MAX_FIELDS: usize = 1 << 16;
 /// Number of bytes of a field that are decoded in one step.
 const DECODE_BUFFER_BYTES: usize = 1024;
 
+/// The meaning of a quote at the start of a field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Quotes {
+    /// Quotes enclose a field, as in the files of spreadsheets
+    Csv,
+    /// Quotes are ordinary characters, as in the tab-separated output of databases
+    Text,
+    /// The row is refused. This is the default for tabs, with which both meanings are common.
+    #[value(skip)]
+    Unknown,
+}
+
 /// Why no row can be imported.
 #[derive(Debug, thiserror::Error)]
 enum HeaderError {
@@ -43,6 +55,7 @@ pub(super) struct CsvRecords<R> {
 struct Rows<R> {
     input: R,
     parser: Reader,
+    quotes: Quotes,
     /// The line of `last_byte`.
     line: usize,
     last_byte: u8,
@@ -55,9 +68,15 @@ struct Row {
 
 impl<R: BufRead> CsvRecords<R> {
     /// Reads the header. Fails if it repeats a name, or lacks a column of `template` or `numbers`.
-    pub(super) fn new(input: R, delimiter: u8, template: KeyTemplate, numbers: Vec<String>) -> io::Result<Self> {
-        let parser = ReaderBuilder::new().delimiter(delimiter).build();
-        let rows = Rows { input, parser, line: 0, last_byte: b'\n' };
+    pub(super) fn new(
+        input: R,
+        delimiter: u8,
+        quotes: Quotes,
+        template: KeyTemplate,
+        numbers: Vec<String>,
+    ) -> io::Result<Self> {
+        let parser = ReaderBuilder::new().delimiter(delimiter).quoting(quotes != Quotes::Text).build();
+        let rows = Rows { input, parser, quotes, line: 0, last_byte: b'\n' };
         let mut records = CsvRecords { rows, columns: Vec::new(), template, numbers };
         if let Some(header) = records.rows.read()? {
             let line = header.first_line;
@@ -118,6 +137,7 @@ impl<R: BufRead> Rows<R> {
         let Some(first_line) = self.skip_line_breaks()? else { return Ok(None) };
         let mut fields = Vec::new();
         let mut row_bytes = 0;
+        let mut has_quotes = false;
         let mut has_valid_quotes = true;
         let mut source = Vec::new();
         let mut field = Vec::new();
@@ -138,8 +158,11 @@ impl<R: BufRead> Rows<R> {
                 ReadFieldResult::InputEmpty | ReadFieldResult::OutputFull => {}
                 ReadFieldResult::End => return Ok(None),
                 ReadFieldResult::Field { record_end } => {
-                    if source.starts_with(b"\"") && !source.starts_with(&quote(&field)) {
-                        has_valid_quotes = false;
+                    if source.trim_ascii_start().starts_with(b"\"") {
+                        has_quotes = true;
+                        if !source.starts_with(&quote(&field)) {
+                            has_valid_quotes = false;
+                        }
                     }
                     source.clear();
                     fields.push(String::from_utf8(std::mem::take(&mut field)).map_err(|_| RecordError::NotUtf8));
@@ -149,7 +172,11 @@ impl<R: BufRead> Rows<R> {
                 }
             }
         }
-        let fields = if has_valid_quotes { fields.into_iter().collect() } else { Err(RecordError::Quoting(self.line)) };
+        let fields = match self.quotes {
+            Quotes::Unknown if has_quotes => Err(RecordError::AmbiguousQuote),
+            Quotes::Csv if !has_valid_quotes => Err(RecordError::Quoting(self.line)),
+            _ => fields.into_iter().collect(),
+        };
         Ok(Some(Row { first_line, fields }))
     }
 

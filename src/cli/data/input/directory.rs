@@ -2,8 +2,10 @@
 
 use super::record::{Location, NewValue, Record, RecordError};
 use super::template::KeyTemplate;
+use dunlin_host::data_dir::identity::{NODE_FILE, load_node_id};
+use rustix::fs::{Mode, OFlags, openat};
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
@@ -11,11 +13,18 @@ use walkdir::{DirEntry, WalkDir};
 /// The only field of a file in a key template: its path relative to the directory.
 pub(super) const PATH_FIELD: &str = "path";
 
+/// Number of bytes at the start of a text file that determine its charset.
+const MAX_CHARSET_DETECTION_BYTES: u64 = 1 << 20;
+
+/// An upper bound on the size of the file that identifies a node.
+const MAX_NODE_FILE_BYTES: u64 = 1 << 20;
+
 /// An iterator over the files, in order of their paths.
 pub(super) struct Directory {
     root: PathBuf,
     /// The absolute path of `root`, without symbolic links.
     canonical_root: PathBuf,
+    opened_root: File,
     entries: walkdir::IntoIter,
     template: Option<KeyTemplate>,
 }
@@ -28,32 +37,85 @@ struct CheckedFile {
 
 impl Directory {
     pub(super) fn open(root: &Path, template: Option<KeyTemplate>) -> io::Result<Directory> {
-        let entries = WalkDir::new(root).min_depth(1).sort_by_file_name().into_iter();
-        Ok(Directory { root: root.to_owned(), canonical_root: root.canonicalize()?, entries, template })
+        let entries = WalkDir::new(root).sort_by_file_name().into_iter();
+        Ok(Directory {
+            root: root.to_owned(),
+            canonical_root: root.canonicalize()?,
+            opened_root: File::open(root)?,
+            entries,
+            template,
+        })
     }
 
     fn record(&self, entry: &DirEntry) -> Result<Record, RecordError> {
         let path = entry.path();
-        if entry.file_type().is_symlink() {
+        let relative = path.strip_prefix(&self.root).map_err(io::Error::other)?;
+        let file = if entry.file_type().is_symlink() {
             // A link in a downloaded archive could otherwise copy any file of this user into the cluster.
-            match fs::canonicalize(path) {
-                Ok(target) if target.starts_with(&self.canonical_root) && target.is_file() => {}
-                _ => return Ok(Record::Skipped("the symbolic link does not lead to a file inside the directory")),
-            }
-        } else if !entry.file_type().is_file() {
+            let Some(target) = self.target_inside(path) else {
+                return Ok(Record::Skipped("the symbolic link does not lead to a file inside the directory"));
+            };
+            self.open_without_links(&target)?
+        } else if entry.file_type().is_file() {
+            self.open_without_links(relative)?
+        } else {
             return Ok(Record::Skipped("it is not a regular file"));
-        }
-        let relative = path.strip_prefix(&self.root).map_err(io::Error::other)?.as_os_str().as_bytes();
+        };
+        let relative = relative.as_os_str().as_bytes();
         let key = match &self.template {
             Some(template) => template.key(|_| Ok(relative.to_vec()))?,
             None => relative.to_vec(),
         };
-        let file = File::open(path)?;
         let opened = file.metadata()?;
         let size = opened.len();
-        let content_type = mime_guess::from_path(path).first_raw();
-        NewValue::new(key, Box::new(CheckedFile { file, opened }), size, content_type).map(Record::New)
+        let content_type = content_type_of(path, &file)?;
+        NewValue::new(key, Box::new(CheckedFile { file, opened }), size, content_type.as_deref()).map(Record::New)
     }
+
+    /// Returns the target of `link` relative to the root, if it is a file below the root.
+    fn target_inside(&self, link: &Path) -> Option<PathBuf> {
+        let target = fs::canonicalize(link).ok()?;
+        if !target.is_file() || target.parent().is_some_and(is_node_directory) {
+            return None;
+        }
+        target.strip_prefix(&self.canonical_root).ok().map(Path::to_owned)
+    }
+
+    /// Opens a regular file below the root. Fails if another process has replaced a part of its path by a link or a
+    /// pipe since the directory was read.
+    fn open_without_links(&self, relative: &Path) -> io::Result<File> {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let mut file = self.opened_root.try_clone()?;
+        for name in relative {
+            file = openat(&file, name, flags, Mode::empty())?.into();
+        }
+        if !file.metadata()?.is_file() {
+            return Err(io::Error::other("the file was replaced during the import"));
+        }
+        Ok(file)
+    }
+}
+
+/// Returns whether `path` is the data directory or the backup of a node. Both contain private keys and secrets.
+fn is_node_directory(path: &Path) -> bool {
+    // The file name alone is not enough, because Node.js has a large program with the same name.
+    let is_small_file = |file: Metadata| file.is_file() && file.len() <= MAX_NODE_FILE_BYTES;
+    fs::metadata(path.join(NODE_FILE)).is_ok_and(is_small_file) && matches!(load_node_id(path), Ok(Some(_)))
+}
+
+/// Returns the content type for the file's extension. Browsers decode text as windows-1252 unless it names a charset.
+fn content_type_of(path: &Path, mut file: &File) -> io::Result<Option<String>> {
+    let Some(content_type) = mime_guess::from_path(path).first_raw() else { return Ok(None) };
+    if content_type.starts_with("text/") {
+        let mut start = Vec::new();
+        file.take(MAX_CHARSET_DETECTION_BYTES).read_to_end(&mut start)?;
+        file.rewind()?;
+        let valid_start = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        if !valid_start.is_ascii() {
+            return Ok(Some(format!("{content_type}; charset=utf-8")));
+        }
+    }
+    Ok(Some(content_type.to_owned()))
 }
 
 impl Iterator for Directory {
@@ -62,7 +124,13 @@ impl Iterator for Directory {
     fn next(&mut self) -> Option<(Location, Record)> {
         loop {
             match self.entries.next()? {
-                Ok(entry) if entry.file_type().is_dir() => {}
+                // The root may be a link to a directory.
+                Ok(entry) if entry.depth() == 0 || entry.file_type().is_dir() => {
+                    if is_node_directory(entry.path()) {
+                        self.entries.skip_current_dir();
+                        return Some((Location::File(entry.into_path()), Record::Invalid(RecordError::NodeDirectory)));
+                    }
+                }
                 Ok(entry) => {
                     let record = self.record(&entry).unwrap_or_else(Record::Invalid);
                     return Some((Location::File(entry.into_path()), record));

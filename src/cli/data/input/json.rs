@@ -26,11 +26,12 @@ pub(super) struct JsonLines<R> {
     lines_read: usize,
 }
 
-/// The fields that identify a line of an export.
+/// The fields that distinguish a line of an export from a key with its value.
 #[derive(Deserialize)]
 struct ExportFields {
     siblings: Option<IgnoredAny>,
     part: Option<IgnoredAny>,
+    value: Option<IgnoredAny>,
 }
 
 impl<R: BufRead> JsonLines<R> {
@@ -71,7 +72,7 @@ fn parse(line: &[u8], template: Option<&KeyTemplate>) -> Result<Record, RecordEr
         return Err(RecordError::Json(format!("expected one object per line{remedy}")));
     }
     if template.is_none()
-        && let Ok(ExportFields { siblings, part }) = serde_json::from_str(text)
+        && let Ok(ExportFields { siblings, part, value: None }) = serde_json::from_str(text)
         && (siblings.is_some() || part.is_some())
     {
         return Ok(Record::Exported(line.to_vec()));
@@ -80,11 +81,29 @@ fn parse(line: &[u8], template: Option<&KeyTemplate>) -> Result<Record, RecordEr
     let invalid = |error: serde_json::Error| RecordError::Json(error.to_string().replace("at line 1 ", "at "));
     let fields = text.parse::<JsonText>().map_err(invalid)?.members().unwrap_or_default();
     let Some(template) = template else { return key_and_value(fields).map(Record::New) };
+    if is_exported(&fields) {
+        return Err(RecordError::ExportWithTemplate);
+    }
     let key = template.key(|name| {
         let field = find(&fields, name).ok_or_else(|| RecordError::MissingField(name.to_owned()))?;
         key_text(name, &field)
     })?;
     NewValue::from_bytes(key, line.trim_ascii_start().to_vec(), Some(JSON)).map(Record::New)
+}
+
+/// Recognizes the line of an export by its inner fields, because other records can also have `siblings` or a `part`.
+fn is_exported(fields: &Fields) -> bool {
+    if !fields.contains_key("key") && !fields.contains_key("key_b64") {
+        return false;
+    }
+    if find(fields, "part.bytes_b64").is_some() {
+        return true;
+    }
+    let Some(siblings) = fields.get("siblings") else { return false };
+    let Ok(siblings) = serde_json::from_str::<Vec<BTreeMap<String, IgnoredAny>>>(siblings.as_str()) else {
+        return false;
+    };
+    siblings.iter().any(|sibling| sibling.contains_key("value_b64") || sibling.contains_key("content_type"))
 }
 
 fn key_and_value(mut fields: Fields) -> Result<NewValue, RecordError> {

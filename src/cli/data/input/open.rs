@@ -1,6 +1,6 @@
 //! Opens the input and determines its format.
 
-use super::csv::CsvRecords;
+use super::csv::{CsvRecords, Quotes};
 use super::directory::{Directory, PATH_FIELD};
 use super::json::{JsonLines, MAX_LINE_BYTES};
 use super::record::{Location, Record};
@@ -36,6 +36,9 @@ pub(crate) struct InputArgs {
     /// Character between CSV fields, or "tab" [default: a comma, or a tab for a .tsv file]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
+    /// Meaning of a quote at the start of a field [default: csv, but an error between tabs]
+    #[arg(long)]
+    quotes: Option<Quotes>,
     /// CSV columns to store as JSON numbers instead of strings
     #[arg(long, value_name = "COLUMN,...", value_delimiter = ',')]
     numbers: Vec<String>,
@@ -62,9 +65,9 @@ pub(crate) enum OpenError {
     Compressed,
     #[error("CSV needs a key template with the name of a column, such as --key 'user/{{id}}'")]
     MissingTemplate,
-    #[error("--delimiter and --numbers apply only to CSV, but the input is read as JSON lines; see --key and --format")]
+    #[error("--delimiter, --quotes and --numbers apply only to CSV, not to JSON lines; see --key and --format")]
     NotCsv,
-    #[error("--format, --delimiter and --numbers do not apply to a directory, whose files are stored unchanged")]
+    #[error("--format and the CSV options do not apply to a directory, whose files are stored unchanged")]
     DirectoryOptions,
     #[error("the key template of a directory can use only {{path}}, as in --key 'site/{{path}}'")]
     DirectoryTemplate,
@@ -105,7 +108,8 @@ impl InputArgs {
             Format::Csv => {
                 let template = self.key.clone().ok_or(OpenError::MissingTemplate)?;
                 let delimiter = self.delimiter.unwrap_or(if self.extension() == "tsv" { b'\t' } else { b',' });
-                let mut rows = CsvRecords::new(input, delimiter, template, self.numbers.clone())?;
+                let quotes = self.quotes.unwrap_or(if delimiter == b'\t' { Quotes::Unknown } else { Quotes::Csv });
+                let mut rows = CsvRecords::new(input, delimiter, quotes, template, self.numbers.clone())?;
                 Ok(Box::new(iter::from_fn(move || rows.read().transpose())))
             }
         }
@@ -140,7 +144,7 @@ impl InputArgs {
     }
 
     fn has_csv_options(&self) -> bool {
-        self.delimiter.is_some() || !self.numbers.is_empty()
+        self.delimiter.is_some() || self.quotes.is_some() || !self.numbers.is_empty()
     }
 }
 

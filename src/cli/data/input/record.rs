@@ -61,10 +61,16 @@ pub(crate) enum RecordError {
     KeyLength(usize),
     #[error("the row has {found} fields, but the header has {expected}")]
     FieldCount { found: usize, expected: usize },
-    #[error("a quoted field is not closed, or contains a quote that is not doubled; the row ends on line {0}")]
+    #[error("a quoted field is not closed, follows a space, or contains an undoubled quote; the row ends on line {0}")]
     Quoting(usize),
     #[error("the row repeats the header")]
     RepeatedHeader,
+    #[error("a quote at the start of a field can be CSV quoting or text; pass --quotes csv or --quotes text")]
+    AmbiguousQuote,
+    #[error("the line is from `dunlin export`; import it without --key")]
+    ExportWithTemplate,
+    #[error("not imported, because it has the data and the secrets of a node; for a backup, use `dunlin restore`")]
+    NodeDirectory,
 }
 
 impl NewValue {

@@ -65,6 +65,7 @@ fn line_with_key_and_value_is_stored_exactly_or_refused() {
         (r#"{"key":"a","value":"","content_type":"x/y"}"#, "a =  (x/y)"),
         (r#"{"key_b64":"/w==","value_b64":"eA=="}"#, r"\xff = x ()"),
         (r#"{"key":"a","siblings":[],"other":1}"#, "exported"),
+        (r#"{"key":"a","value":1,"siblings":[]}"#, r#"unknown field "siblings""#),
         (r#"{"key":"a"}"#, r#"expected either "value""#),
         (r#"{"key":"a","value":"","value_b64":""}"#, r#"expected either "value""#),
         (r#"{"id":1}"#, r#"expected either "key""#),
@@ -124,7 +125,7 @@ fn csv_rows_have_the_number_of_their_first_line() {
 #[test]
 fn malformed_csv_row_is_not_stored() {
     let merged =
-        "line 2: a quoted field is not closed, or contains a quote that is not doubled; the row ends on line 3";
+        "line 2: a quoted field is not closed, follows a space, or contains an undoubled quote; the row ends on line 3";
     check("--key {id}", "id,a\n1,\"x\n2,y\n", &[merged]);
     check("--key {id}", "id,a\n1,\"x\n2,\"y\"\n3,\"\"", &[merged, "line 4: 3 = "]);
     check("--key {id}", b"id\n\xe9\n2", &["line 2: the text is not UTF-8", "line 3: 2 = "]);
@@ -153,7 +154,7 @@ fn format_and_header_are_checked_before_the_first_record() {
         ("--key {id}", "id,a,a\n1,2,3", r#"line 1: the CSV header has two columns named "a""#),
         ("--key {id}", "id;a\n1;2", r#"line 1: the CSV header has no column "id", only ["id;a"]"#),
         ("--key {id} --numbers n", "id\n1", r#"line 1: the CSV header has no column "n""#),
-        ("--key {id} --numbers id", "{}", "--delimiter and --numbers apply only to CSV"),
+        ("--key {id} --numbers id", "{}", "--delimiter, --quotes and --numbers apply only to CSV"),
     ] {
         check(arguments, input, &[expected]);
     }
@@ -202,4 +203,40 @@ fn file_that_changes_after_it_was_opened_is_an_error() {
     let Some(Ok((_, Record::New(value)))) = records.next() else { panic!("the file is readable") };
     fs::write(root.path().join("log"), "ab").unwrap();
     assert_eq!(io::read_to_string(value.bytes).unwrap_err().to_string(), "the file changed while it was read");
+}
+
+#[test]
+fn ambiguous_quotes_are_refused() {
+    let rows = "id\ta\n1\t\"x\n2\t12\"\n";
+    check("a.tsv --key {id}", rows, &["line 2: a quote at the start of a field"]);
+    check("a.tsv --key {id} --quotes csv", rows, &[r#"line 2: 1 = {"id":"1","a":"x\n2\t12"}"#]);
+    check("a.tsv --key {id} --quotes text", rows, &[r#"line 2: 1 = {"id":"1","a":"\"x"}"#, "line 3: 2 = "]);
+    check("--key {id}", "id,a,b\n1, \"x,y\"", &["line 2: a quoted field"]);
+}
+
+#[test]
+fn export_is_not_stored_under_a_key_template() {
+    for line in [r#"{"key":"a","siblings":[{"value_b64":""}]}"#, r#"{"key":"a","part":{"bytes_b64":""}}"#] {
+        check("--key {key}", line, &["line 1: the line is from `dunlin export`"]);
+    }
+    check("--key {key}", r#"{"key":"ada","siblings":[{"name":"bo"}],"part":1}"#, &["line 1: ada = "]);
+}
+
+#[test]
+fn entry_that_becomes_a_link_during_the_import_is_not_followed() {
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path().join("root");
+    for (name, contents) in [("root/a.txt", "é"), ("root/b", ""), ("root/c/d", ""), ("secret/d", "secret")] {
+        let path = temporary.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, contents).unwrap();
+    }
+    let mut records = Command::parse_from(["import", root.to_str().unwrap()]).input.open().unwrap();
+    assert!(describe(records.next().unwrap().unwrap()).ends_with("a.txt = é (text/plain; charset=utf-8)"));
+    for (name, target) in [("b", "../secret/d"), ("c", "../secret")] {
+        fs::rename(root.join(name), temporary.path().join(name)).unwrap();
+        symlink(target, root.join(name)).unwrap();
+    }
+    let refused = Vec::from_iter(records.map(|record| matches!(record, Ok((_, Record::Invalid(_))))));
+    assert_eq!(refused, [true, true]);
 }
