@@ -55,7 +55,7 @@ def executable(path: Path, commands: str = "") -> str:
 
 def test_parallel_tests_have_their_own_nodes(tmp_path: Path, nodes: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DUNLIN_NODE_DATA_DIR", str(tmp_path / "real-data"))
-    assert start_pytest(tmp_path, ISOLATED_TESTS, "-n", "2").wait() == 0
+    assert start_pytest(tmp_path, ISOLATED_TESTS, "-n", "2", "-p", "dunlin.testing").wait() == 0
     assert not any(nodes.iterdir())
     assert not (tmp_path / "real-data").exists()
 

@@ -42,6 +42,8 @@ const DEFAULT_HTTP_PORT: u16 = 8101;
 ///
 /// A node that exits is reported but not restarted. Restart it with `dunlin serve --config DIR/node<i>/node.toml`.
 #[derive(clap::Args)]
+// Wrappers such as the pytest fixture pass defaults, which the later options of their users override.
+#[command(args_override_self = true)]
 pub(super) struct Dev {
     /// Number of nodes [default: 3, or the number already in DIR]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=MAX_NODES))]

@@ -15,7 +15,9 @@ fn expected_warnings() -> usize {
 #[test]
 fn dev_and_bench_warn_once_on_standard_error() {
     // Both end at once: standard input is closed, and nothing can listen on port 0.
-    for line in ["dev --nodes 2 --partitions 16 --http-port 0 --exit-with-parent", "bench --url http://127.0.0.1:0"] {
+    for line in
+        ["dev --nodes 1 --nodes 2 --partitions 16 --http-port 0 --exit-with-parent", "bench --url http://127.0.0.1:0"]
+    {
         let output = dunlin().args(line.split(' ')).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(stderr.matches(WARNING).count(), expected_warnings(), "{line}: {stderr}");
