@@ -161,9 +161,11 @@ impl WriteTally {
         self.copies.contains_key(&node)
     }
 
-    /// Returns the row that lacks the most copies, preferring the oldest version.
+    /// Returns the row that lacks the most copies, preferring the oldest version. A version that has lost all its
+    /// owners requires no copy, and would make a successful write report none.
     fn weakest_row(&self) -> Option<&TallyRow> {
-        self.rows.iter().max_by_key(|row| (row.required.saturating_sub(self.acks_of(row)), Reverse(row.version)))
+        let lacking = |row: &TallyRow| row.required.saturating_sub(self.acks_of(row));
+        self.rows.iter().max_by_key(|row| (lacking(row), row.required > 0, Reverse(row.version)))
     }
 
     fn acks_of(&self, row: &TallyRow) -> usize {
@@ -215,6 +217,15 @@ mod tests {
             WriteTally::new(vec![TallyRow { version: 1, required, replicas: vec![A, C, D].into() }], sloppiness);
         tally.add_fallback(B, [C]);
         tally
+    }
+
+    #[test]
+    fn version_without_surviving_owners_is_not_reported() {
+        let lost = TallyRow { version: 1, required: 0, replicas: vec![C, D].into() };
+        let forced = TallyRow { version: 2, required: 1, replicas: vec![A].into() };
+        let mut tally = WriteTally::new(vec![lost, forced], Sloppiness::Strict);
+        tally.acknowledge(A, Actor(1), CopyKind::Primary, &[]);
+        assert_eq!([tally.acks(), tally.replicas()], [1, 1]);
     }
 
     #[test]
