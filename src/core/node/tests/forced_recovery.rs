@@ -1,10 +1,12 @@
-//! Recovery of a register whose quorum is intact: forced, or by adding a voter again.
+//! Recovery of a register: forced, or by adding a voter again.
 
 use super::scene::{PARTITION, Packet, Scene, get, put, values};
 use crate::control::LiveLayouts;
-use crate::replication::{Explain, Message, Step, StrongMessage, StrongRequest};
-use dunlin_model::base::{KeyPrefix, NodeId};
-use dunlin_model::register::RegisterBallot;
+use crate::replication::{
+    Explain, KeyOperation, Message, NewContent, ReplicateRequest, Step, StrongMessage, StrongRequest, Transaction,
+};
+use dunlin_model::base::{Key, KeyPrefix, NodeId};
+use dunlin_model::register::{KeyChange, PendingWrite, RegisterBallot, revision_dot};
 use dunlin_model::ring::Layout;
 use std::sync::Arc;
 
@@ -126,4 +128,51 @@ fn proposer_does_not_trust_what_it_stored_in_an_earlier_generation() {
         scene.deliver(node, a);
     }
     assert!(sent.iter().any(|sent| matches!(sent, Message::Replicate(request) if request.key.as_bytes() == b"s/key")));
+}
+
+#[test]
+fn register_that_was_not_chosen_does_not_hide_a_later_stored_write() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let first = scene.first_layout();
+    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    start_generation(&mut scene, a, &first, &strong);
+    finish_generation(&mut scene, &strong);
+    let content = |value: &'static str| NewContent { value: value.into(), ..NewContent::default() };
+
+    // Only `a` accepts the revisions 1 and 2.
+    let then = ["s/a", "s/b"].map(|key| (Key::new(key).unwrap(), KeyOperation::Put(content("not chosen")))).into();
+    propose(&mut scene, a, Step::Execute(Transaction { then, ..Transaction::default() }.into()));
+    scene.settle_without(&[b, c]);
+    assert_eq!(scene.report(a).register_entries, 2);
+
+    // The other two use revision 2 for the first key. `a` stores that write, but misses their registers.
+    let content = Some(content("stored").stamp(Default::default(), Default::default(), None).into());
+    let write = PendingWrite { change: Some(KeyChange { revision: 2, content }), dots: revision_dot(2).into() };
+    let store = ReplicateRequest {
+        request: None,
+        key: Key::new("s/a").unwrap(),
+        state: write.state(),
+        dots: write.dots,
+        hint_for: Vec::new(),
+        layout: strong.version,
+    };
+    scene.deliver_packet(Packet { from: b, to: a, message: Message::Replicate(store) });
+    scene.flush(a);
+
+    let alone = strong.change(vec![strong.node(a).unwrap().clone()], 3).unwrap().declaring_dead([b, c]).unwrap();
+    let forced = LiveLayouts::single(Arc::clone(&strong)).with_needed_recovery(alone, 1_000).forced();
+    scene.down(a, b);
+    scene.down(a, c);
+    // The round that `a` has started times out.
+    scene.wait(3_000);
+    let settled = forced.version;
+    let versions = vec![Arc::clone(&strong), Arc::new(forced)];
+    scene.set_layouts(a, LiveLayouts { versions, settled, ..LiveLayouts::single(strong) });
+    let read = scene.command(a, get("s/a"));
+    for _ in 0..100 {
+        scene.wait(20);
+        scene.settle_without(&[b, c]);
+    }
+    assert_eq!(values(&scene.outcome(read).unwrap()), ["stored"]);
 }

@@ -286,7 +286,7 @@ impl Proposer {
         self.highest_ballot = ballot;
         let request = StrongRequest::Prepare(self.partition, ballot);
         let mut call = self.io.call(owners, request.clone(), self.phase_deadline());
-        let mut is_repeated = false;
+        let mut superseded = None;
         let mut voters = Voters::new();
         let mut highest = None::<Arc<Register>>;
         let mut all_stored = Some(DotSet::EMPTY);
@@ -317,7 +317,8 @@ impl Proposer {
             {
                 // An owner may have stored a write after its promise, and a later promise may have a register that has
                 // dropped that write. It would count as lost, so ask again now that no earlier register can be accepted.
-                if highest.is_some() && !std::mem::replace(&mut is_repeated, true) {
+                if let (Some(found), None) = (&highest, &superseded) {
+                    superseded = Some(read::superseded(&self.io, found, &voters, stored, self.phase_deadline()).await?);
                     voters = Voters::new();
                     all_stored = Some(DotSet::EMPTY);
                     call = self.io.call(owners, request.clone(), self.phase_deadline());
@@ -327,8 +328,9 @@ impl Proposer {
                     self.io.emit(NodeEvent::RegisterRebuilt);
                 }
                 let key_range = (layouts.newest().partitioning, self.partition);
+                let superseded = superseded.unwrap_or_default();
                 let mut register =
-                    first_register(highest.as_deref(), stored, &voters, generation.max(floor), key_range);
+                    first_register(highest.as_deref(), stored, &superseded, &voters, generation.max(floor), key_range);
                 register.head.voters.retain(|node, _| layouts.newest().is_primary(self.partition, *node));
                 register.head.stamp = Stamp { ballot, round: 0 };
                 return Ok(register);

@@ -2,12 +2,14 @@
 
 use super::executor::Io;
 use super::losses::Loss;
+use super::voters::Voters;
 use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, NodeMap, Time, majority};
-use dunlin_model::causal::{DotSet, Filled, Version};
-use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, revisions_up_to};
+use dunlin_model::causal::{Actor, DotSet, Filled, Version};
+use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, revision_dot, revisions_up_to};
 use dunlin_model::ring::PartitionId;
+use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The committed state of a strong key.
@@ -101,6 +103,56 @@ pub(crate) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time
         io.report_loss(&view, partition, Loss::Revision);
     }
     Err(Failure::NotReady)
+}
+
+/// Returns the pending and reserved revisions of `register` that the stored state of their key covers on one of `owners`.
+/// `stored` holds the revisions that they have stored. Fails if a needed response is missing.
+///
+/// A register that was not chosen can have a high revision and still lack later writes of its keys. The result is empty
+/// if `owners` are a quorum, because their highest register lacks no chosen write.
+pub(super) async fn superseded(
+    io: &Io,
+    register: &Register,
+    owners: &Voters,
+    stored: &DotSet,
+    deadline: Time,
+) -> Result<DotSet, Failure> {
+    let mut superseded = DotSet::EMPTY;
+    if register.head.has_quorum(owners.iter().map(|(node, voter)| (*node, *voter))) {
+        return Ok(superseded);
+    }
+    let mut revisions = Vec::new();
+    for (key, write) in &register.pending {
+        revisions.extend(write.change.as_ref().map(|change| (key, revision_dot(change.revision))));
+    }
+    for (key, lock) in &register.locks {
+        revisions.extend(lock.reserved().next().map(|dot| (key, dot)));
+    }
+    // Only a gap in the stored revisions needs a read, so there are usually none.
+    let last_stored = stored.of(Actor::STRONG).map_or(0, |revisions| revisions.highest());
+    revisions.retain(|(_, dot)| dot.counter < last_stored && !stored.contains(*dot));
+    let owners: Vec<NodeId> = owners.keys().copied().collect();
+    let reads: Vec<_> = revisions.iter().map(|(key, _)| stored_context(io, key, &owners, deadline)).collect();
+    let contexts = join_all(reads).await;
+    for ((_, dot), context) in revisions.into_iter().zip(contexts) {
+        if context?.contains(dot) {
+            superseded.insert(dot);
+        }
+    }
+    Ok(superseded)
+}
+
+/// Returns the union of the contexts that the complete replicas among `owners` have stored for `key`.
+async fn stored_context(io: &Io, key: &Key, owners: &[NodeId], deadline: Time) -> Result<DotSet, Failure> {
+    let mut call = io.call(owners, StrongRequest::Read(key.clone()), deadline);
+    let mut context = DotSet::EMPTY;
+    for _ in owners {
+        let Some((_, StrongResponse::Read(report))) = call.next().await else { return Err(Failure::NotReady) };
+        if let Some(state) = &report.detail.stored {
+            context.union(&state.context);
+        }
+    }
+    Ok(context)
 }
 
 /// Returns the keys with `prefix` that are pending or locked in any partition, in ascending order.

@@ -72,13 +72,15 @@ pub(super) fn may_rebuild(
 }
 
 /// Returns the first register of a generation, or a rebuilt one. `highest` is the highest register that any owner has, and `stored` the
-/// revisions that any owner has stored. `voters` holds the current voter ids of all owners.
+/// revisions that any owner has stored. `superseded` holds those of `highest` that the stored state of their key covers.
+/// `voters` holds the current voter ids of all owners.
 ///
 /// In a forced recovery, some revisions may be lost. They are stored as writes without effect, together with the jump
 /// to `base_revision`, so that the coverage rule does not wait for them.
 pub(super) fn first_register(
     highest: Option<&Register>,
     stored: &DotSet,
+    superseded: &DotSet,
     voters: &Voters,
     base_revision: u64,
     (partitioning, partition): (Partitioning, PartitionId),
@@ -90,9 +92,16 @@ pub(super) fn first_register(
         if register.head.revision < last_stored {
             register = Register::default();
         }
-        let is_stored = |revision: u64| stored.contains(revision_dot(revision));
-        register.pending.retain(|_, write| !write.change.as_ref().is_some_and(|change| is_stored(change.revision)));
-        register.locks.retain(|_, lock| !lock.reserved().any(|dot| stored.contains(dot)));
+        let is_obsolete = |dot| stored.contains(dot) || superseded.contains(dot);
+        register.pending.retain(|_, write| {
+            // A stored revision may belong to another key. An owner that got it with this key would never fetch that write.
+            write.dots = write.dots.difference(stored);
+            match &write.change {
+                Some(change) => !is_obsolete(revision_dot(change.revision)),
+                None => !write.dots.is_empty(),
+            }
+        });
+        register.locks.retain(|_, lock| !lock.reserved().any(is_obsolete));
     }
     register.head.revision = register.head.revision.max(last_stored).max(base_revision);
     register.head.voters = voters.clone();
@@ -118,6 +127,7 @@ pub(super) fn first_register(
 mod tests {
     use super::*;
     use dunlin_model::base::{ClusterId, KeyPrefix};
+    use dunlin_model::register::KeyChange;
     use dunlin_model::ring::{Layout, LayoutNode};
     use std::sync::Arc;
 
@@ -129,6 +139,23 @@ mod tests {
 
     fn voters(ids: &[(u64, u64)]) -> Voters {
         ids.iter().map(|(node, voter)| (NodeId(*node), VoterId(*voter))).collect()
+    }
+
+    #[test]
+    fn register_that_may_not_be_chosen_does_not_keep_stored_revisions_pending() {
+        let key = Key::new("s/a").unwrap();
+        let mut unchosen = Register::default();
+        unchosen.head.revision = 2;
+        unchosen.head.voters = voters(&[(1, 10), (2, 20), (3, 30), (4, 40), (5, 50)]);
+        let change = Some(KeyChange { revision: 2, content: None });
+        unchosen.pending.insert(key.clone(), PendingWrite { change, dots: revisions_up_to(2) });
+        // The lost majority used revision 1 for another key, which only one of the survivors may have.
+        let stored = revisions_up_to(1);
+        let survivors = voters(&[(1, 10), (2, 20)]);
+        let key_range = (Partitioning::new(1).unwrap(), PARTITION);
+        let register = first_register(Some(&unchosen), &stored, &DotSet::EMPTY, &survivors, 1_000, key_range);
+        assert_eq!(register.pending[&key].dots, DotSet::from(revision_dot(2)));
+        assert!(!register.revisions_irrelevant_to(&Key::new("s/b").unwrap()).contains(revision_dot(1)));
     }
 
     /// A forced recovery uses the last slot for a live layout, so a second one could not repair the register.
