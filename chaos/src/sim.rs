@@ -4,7 +4,7 @@ use clap::Args;
 use dunlin_model::base::Random;
 use dunlin_sim::{
     Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, run_reduced,
-    shrink,
+    shrink, takeover,
 };
 use dunlin_store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +48,9 @@ pub(crate) struct SimCommand {
     /// Run this scenario file with each seed (default: seed 0)
     #[arg(long, value_name = "FILE", conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
     scenario: Option<PathBuf>,
+    /// Lose a majority of the nodes under load with each seed, and force a layout without them
+    #[arg(long, conflicts_with = "scenario", conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
+    takeover: bool,
     /// Search for a smaller run that violates the same property, and print its replay command
     #[arg(long, requires = "seed", conflicts_with = "verbose")]
     shrink: bool,
@@ -90,7 +93,7 @@ struct ReductionArgs {
 const REDUCING_OPTIONS: [&str; 8] =
     ["no_faults", "without", "nodes", "clients", "keys", "operations", "duration_ms", "schedule"];
 
-/// The other options that do not apply to scenarios.
+/// The other options that do not apply to scenarios and takeovers.
 const RANDOM_RUN_OPTIONS: [&str; 5] = ["layout_changes", "actor_gc", "memory", "chunked", "shrink"];
 
 /// The combined results of all seeds.
@@ -181,7 +184,7 @@ impl SimCommand {
     /// Returns whether all seeds run without restrictions, which the coverage assertions require.
     fn is_unrestricted(&self) -> bool {
         let selects = self.layout_changes || self.actor_gc || self.memory || self.chunked || self.scenario.is_some();
-        !selects && self.reduction() == Reduction::default()
+        !selects && !self.takeover && self.reduction() == Reduction::default()
     }
 
     fn selects_seed(&self, seed: u64) -> bool {
@@ -196,6 +199,7 @@ impl SimCommand {
         let verbosity = if self.verbose { Verbosity::Verbose } else { Verbosity::Quiet };
         match scenario {
             Some(scenario) => scenario.run(seed, verbosity),
+            None if self.takeover => takeover(seed, verbosity),
             None => run_reduced(seed, &self.reduction(), &DunlinMachine::build, verbosity),
         }
     }

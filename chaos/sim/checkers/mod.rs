@@ -22,5 +22,7 @@ pub use history::{
 };
 pub use quorum::{check_durable, check_quorum};
 pub use responses::{InFlightRequests, RequestStatus};
-pub use serializability::{ObservedTransaction, StrongHistory, ValueId, check_serializable};
+pub use serializability::{
+    MajorityLoss, ObservedTransaction, StrongHistory, ValueId, check_serializable, check_serializable_around,
+};
 pub use violation::{Property, Violation};

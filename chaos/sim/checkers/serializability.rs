@@ -36,6 +36,15 @@ pub struct StrongHistory {
     pub expiring: BTreeMap<u64, Time>,
 }
 
+/// The loss of a majority of the nodes, at which each key may return to an earlier value.
+#[derive(Debug, Clone)]
+pub struct MajorityLoss {
+    /// The time of the loss.
+    pub at: Time,
+    /// The values with which each key may continue.
+    pub recoverable: BTreeMap<usize, BTreeSet<ValueId>>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct KeyState {
     value: ValueId,
@@ -58,11 +67,44 @@ struct Search<'a> {
     /// The key and start of each delete that may or may not have taken effect.
     unknown_deletes: Vec<(usize, Time)>,
     expiring: &'a BTreeMap<u64, Time>,
+    /// The values with which each key may start. Other keys start without a value.
+    initial: BTreeMap<usize, BTreeSet<ValueId>>,
 }
 
 /// Checks that some order of the transactions respects real time, explains every read, and has increasing revisions.
 pub fn check_serializable(history: &StrongHistory) -> Option<Violation> {
-    let search = Search::new(history);
+    find_order(&Search::new(history))
+}
+
+/// Checks the histories before and after `loss` separately. A transaction that was unfinished then may apply in part.
+pub fn check_serializable_around(history: &StrongHistory, loss: &MajorityLoss) -> Option<Violation> {
+    let mut before = StrongHistory { transactions: Vec::new(), expiring: history.expiring.clone() };
+    let mut after = before.clone();
+    for transaction in history.transactions.iter().cloned() {
+        if transaction.start > loss.at {
+            after.transactions.push(transaction);
+        } else {
+            let end = transaction.end.filter(|end| *end <= loss.at);
+            before.transactions.push(ObservedTransaction { end, ..transaction });
+        }
+    }
+    for (transaction, effect_time) in before.transactions.iter().zip(latest_effect_times(&before.transactions)) {
+        if effect_time.is_some() {
+            continue;
+        }
+        for (key, value, _) in &transaction.writes {
+            let writes = vec![(*key, *value, None)];
+            after.transactions.push(ObservedTransaction { start: loss.at, end: None, reads: Vec::new(), writes });
+        }
+    }
+    if let Some(violation) = check_serializable(&before) {
+        return Some(violation);
+    }
+    let violation = find_order(&Search { initial: loss.recoverable.clone(), ..Search::new(&after) })?;
+    Some(Violation::new(violation.property, format!("after {loss:?}, {}", violation.detail)))
+}
+
+fn find_order(search: &Search<'_>) -> Option<Violation> {
     let mut stack = vec![State { skipped: Vec::new(), next: 0, keys: BTreeMap::new() }];
     let mut seen = BTreeSet::new();
     let mut furthest = stack[0].clone();
@@ -122,7 +164,7 @@ impl<'a> Search<'a> {
             }
         }
         required.sort_by_key(|(transaction, _)| transaction.start);
-        Self { required, unknown_deletes, expiring: &history.expiring }
+        Self { required, unknown_deletes, expiring: &history.expiring, initial: BTreeMap::new() }
     }
 
     /// Returns the transactions that may come next: those that started before any unordered one had ended.
@@ -141,12 +183,24 @@ impl<'a> Search<'a> {
         candidates
     }
 
+    /// Returns `read` if the key may start with it, and otherwise the initial value that may expire first.
+    fn initial_value(&self, key: usize, read: ValueId) -> ValueId {
+        let values = self.initial.get(&key)?;
+        if values.contains(&read) {
+            return read;
+        }
+        values.iter().flatten().copied().min_by_key(|value| self.expiring.get(value).unwrap_or(&Time::NEVER))
+    }
+
     /// Returns the state after a transaction, or `None` if the transaction contradicts `state`.
     fn apply(&self, state: &State, index: usize) -> Option<State> {
         let (transaction, end) = self.required[index];
         let mut next = state.clone();
         for (key, expected) in &transaction.reads {
-            let current = next.keys.entry(*key).or_default();
+            let current = next
+                .keys
+                .entry(*key)
+                .or_insert_with(|| KeyState { value: self.initial_value(*key, *expected), ..KeyState::default() });
             if expected.is_none()
                 && let Some(value) = current.value.take()
                 && self.expiring.get(&value).is_none_or(|at| *at > end)
@@ -238,6 +292,19 @@ mod tests {
         assert!(!passes(&skew));
         let write = transaction(0, Some(9), &[], &[(0, Some(1)), (1, Some(2))]);
         assert!(!passes(&[write, transaction(1, Some(2), &[(0, Some(1)), (1, None)], &[])]));
+    }
+
+    #[test]
+    fn key_continues_with_one_recoverable_value_after_a_majority_is_lost() {
+        let loss = MajorityLoss { at: Time(10), recoverable: [(0, [Some(2), Some(3)].into())].into() };
+        let passes = |first, second| {
+            let mut transactions = vec![get(11, first), get(13, second)];
+            transactions.extend([1, 2, 3].map(|value| put(2 * value, Some(2 * value + 1), Some(value))));
+            check_serializable_around(&StrongHistory { transactions, ..StrongHistory::default() }, &loss).is_none()
+        };
+        assert!(passes(Some(2), Some(2)) && passes(Some(3), Some(3)));
+        assert!(!passes(Some(1), Some(1)) && !passes(None, None));
+        assert!(!passes(Some(2), Some(3)), "a write that was given up must not return");
     }
 
     #[test]

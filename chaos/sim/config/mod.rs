@@ -11,7 +11,7 @@ pub(crate) use layout::{first_layout, full_layout, replica_groups, view_of};
 pub use reduction::{Part, Reduction};
 pub use run_config::RunConfig;
 pub(crate) use run_config::{
-    ChunkedWorkload, Detection, Encoding, MAX_DELAY, NetworkFaults, StrongWorkload, Survivors,
+    ChunkedWorkload, Detection, Encoding, MAX_DELAY, NetworkFaults, StrongWorkload, Survivors, pick,
 };
 
 /// The prefix of all strong keys.

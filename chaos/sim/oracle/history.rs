@@ -40,6 +40,17 @@ pub enum WriteStatus {
     Indeterminate,
 }
 
+/// Where the effect of a write is still stored after a majority of the nodes is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Remains {
+    /// On a surviving replica. All guarantees continue to hold.
+    OnReplica,
+    /// Only in a survivor's hint. The write must survive, but reads may miss it until the hint is delivered.
+    InHint,
+    /// On no survivor. The write may be lost.
+    Nowhere,
+}
+
 /// A write in the history.
 #[derive(Debug, Clone)]
 pub struct Write {
@@ -55,7 +66,7 @@ pub struct Write {
     pub ended: Time,
     /// The outcome.
     pub status: WriteStatus,
-    /// The write quorum W.
+    /// The write quorum W, or 0 if a forced change may give up the write.
     pub copies: usize,
     /// The zone of the node that received the write, if W is a local quorum.
     pub zone: Option<u8>,
@@ -150,6 +161,16 @@ impl Oracle {
     /// Records the loss of all data on one disk.
     pub fn lose_disk(&mut self, at: Time) {
         self.losses.push(at);
+    }
+
+    /// Limits the requirements on a write to the copies that remain after a majority of the nodes is lost.
+    pub fn limit_to(&mut self, id: WriteId, remains: Remains) {
+        let write = &mut self.writes[id.0 as usize];
+        match remains {
+            Remains::OnReplica => {}
+            Remains::InHint => write.strict = false,
+            Remains::Nowhere => write.copies = 0,
+        }
     }
 
     /// Returns how many disks have lost data so far.

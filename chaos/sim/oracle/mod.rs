@@ -6,7 +6,7 @@ mod history;
 mod value;
 mod write_set;
 
-pub use history::{Oracle, Seen, Write, WriteKind, WriteStatus};
+pub use history::{Oracle, Remains, Seen, Write, WriteKind, WriteStatus};
 pub(crate) use value::FRAME_BYTES;
 pub use value::{value_of, write_of};
 pub use write_set::{WriteId, WriteSet};

@@ -1,7 +1,7 @@
 //! The reads and writes with which the simulator checks a converged cluster.
 
 use super::simulation::{STARTUP_TIME, Simulation};
-use crate::checkers::{Property, check_accurate_errors, check_lost, check_resurrected_at_end};
+use crate::checkers::{Property, check_accurate_errors, check_dots, check_lost, check_resurrected_at_end};
 use crate::engine::Event;
 use crate::oracle::WriteSet;
 use crate::world::World;
@@ -88,7 +88,7 @@ pub(super) fn check_values(simulation: &mut Simulation) {
         cx.report(check_resurrected_at_end(clients.oracle(), *key, live));
     }
     for (key, (_, live, context)) in &first_reads {
-        cx.report(clients.workload().check_dots(*key, live, context));
+        cx.report(check_dots(clients.oracle(), *key, &clients.workload().lineage(*key), live, context));
     }
 }
 

@@ -15,7 +15,7 @@ use super::simulation::Simulation;
 use crate::checkers::Property;
 use crate::faults::choose_survivors;
 use crate::node::{Death, NodeClock};
-use crate::workload::ClientRequest;
+use crate::workload::{ClientRequest, STRONG_PREFIX};
 use crate::world::World;
 
 /// The space that each disk has for the values that fill it, and their size.
@@ -32,8 +32,11 @@ const REFUSALS: usize = 20;
 const MAX_DELETE_PASSES: usize = 8;
 const HANDOFF_TIME: Duration = Duration::from_secs(20);
 
+/// The time within which all replicas of a healthy cluster store a strong write.
+const STORE_TIME: Duration = Duration::from_secs(5);
+
 /// The time within which a repair must take effect.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Leaves a minority of the nodes dead, stalled or cut off, and checks that the others make progress.
 pub(super) fn faulty_minority(simulation: &mut Simulation) {
@@ -110,50 +113,89 @@ pub(super) fn full_disks(simulation: &mut Simulation) {
 
 /// Cuts off at least half of the nodes, and forces a layout without them. Checks that the others serve requests and
 /// keep their data, and that the lost nodes exit when they return.
+///
+/// The cluster is idle, but has been through all kinds of faults. [`takeover`](super::takeover()) adds load and lag.
 pub(super) fn lost_majority(simulation: &mut Simulation) {
     let layout = simulation.world.nodes.newest_layout();
-    let mut lost = simulation.world.nodes.living();
-    let kept = key("kept");
-    let put = Operation::Write { content: Some(NewContent::default()), seen: None, condition: Condition::Always };
-    let options = Options { w: Quorum::All, sloppiness: Sloppiness::Strict, ..Options::default() };
-    let written =
-        call(simulation, &lost, ClientRequest::Command(Command { key: kept.clone(), operation: put, options }));
+    let (survivors, lost) = split_members(&mut simulation.world);
+    let mut keys = vec![key("kept")];
+    if simulation.world.cx.config().strong.is_some() {
+        keys.push(key(&format!("{STRONG_PREFIX}kept")));
+    }
+    for key in &keys {
+        let operation =
+            Operation::Write { content: Some(NewContent::default()), seen: None, condition: Condition::Always };
+        let options = Options { w: Quorum::All, sloppiness: Sloppiness::Strict, ..Options::default() };
+        let put = Command { key: key.clone(), operation, options };
+        let is_written = |simulation: &mut Simulation| {
+            matches!(call(simulation, &lost, ClientRequest::Command(put.clone())), Some(Outcome::Written(_)))
+        };
+        if !simulation.wait_until(REPAIR_TIMEOUT, is_written) {
+            return simulation.world.cx.fail(Property::Availability, format!("a healthy cluster cannot write {key:?}"));
+        }
+    }
+    simulation.run_for(STORE_TIME);
     let world = &mut simulation.world;
-    lost.retain(|node| layout.node(world.nodes[*node].id()).is_some());
-    world.cx.random().shuffle(&mut lost);
-    let survivors = lost.split_off(lost.len() - world.cx.random().between(1, lost.len() as u64 / 2) as usize);
-    let dead: Vec<NodeId> = lost.iter().map(|node| world.nodes[*node].id()).collect();
     world.transport.network().isolate(&lost, world.nodes.len());
     lost.iter().for_each(|node| world.nodes[*node].set_death(Some(Death::Returned)));
     world.cx.count("progress: majority lost");
-    if !simulation.wait_until(REPAIR_TIMEOUT, |simulation| force_layout(&mut simulation.world, survivors[0], &dead)) {
-        return simulation
-            .world
-            .cx
-            .fail(Property::SafeMembershipChanges, format!("nodes {survivors:?} cannot take over"));
-    }
+    await_forced_change(simulation, survivors[0], &lost);
     simulation.world.transport.network().heal_partitions();
-    if !simulation
-        .wait_until(REPAIR_TIMEOUT, |simulation| lost.iter().all(|node| !simulation.world.nodes[*node].is_running()))
-    {
-        simulation
-            .world
-            .cx
-            .fail(Property::SafeMembershipChanges, format!("one of the fenced nodes {lost:?} still runs"));
-    }
+    await_exits(simulation, &lost);
     check_progress(simulation, &survivors, "after a forced change");
-    let has_copy = layout.primaries(layout.partitioning.of(&kept)).iter().any(|owner| !dead.contains(owner));
-    if let Some(Outcome::Read(read)) = call(simulation, &survivors, command(kept, Operation::Get))
-        && has_copy
-        && matches!(written, Some(Outcome::Written(_)))
-        && read.state.versions.is_empty()
-    {
-        simulation.world.cx.fail(Property::Durability, "a forced change lost a value that a survivor had".into());
+    for key in keys {
+        if simulation.has_failed() {
+            return;
+        }
+        let owners = layout.primaries(layout.partitioning.of(&key));
+        let has_copy = survivors.iter().any(|node| owners.contains(&simulation.world.nodes[*node].id()));
+        let outcome = call(simulation, &survivors, command(key.clone(), Operation::Get));
+        let detail = format!("after a forced change, a read of {key:?} returned {outcome:?}");
+        match outcome {
+            Some(Outcome::Read(read)) if has_copy && read.state.versions.is_empty() => {
+                simulation.world.cx.fail(Property::Durability, detail);
+            }
+            Some(Outcome::Read(_)) => {}
+            _ => simulation.world.cx.fail(Property::Availability, detail),
+        }
     }
 }
 
-/// Proposes a forced layout without the `dead` nodes at `node`. Returns whether that change has finished.
-fn force_layout(world: &mut World, node: usize, dead: &[NodeId]) -> bool {
+/// Divides the nodes of the layout at random. Returns the survivors, which are at most half, and the others.
+pub(super) fn split_members(world: &mut World) -> (Vec<usize>, Vec<usize>) {
+    let layout = world.nodes.newest_layout();
+    let mut survivors = world.nodes.living();
+    survivors.retain(|node| layout.node(world.nodes[*node].id()).is_some());
+    world.cx.random().shuffle(&mut survivors);
+    // Several survivors can disagree with each other, so the largest number is the most likely.
+    let half = survivors.len() / 2;
+    let count = if world.cx.random().chance(0.5) { half } else { world.cx.random().between(1, half as u64) as usize };
+    let lost = survivors.split_off(count);
+    (survivors, lost)
+}
+
+/// Forces a layout without the `lost` nodes at `node`, and checks that the change finishes.
+pub(super) fn await_forced_change(simulation: &mut Simulation, node: usize, lost: &[usize]) {
+    if !simulation.wait_until(REPAIR_TIMEOUT, |simulation| force_layout(&mut simulation.world, node, lost)) {
+        simulation
+            .world
+            .cx
+            .fail(Property::SafeMembershipChanges, format!("node {node} cannot take over from {lost:?}"));
+    }
+}
+
+/// Checks that the `lost` nodes exit, now that they can reach the survivors.
+pub(super) fn await_exits(simulation: &mut Simulation, lost: &[usize]) {
+    let have_exited = |simulation: &mut Simulation| lost.iter().all(|node| !simulation.world.nodes[*node].is_running());
+    if !simulation.wait_until(REPAIR_TIMEOUT, have_exited) {
+        let detail = format!("one of the fenced nodes {lost:?} still runs");
+        simulation.world.cx.fail(Property::SafeMembershipChanges, detail);
+    }
+}
+
+/// Proposes a forced layout without the `lost` nodes at `node`. Returns whether that change has finished.
+pub(super) fn force_layout(world: &mut World, node: usize, lost: &[usize]) -> bool {
+    let dead: Vec<NodeId> = lost.iter().map(|node| world.nodes[*node].id()).collect();
     let Some(layouts) = world.nodes[node].view().map(|view| Arc::clone(&view.layouts)) else { return false };
     let newest = layouts.newest();
     if !newest.fenced.is_empty() {

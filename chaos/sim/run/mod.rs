@@ -11,6 +11,7 @@ mod report;
 mod scaling;
 mod shrink;
 mod simulation;
+mod takeover;
 
 pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
 pub use coverage::missing_coverage;
@@ -20,3 +21,4 @@ pub use scaling::{Cost, ScalingReport, scaling};
 pub use shrink::{Shrunk, shrink};
 pub(crate) use simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
 pub use simulation::{run, run_reduced};
+pub use takeover::takeover;

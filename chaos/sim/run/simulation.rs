@@ -182,6 +182,17 @@ impl Simulation {
         (0..self.world.cx.config().watchers).for_each(|at| Watchers::schedule_connection(&mut self.world.cx, at));
     }
 
+    /// Waits until the strong namespace exists, if the run has one, and stops the operator who forces recoveries.
+    pub(super) fn finish_strong_namespace(&mut self) {
+        let is_created = |simulation: &mut Self| {
+            simulation.strong.as_ref().is_none_or(|operator| operator.is_settled(&simulation.world.nodes))
+        };
+        if !self.wait_until(CONVERGENCE_TIMEOUT, is_created) {
+            self.world.cx.fail(Property::SafeMembershipChanges, "the strong namespace was not created".into());
+        }
+        self.strong = None;
+    }
+
     /// Runs with faults until the clients have finished. Returns the virtual time that this took.
     fn run_safety_phase(&mut self) -> Duration {
         self.start();
@@ -217,7 +228,7 @@ impl Simulation {
         if !self.has_failed() && self.world.cx.config().survivors == Survivors::Quorum {
             final_reads::check_writable(self);
         }
-        if !self.has_failed() && self.strong.is_some() {
+        if !self.has_failed() && self.world.cx.config().strong.is_some() {
             final_reads::check_strong_keys(self);
         }
         if !self.has_failed() {

@@ -12,4 +12,5 @@ mod scaling;
 mod scenarios;
 mod simulation;
 mod sweep;
+mod takeover;
 mod toy;

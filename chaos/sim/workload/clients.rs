@@ -7,8 +7,9 @@ use super::executions::Executions;
 use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
 use super::strong::StrongClients;
-use super::strong_keys::STRONG_PREFIX;
-use crate::checkers::{InFlightRequests, RequestStatus, Violation, check_available, check_durable};
+use super::strong_keys::{STRONG_PREFIX, StrongKeys};
+use super::surviving::{AcceptedWrites, SurvivingStates};
+use crate::checkers::{InFlightRequests, MajorityLoss, RequestStatus, Violation, check_available, check_durable};
 use crate::config::RunConfig;
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
@@ -19,7 +20,7 @@ use dunlin_core::replication::{Command, Outcome};
 use dunlin_model::base::{Key, NodeId, Random, Time};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, Partitioning};
-use dunlin_store::Record;
+use dunlin_store::{Body, Record};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -46,7 +47,10 @@ pub(crate) struct Clients {
     partitioning: Partitioning,
     in_flight: InFlightRequests,
     copies: DurableCopies,
+    accepted: AcceptedWrites,
     executions: Executions,
+    /// The nodes that get no random requests.
+    avoided: Vec<usize>,
     /// The id of the last probe.
     probe: Option<u64>,
     /// Responses received after the random workload has ended, for the final checks and for scenarios.
@@ -65,7 +69,9 @@ impl Clients {
             partitioning,
             in_flight: InFlightRequests::default(),
             copies: DurableCopies::default(),
+            accepted: AcceptedWrites::default(),
             executions: Executions::default(),
+            avoided: Vec::new(),
             probe: None,
             responses: BTreeMap::new(),
             last_request: 0,
@@ -113,7 +119,8 @@ impl Clients {
         if strong.is_some() && !nodes.views().all(has_namespace) {
             return cx.after(RETRY_DELAY, Event::Client { client });
         }
-        let running: Vec<&SimNode> = nodes.iter().filter(|node| node.is_running()).collect();
+        let running: Vec<&SimNode> =
+            nodes.iter().filter(|node| node.is_running() && !self.avoided.contains(&node.index())).collect();
         let Some(node) = cx.random().pick(&running) else { return cx.after(RETRY_DELAY, Event::Client { client }) };
         let request = self.next_request();
         let next = match self.strong.as_mut().filter(|_| client >= cx.config().clients) {
@@ -194,6 +201,44 @@ impl Clients {
         self.bulk.cancel();
         self.workload.forget_tokens();
         self.strong.iter_mut().for_each(StrongClients::on_cluster_restore);
+    }
+
+    /// Sends further random requests only to nodes other than `nodes`.
+    pub(crate) fn avoid(&mut self, nodes: &[usize]) {
+        self.avoided = nodes.to_vec();
+    }
+
+    /// Returns the eventual and the strong keys in use.
+    pub(crate) fn keys(&self) -> Vec<Key> {
+        self.workload.keys().iter().cloned().chain(self.strong_keys().map(StrongKeys::key)).collect()
+    }
+
+    /// Limits the requirements on all earlier writes to the data that the living nodes have now.
+    pub(crate) fn on_majority_lost(&mut self, cx: &mut Context, nodes: &Nodes) {
+        for key in 0..self.oracle().keys() {
+            let states = SurvivingStates::read(nodes, &self.workload.keys()[key]);
+            let lineage = self.workload.lineage(key);
+            let writes = self.oracle().of_key(key).to_vec();
+            for id in writes {
+                let remains = states.remains_of(self.oracle(), &lineage, id);
+                if self.oracle().must_survive(id) {
+                    cx.count(&format!("takeover: acknowledged write remains {remains:?}"));
+                }
+                self.oracle_mut().limit_to(id, remains);
+            }
+        }
+        let Some(strong) = &mut self.strong else { return };
+        let mut recoverable = BTreeMap::new();
+        for index in strong.keys_in_use() {
+            let key = StrongKeys::key(index);
+            let values = self.accepted.recoverable(&key, &SurvivingStates::read(nodes, &key));
+            cx.count(match values.len() {
+                1 => "takeover: strong key has one possible value",
+                _ => "takeover: strong key has several possible values",
+            });
+            recoverable.insert(index, values);
+        }
+        strong.on_majority_lost(MajorityLoss { at: cx.now(), recoverable });
     }
 
     pub(crate) fn cluster_restores(&self) -> usize {
@@ -358,6 +403,11 @@ impl Clients {
     pub(crate) fn record_durable(&mut self, node: usize, record: &Record) {
         self.copies.durable(node, record);
         self.workload.stored(node, record);
+        if let Body::Vote(vote) = &record.body
+            && let Some(register) = &vote.accepted
+        {
+            self.accepted.record(node, record.partition, register);
+        }
     }
 
     /// Records that recovery on `node` found `dots` in the log.

@@ -5,7 +5,7 @@ use super::copies::eventual;
 use super::pages::{PageRequest, Pages};
 use super::quorums::{draw_options, size, zone_of};
 use crate::checkers::{
-    ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available, check_dots,
+    Lineage, ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available,
     check_integrity, check_listing, check_one_winner, check_quorum, check_resurrected, check_siblings, check_stale,
     covers,
 };
@@ -446,9 +446,9 @@ impl Workload {
         self.causal.mark_orphans(|key, dot| is_orphan(&self.keys[key], dot));
     }
 
-    /// Checks the final values of a key against the recorded dots and contexts.
-    pub(crate) fn check_dots(&self, key: usize, live: &WriteSet, context: &DotSet) -> Vec<Violation> {
-        check_dots(&self.oracle, key, &self.causal.lineage(key), live, context)
+    /// Returns the recorded dots and contexts of a key.
+    pub(crate) fn lineage(&self, key: usize) -> Lineage {
+        self.causal.lineage(key)
     }
 
     fn learn(&mut self, key: usize, write: WriteId, dot: Dot) -> Option<Violation> {

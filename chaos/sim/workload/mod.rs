@@ -13,6 +13,7 @@ mod pages;
 mod quorums;
 mod strong;
 mod strong_keys;
+mod surviving;
 
 pub(crate) use clients::{Clients, PROBE_PREFIX, RESPONSE_MARGIN};
 pub(crate) use generator::{ClientRequest, Workload};

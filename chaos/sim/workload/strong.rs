@@ -2,7 +2,7 @@
 
 use super::generator::ClientRequest;
 use super::strong_keys::{STRONG_PREFIX, StrongKeys, hash_of};
-use crate::checkers::{ObservedTransaction, ValueId, Violation};
+use crate::checkers::{MajorityLoss, ObservedTransaction, ValueId, Violation};
 use crate::config::{RunConfig, StrongWorkload};
 use dunlin_core::replication::{
     Command, Comparison, Condition, Explain, Failure, InteractiveOperation, InteractiveRequest, KeyOperation,
@@ -119,6 +119,10 @@ impl StrongClients {
     pub(super) fn on_cluster_restore(&mut self) {
         self.keys.on_cluster_restore();
         std::mem::take(&mut self.continuing).into_values().for_each(|job| self.give_up(job, Time::default()));
+    }
+
+    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss) {
+        self.keys.on_majority_lost(loss);
     }
 
     /// Returns the next request of `client`.

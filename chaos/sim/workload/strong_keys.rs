@@ -1,6 +1,9 @@
 //! The strong keys and values that clients use, and the history of their requests.
 
-use crate::checkers::{ObservedTransaction, Property, StrongHistory, ValueId, Violation, check_serializable};
+use crate::checkers::{
+    MajorityLoss, ObservedTransaction, Property, StrongHistory, ValueId, Violation, check_serializable,
+    check_serializable_around,
+};
 use dunlin_core::replication::{NewContent, Outcome};
 use dunlin_model::base::{Key, Random, Time};
 use dunlin_model::causal::{Actor, live_hash};
@@ -34,6 +37,7 @@ pub(super) struct StrongKeys {
     latest: BTreeMap<usize, ValueId>,
     /// The times between which exclusive transactions that later committed held the prefix.
     exclusive: Vec<(Time, Time)>,
+    majority_loss: Option<MajorityLoss>,
     violations: Vec<Violation>,
 }
 
@@ -51,6 +55,7 @@ impl StrongKeys {
             revisions,
             latest,
             exclusive,
+            majority_loss: None,
             violations,
         }
     }
@@ -62,6 +67,10 @@ impl StrongKeys {
 
     pub(super) fn on_cluster_restore(&mut self) {
         self.restores += 1;
+    }
+
+    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss) {
+        self.majority_loss = Some(loss);
     }
 
     pub(super) fn pick(&self, random: &mut Random) -> usize {
@@ -163,7 +172,11 @@ impl StrongKeys {
         let intruded = intruders.map(|write| {
             Violation::new(Property::Serializability, format!("{write:?} succeeded during an exclusive transaction"))
         });
-        self.violations.iter().cloned().chain(intruded).chain(check_serializable(&history)).collect()
+        let unordered = match &self.majority_loss {
+            Some(loss) => check_serializable_around(&history, loss),
+            None => check_serializable(&history),
+        };
+        self.violations.iter().cloned().chain(intruded).chain(unordered).collect()
     }
 }
 

@@ -570,7 +570,10 @@ impl World {
 
     fn layout_event(&mut self, node: usize, event: LayoutEvent) {
         let Some(removal) = self.monitor.layout_event(&mut self.cx, &self.nodes[node], event) else { return };
-        if removal == Removal::DeclaredDead {
+        // The writes of a fenced node were given up when the majority was lost.
+        let is_fenced =
+            self.nodes.iter().any(|peer| peer.metadata.layouts().newest().fenced.contains(&self.nodes[node].id()));
+        if removal == Removal::DeclaredDead && !is_fenced {
             self.clients.oracle_mut().lose_disk(self.cx.now());
         }
         self.nodes[node].set_death(Some(Death::Final));

@@ -29,6 +29,8 @@ pub(crate) struct Network {
     faults: NetworkFaults,
     /// Links that drop all messages, as (from, to).
     cuts: BTreeSet<(usize, usize)>,
+    /// A kind of message that each of these nodes does not receive.
+    withheld: BTreeMap<usize, &'static str>,
     /// Links that hold back all messages until the given time.
     slow_links: BTreeMap<(usize, usize), Time>,
     /// The time at which each link of finite bandwidth has sent all its queued messages.
@@ -58,6 +60,7 @@ impl Network {
             extra_random: fork,
             faults,
             cuts: BTreeSet::new(),
+            withheld: BTreeMap::new(),
             slow_links: BTreeMap::new(),
             busy_until: BTreeMap::new(),
             dropped_kind: None,
@@ -82,7 +85,8 @@ impl Network {
         kind: &'static str,
     ) -> (Vec<Time>, Option<Anomaly>) {
         let muted = self.dropped_kind.is_some_and(|(name, until)| name == kind && now < until);
-        if muted || self.cuts.contains(&link) || self.random.chance(self.faults.loss) {
+        let is_withheld = self.withheld.get(&link.1) == Some(&kind);
+        if muted || is_withheld || self.cuts.contains(&link) || self.random.chance(self.faults.loss) {
             return (Vec::new(), Some(Anomaly::Lost));
         }
         let first = now + self.delay(now, link);
@@ -152,6 +156,11 @@ impl Network {
         self.cuts.extend(everyone.filter(|(a, b)| group.contains(a) != group.contains(b)));
     }
 
+    /// Drops the messages of one kind to `node` until the partitions heal.
+    pub(crate) fn withhold(&mut self, node: usize, kind: &'static str) {
+        self.withheld.insert(node, kind);
+    }
+
     /// Holds back all messages on one random link for a random time.
     pub(crate) fn slow_down_link(&mut self, now: Time, nodes: usize) {
         let link = (self.random.below(nodes as u64) as usize, self.random.below(nodes as u64) as usize);
@@ -172,6 +181,7 @@ impl Network {
     /// Restores all cut links.
     pub(crate) fn heal_partitions(&mut self) {
         self.cuts.clear();
+        self.withheld.clear();
     }
 
     /// Ends all network faults.
