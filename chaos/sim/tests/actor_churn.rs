@@ -17,14 +17,21 @@ fn actor_gc_restores_clock_and_token_size_after_many_losses() {
     assert_original_size(&report);
 }
 
+/// The start of a round takes too many losses for the sample. `memory::clocks_stay_small_over_many_restarts` covers it.
 #[test]
-fn automatic_actor_gc_starts_when_clocks_have_many_dead_actors() {
-    let report = actor_churn(2, sweep::size(4, 60), ActorGcMode::Automatic);
+fn automatic_actor_gc_waits_until_clocks_have_many_dead_actors() {
+    assert_eq!(automatic_rounds(4), 0);
+    if sweep::is_exhaustive() {
+        assert!(automatic_rounds(60) > 0);
+    }
+}
+
+fn automatic_rounds(losses: usize) -> u64 {
+    let report = actor_churn(2, losses, ActorGcMode::Automatic);
     println!("{report:?}");
     assert_eq!(report.violations, []);
-    // The sample has too few losses to start a round.
-    assert_eq!(report.automatic_rounds > 0, sweep::is_exhaustive(), "{report:?}");
     assert_original_size(&report);
+    report.automatic_rounds
 }
 
 /// Allows two extra entries of 14 token characters each: one for the watermark, and one for a node that had not written
