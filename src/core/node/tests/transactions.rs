@@ -140,6 +140,36 @@ fn contended_transactions_share_their_rounds_and_reads_need_none() {
 }
 
 #[test]
+fn queued_transaction_does_not_commit_after_it_was_refused() {
+    let (mut scene, nodes) = strong_scene(4);
+    let increment = on_four_keys(&KeyOperation::Increment { by: 1, ttl_ms: None });
+    let mut committed = 0;
+    let mut refused = 0;
+    // The last two transactions share a batch. The network stalls at each stage in turn, until one of them gives up.
+    for exchanges in 0..24 {
+        let requests =
+            [2_000, 200, 2_000].map(|ms| scene.start_strong(nodes[0], StrongCommand::new(increment.clone(), ms)));
+        for from in nodes.repeat(exchanges) {
+            scene.flush(from);
+            for to in nodes {
+                scene.deliver(from, to);
+            }
+        }
+        scene.wait(170);
+        scene.settle();
+        run_for(&mut scene, 300, &[]);
+        for request in requests {
+            match scene.outcome(request).unwrap() {
+                Outcome::Failed(failure) if failure.nothing_written() => refused += 1,
+                _ => committed += 1,
+            }
+        }
+    }
+    assert!(refused > 0);
+    assert_eq!(values(&scene.run(nodes[0], get("s/a"))), [committed.to_string()]);
+}
+
+#[test]
 fn repeated_commit_is_in_doubt_if_its_outcome_is_unavailable() {
     let (mut scene, [a, b, _]) = strong_scene(1);
     let commit = begin(&mut scene, a, OtherWriters::Fail)(InteractiveOperation::Commit { writable: Vec::new() });
