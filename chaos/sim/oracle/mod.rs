@@ -1,6 +1,7 @@
 //! The reference model: the history of client writes, and the values that this history allows a key to have.
 //!
-//! The oracle does not use dots, clocks or contexts, so it cannot share a bug with the core's causality tracking.
+//! The oracle contains no dots, clocks or contexts. The workload derives two of its inputs from the core's contexts: the
+//! writes that a plain write supersedes, and the writes that remain after a majority is lost.
 
 mod history;
 mod value;
