@@ -173,8 +173,8 @@ impl BulkReaders {
     }
 
     /// Runs all jobs until they wait or end. Returns the results of those that have succeeded.
-    pub(crate) fn poll(&mut self, cx: &mut Context, nodes: &Nodes) -> Vec<Observation> {
-        self.cluster.update(cx, nodes);
+    pub(crate) fn poll(&mut self, cx: &mut Context, nodes: &Nodes, avoided: &[usize]) -> Vec<Observation> {
+        self.cluster.update(cx, nodes, avoided);
         let mut observations = Vec::new();
         for (kind, mut job) in std::mem::take(&mut self.jobs) {
             match job.future.as_mut().now_or_never() {

@@ -143,7 +143,7 @@ impl Clients {
 
     /// Checks the listings and backups that have ended, and sends the requests of the others.
     fn run_bulk_readers(&mut self, cx: &mut Context, nodes: &Nodes) {
-        for observation in self.bulk.poll(cx, nodes) {
+        for observation in self.bulk.poll(cx, nodes, &self.avoided) {
             cx.report(observation.check_eventual(self.oracle(), self.workload.keys(), cx.now()));
             if let Some(strong) = &mut self.strong {
                 for transaction in strong_reads(&observation, strong.keys_in_use(), cx.now()) {
@@ -215,6 +215,7 @@ impl Clients {
 
     /// Limits the requirements on all earlier writes to the data that the living nodes have now.
     pub(crate) fn on_majority_lost(&mut self, cx: &mut Context, nodes: &Nodes) {
+        self.bulk.cancel();
         for key in 0..self.oracle().keys() {
             let states = SurvivingStates::read(nodes, &self.workload.keys()[key]);
             let lineage = self.workload.lineage(key);

@@ -77,12 +77,12 @@ impl ClusterIo {
         &self.mailbox
     }
 
-    /// Must be called before a job is polled.
-    pub(crate) fn update(&self, cx: &Context, nodes: &Nodes) {
+    /// Must be called before a job is polled. The `avoided` nodes count as stopped.
+    pub(crate) fn update(&self, cx: &Context, nodes: &Nodes, avoided: &[usize]) {
         let mut environment = self.lock();
         environment.now = cx.now();
         environment.running.clear();
-        for node in nodes.iter().filter(|node| node.is_running()) {
+        for node in nodes.iter().filter(|node| node.is_running() && !avoided.contains(&node.index())) {
             let layouts = node.view().map(|view| Arc::clone(&view.layouts));
             let state = ProcessState { layouts, wall: node.cluster_time(cx.now()).wall };
             environment.running.insert((node.index(), node.boot()), state);
