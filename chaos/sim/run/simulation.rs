@@ -355,6 +355,7 @@ mod tests {
 
     /// Not every seed has such data, so the test searches for four of them.
     #[test]
+    #[ignore = "slow tier"]
     fn final_reads_wait_for_messages_from_nodes_that_stay_down() {
         let mut runs = (0..3000).filter_map(with_late_data);
         for _ in 0..4 {

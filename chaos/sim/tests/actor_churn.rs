@@ -5,6 +5,7 @@ use dunlin_core::control::ActorGcMode;
 use dunlin_sim::{ChurnReport, actor_churn};
 
 #[test]
+#[ignore = "slow tier"]
 fn actor_gc_restores_clock_and_token_size_after_many_losses() {
     let losses = sweep::size(6, 50);
     let report = actor_churn(1, losses, ActorGcMode::OnRequest);
@@ -19,6 +20,7 @@ fn actor_gc_restores_clock_and_token_size_after_many_losses() {
 
 /// The start of a round takes too many losses for the sample. `memory::clocks_stay_small_over_many_restarts` covers it.
 #[test]
+#[ignore = "slow tier"]
 fn automatic_actor_gc_waits_until_clocks_have_many_dead_actors() {
     assert_eq!(automatic_rounds(4), 0);
     if sweep::is_exhaustive() {

@@ -3,6 +3,7 @@
 use dunlin_sim::memory_restarts;
 
 #[test]
+#[ignore = "slow tier"]
 fn clocks_stay_small_over_many_restarts() {
     let report = memory_restarts(1, 3, 30);
     assert_eq!(report.violations, []);

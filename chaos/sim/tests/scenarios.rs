@@ -16,6 +16,7 @@ fn scenario_files() -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn every_scenario_passes() {
     let scenario_files = scenario_files();
     assert!(!scenario_files.is_empty(), "no scenario files found");

@@ -23,6 +23,7 @@ fn first_seeds_pass_and_cover_the_common_protocol_paths() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn same_seed_gives_the_same_trace() {
     let reduction = Reduction { operations: sweep::size(Some(40), None), ..Reduction::default() };
     let trace = |seed| run_reduced(seed, &reduction, &DunlinMachine::build, Verbosity::Quiet).trace_hash;

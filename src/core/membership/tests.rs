@@ -598,6 +598,7 @@ fn false_positives_under_heavy_loss_are_temporary() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn datagrams_stay_within_the_limit_with_a_hundred_members() {
     let mut world = World::new(14, 100);
     world.run_until(seconds(30), World::agreed);

@@ -393,6 +393,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow tier"]
     fn removal_survives_pruning_of_its_tombstone() {
         let mut here = Policies::default();
         put(&mut here, 1, 1, "token/first", Some("x"));

@@ -396,6 +396,7 @@ fn inspection_without_key_reads_the_plaintext_segments() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn backup_during_data_key_removal_contains_all_needed_keys() {
     for at in 1..12 {
         let disk = Arc::new(MemoryDisk::default());

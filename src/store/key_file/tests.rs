@@ -107,6 +107,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
+    #[ignore = "slow tier"]
     fn key_file_round_trips(entries in any_entries(600), starts in proptest::collection::vec(any_key(), 8)) {
         let file = file_of(&entries);
         let model = sorted(entries.clone());

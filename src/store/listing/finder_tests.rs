@@ -185,6 +185,7 @@ fn encrypted_index_files_are_reused_and_rebuilt_if_missing_or_corrupt() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn merged_files_do_not_change_results_during_compactions_and_restarts() {
     let (mut store, mut random, mut merged_checks) = (Store::new(Fixture::new(4096)), Random::from_seed(6), 0);
     for step in 0..6_000 {

@@ -80,16 +80,19 @@ fn every_crash(durability: Durability, compaction_steps: usize, schedule: JobSch
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn every_crash_during_compaction_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 3, JobSchedule::Immediate);
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn every_crash_during_compaction_and_sealing_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 4, JobSchedule::StepByStep);
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn every_crash_during_slow_compaction_keeps_acknowledged_writes() {
     every_crash(Durability::Fsync, 1, JobSchedule::Immediate);
 }

@@ -139,6 +139,7 @@ fn every_flipped_byte_of_a_closed_store_is_detected_or_harmless() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn every_flipped_byte_of_a_crashed_store_is_detected_or_harmless() {
     every_flip(false);
 }

@@ -4,6 +4,7 @@ use crate::sweep;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, flip};
 
 #[test]
+#[ignore = "slow tier"]
 fn flipped_byte_loses_at_most_its_own_record() {
     let stores =
         EncryptionMode::ALL.map(|encryption| [(ShutdownKind::Crash, encryption), (ShutdownKind::Close, encryption)]);

@@ -147,6 +147,7 @@ fn every_crash_without_fsync_leaves_a_prefix() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn crash_during_recovery_keeps_acknowledged_writes() {
     let records: Vec<Record> = workload().into_iter().flatten().collect();
     for calls in (0..).step_by(sweep::step()) {

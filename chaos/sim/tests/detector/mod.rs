@@ -49,6 +49,7 @@ fn short_stalls_cause_no_false_deaths() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn cluster_converges_after_a_five_minute_partition() {
     for (nodes, one) in [(5, 2), (50, 25), (50, 1)] {
         let hour = Duration::from_secs(3600);

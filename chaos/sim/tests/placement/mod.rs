@@ -73,6 +73,7 @@ fn placement_of_30_to_99_nodes_is_near_optimal() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn placement_of_100_to_300_nodes_is_near_optimal() {
     assert_near_optimal(100..=300);
 }

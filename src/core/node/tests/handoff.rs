@@ -167,6 +167,7 @@ fn hints_are_delivered_in_few_round_trips_beside_a_single_request() {
 
 /// The clients use a node that neither holds nor receives the hints.
 #[test]
+#[ignore = "slow tier"]
 fn handoff_yields_to_the_clients_of_another_node_but_finishes() {
     const HINTS: u64 = 3_000;
     let mut scene = Scene::of(4);

@@ -77,6 +77,7 @@ fn partition_without_a_surviving_owner_is_read_from_its_next_owners() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn wiped_next_owner_bootstraps_from_the_other_next_owners() {
     let mut scene = Scene::of(5);
     let (dead, [a, b]) = (scene.primaries(), scene.fallbacks());
