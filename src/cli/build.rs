@@ -1,5 +1,5 @@
-//! Passes the optimization level to the crate. `cfg!(debug_assertions)` does not reveal it, because the `dev` profile
-//! turns debug assertions off.
+//! Passes the optimization level to the crate. `cfg!(debug_assertions)` does not reveal it, because a profile such as
+//! `sim` has both optimization and assertions.
 
 fn main() -> Result<(), std::env::VarError> {
     println!("cargo::rerun-if-changed=build.rs");

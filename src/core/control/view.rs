@@ -94,7 +94,7 @@ impl View {
 
     /// Returns the effective owners of a partition. A partition that does not exist has none.
     pub fn owners(&self, partition: PartitionId) -> &Owners {
-        assert!(self.owner_table.is_computed_from(&self.layouts), "the owner table is outdated");
+        debug_assert!(self.owner_table.is_computed_from(&self.layouts), "the owner table is outdated");
         self.owner_table.get(partition)
     }
 

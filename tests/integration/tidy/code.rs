@@ -82,21 +82,6 @@ fn simulator_depends_only_on_its_seed() {
     assert_allows(simulator_is_deterministic, "chaos/src/main.rs", "fn f() { Instant::now(); }");
 }
 
-fn assertions_are_enabled(source: &Source) -> Vec<String> {
-    if source.path.starts_with("src/store/") {
-        return Vec::new();
-    }
-    let macros = ["debug_assert", "debug_assert_eq", "debug_assert_ne"];
-    banned_references(source, &macros, "no profile in Cargo.toml enables debug assertions for this crate")
-}
-
-#[test]
-fn debug_assertions_are_only_in_crates_that_enable_them() {
-    assert_repository_follows(assertions_are_enabled);
-    assert_reports(assertions_are_enabled, "src/core/node/shard.rs", "fn f() { debug_assert!(x); }");
-    assert_allows(assertions_are_enabled, "src/store/log/mod.rs", "fn f() { debug_assert!(x); }");
-}
-
 fn is_oracle(source: &Source) -> bool {
     source.path.starts_with("chaos/sim/oracle/")
 }
