@@ -113,6 +113,8 @@ async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>, parent: 
         exited = processes.next_exit() => Startup::NodeExited(exited),
         prepared = prepare(&client, nodes, consistency) => prepared.map_or_else(Startup::Failed, |()| Startup::Ready),
     };
+    // A stopping node would wait for the idle connections of this client.
+    drop(client);
     let result = match ended {
         Startup::Interrupted => Ok(()),
         Startup::NodeExited(exited) => Err(anyhow!(exited.with_log_tail())),

@@ -6,11 +6,14 @@ use std::process::Command;
 
 /// A running cluster. It shuts down gracefully on drop.
 pub(crate) struct Cluster {
-    dev: Process,
     /// The nodes' HTTP URLs, in node order.
     pub(crate) urls: Vec<String>,
+    /// Dropped before the nodes stop, because they would wait for its idle connections.
     client: BlockingClient,
+    _dev: DevProcess,
 }
+
+struct DevProcess(Process);
 
 impl Cluster {
     /// Starts `nodes` nodes with 32 partitions and waits until all are ready. `configure` can add arguments and environment variables.
@@ -39,7 +42,7 @@ impl Cluster {
                 .lines()
                 .find_map(|line| Some(line.strip_prefix("ready ")?.split(' ').map(str::to_owned).collect()))
         });
-        Cluster { dev, client: BlockingClient::new(&urls), urls }
+        Cluster { client: BlockingClient::new(&urls), urls, _dev: DevProcess(dev) }
     }
 
     /// Sends a request to the next node in round-robin order.
@@ -66,9 +69,9 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         // On SIGTERM, `dev` waits for its nodes to exit and removes their temporary directory.
-        self.dev.terminate();
+        self.0.terminate();
     }
 }
