@@ -8,9 +8,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 /// Number of records written before the layout changes.
 const RECORDS: usize = 200;
+
+/// Delay between the background writes. The tests need steady load, not peak load.
+const WRITER_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs a `dunlin cluster` subcommand against `node` and returns its output. Panics if it fails.
 #[track_caller]
@@ -135,6 +139,7 @@ impl Writer {
                     failed.push(format!("{} {}", response.status, String::from_utf8_lossy(&response.body)));
                 }
                 written += 1;
+                std::thread::sleep(WRITER_PAUSE);
             }
             (written, failed)
         });

@@ -15,7 +15,9 @@ use tempfile::NamedTempFile;
 /// Upper bound on any wait. It is generous, so that only a bug exceeds it, even on a slow or busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Polling slows down during a long wait, because it takes CPU time from the nodes.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Number of requests that [`BlockingClient::send_all`] has in flight.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
@@ -48,7 +50,7 @@ pub(crate) fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) 
             return value;
         }
         assert!(started.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((started.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 
