@@ -13,10 +13,16 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export DUNLIN_BINARY=${DUNLIN_BINARY:-$PWD/target/release/dunlin}
 
+# Without cached bytecode, each start of pytest compiles its plugins again.
+unset PYTHONDONTWRITEBYTECODE
+
 tools=$PWD/target/python/bin
-install() { "$tools/pip" install --quiet --disable-pip-version-check "$@"; }
+install() { "$tools/pip" install --quiet --disable-pip-version-check --no-compile "$@"; }
 [ -x "$tools/pip" ] || python3 -m venv target/python
-install --editable 'clients/python[test]'
+if ! cmp -s clients/python/pyproject.toml target/python/installed.toml; then
+    install --editable 'clients/python[test]'
+    cp clients/python/pyproject.toml target/python/installed.toml
+fi
 
 # Starts a cluster that lasts until the calling subshell exits. Sets `url`.
 start_open_cluster() {
@@ -45,7 +51,7 @@ install_packages() {
 # Installs Playwright, and a browser if that is possible. Sets `CHROMIUM`. The headless shell needs much less CPU time
 # than the whole browser.
 prepare_browser() {
-    install 'playwright>=1.48,<2'
+    [ -x "$tools/playwright" ] || install 'playwright>=1.48,<2'
     if [ -z "${CHROMIUM:-}" ]; then
         hash chromium-headless-shell 2> /dev/null || install_packages chromium-headless-shell ||
             echo "cannot install the headless shell; looking for another browser" >&2
