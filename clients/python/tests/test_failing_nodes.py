@@ -13,7 +13,8 @@ from dev_cluster import Cluster
 from dunlin import AsyncClient, Client, errors
 
 WRITERS = 4
-WRITES = 60
+WRITES_BEFORE_KILL = 20
+WRITES_AFTER_KILL = 40
 
 
 class Tally:
@@ -22,23 +23,30 @@ class Tally:
     def __init__(self) -> None:
         self.acknowledged: list[str] = []
         self.unknown: list[str] = []
+        self.attempted: list[str] = []
         self.under_way = threading.Event()
+        self.killed = threading.Event()
 
     def add(self, key: str) -> None:
         self.acknowledged.append(key)
-        if len(self.acknowledged) > WRITERS * WRITES // 3:
+        if len(self.acknowledged) > WRITERS * WRITES_BEFORE_KILL:
             self.under_way.set()
 
-
-def keys(name: str, writer: int) -> Iterator[str]:
-    return (f"{name}/{writer}/{number}" for number in range(WRITES))
+    def keys(self, name: str, writer: int) -> Iterator[str]:
+        """Continues beyond the kill, however fast the writer is."""
+        numbers = itertools.count()
+        before_kill = itertools.takewhile(lambda _: not self.killed.is_set(), numbers)
+        for number in itertools.chain(before_kill, itertools.islice(numbers, WRITES_AFTER_KILL)):
+            key = f"{name}/{writer}/{number}"
+            self.attempted.append(key)
+            yield key
 
 
 def write_without_retries(urls: list[str], tally: Tally) -> None:
     """Writes from several threads without retrying unknown outcomes."""
 
     def work(writer: int) -> None:
-        for key in keys("sync", writer):
+        for key in tally.keys("sync", writer):
             try:
                 db.put(key, key)
                 tally.add(key)
@@ -53,7 +61,7 @@ async def write_with_retries(urls: list[str], tally: Tally) -> None:
     """Writes from several tasks with `repeat_writes`, so that no write should fail."""
 
     async def work(writer: int) -> None:
-        for key in keys("async", writer):
+        for key in tally.keys("async", writer):
             await db.put(key, key)
             tally.add(key)
 
@@ -68,15 +76,18 @@ def test_both_clients_fail_over_when_a_node_is_killed(own_cluster: Cluster) -> N
             pool.submit(write_without_retries, own_cluster.urls, plain),
             pool.submit(lambda: asyncio.run(write_with_retries(own_cluster.urls, steady))),
         ]
-        for tally in (plain, steady):
-            assert tally.under_way.wait(60)
-        assert not any(work.done() for work in writing), "the kill would meet nobody"
-        own_cluster.kill("node2")
+        try:
+            for tally in (plain, steady):
+                assert tally.under_way.wait(60)
+            own_cluster.kill("node2")
+        finally:
+            for tally in (plain, steady):
+                tally.killed.set()
         for work in writing:
             work.result(120)
 
-    assert len(steady.acknowledged) == WRITERS * WRITES
-    assert len(plain.acknowledged) + len(plain.unknown) == WRITERS * WRITES
+    assert sorted(steady.acknowledged) == sorted(steady.attempted)
+    assert sorted(plain.acknowledged + plain.unknown) == sorted(plain.attempted)
     # Only writes in flight at the time of the kill may have an unknown outcome.
     assert len(plain.unknown) <= WRITERS
     with Client(own_cluster.urls) as db:
