@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// The node's initial layout. It is copied from `cluster.layout_file` on the first start, after which that setting is
 /// ignored.
-const LAYOUT_FILE: &str = "layout.json";
+pub const LAYOUT_FILE: &str = "layout.json";
 
 /// Marks a data directory as part of a new cluster. The store removes the file when it is created.
 pub(super) const GENESIS_FILE: &str = "genesis";

@@ -146,8 +146,10 @@ fn directory_import_uploads_large_files_and_stops_at_a_quota() {
     assert!(stored.body == film);
     assert_eq!(node.send(Request::get(b"empty")).body, "");
 
-    fails(&["import", &path(&cluster, "cluster/a/data"), "--url", &node.url()], "the secrets of a node");
-    assert_eq!(node.send(Request::get(b"admin-token")).status, 404);
+    for with_secrets in ["cluster", "cluster/a", "cluster/a/data"] {
+        let output = fails(&["import", &path(&cluster, with_secrets), "--url", &node.url()], "has the secrets");
+        assert!(output.ends_with("\n0 keys written, 0 expired, 1 failed\n"), "{output}");
+    }
 
     set_namespace(&node, "small/", r#"{"max_bytes":1000}"#);
     let output = fails(&["import", &directory, "--key", "small/{path}", "--url", &node.url()], "quota");

@@ -173,7 +173,7 @@ impl<R: BufRead> Rows<R> {
             }
         }
         let fields = match self.quotes {
-            Quotes::Unknown if has_quotes => Err(RecordError::AmbiguousQuote),
+            Quotes::Unknown if has_quotes => Err(RecordError::AmbiguousQuote(self.line)),
             Quotes::Csv if !has_valid_quotes => Err(RecordError::Quoting(self.line)),
             _ => fields.into_iter().collect(),
         };

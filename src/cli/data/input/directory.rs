@@ -1,8 +1,10 @@
 //! Reads the files in a directory and its subdirectories.
 
+use super::open::BACKUP_MAGIC;
 use super::record::{Location, NewValue, Record, RecordError};
 use super::template::KeyTemplate;
-use dunlin_host::data_dir::identity::{NODE_FILE, load_node_id};
+use dunlin_host::data_dir::identity::{LAYOUT_FILE, NODE_FILE, load_node_id};
+use dunlin_host::data_dir::join_files::AUTHORITY_FILE;
 use rustix::fs::{Mode, OFlags, openat};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek};
@@ -14,7 +16,7 @@ use walkdir::{DirEntry, WalkDir};
 pub(super) const PATH_FIELD: &str = "path";
 
 /// Number of bytes at the start of a text file that determine its charset.
-const MAX_CHARSET_DETECTION_BYTES: u64 = 1 << 20;
+const MAX_DETECTION_BYTES: u64 = 1 << 20;
 
 /// An upper bound on the size of the file that identifies a node.
 const MAX_NODE_FILE_BYTES: u64 = 1 << 20;
@@ -68,7 +70,11 @@ impl Directory {
         };
         let opened = file.metadata()?;
         let size = opened.len();
-        let content_type = content_type_of(path, &file)?;
+        let start = read_start(&file)?;
+        if start.starts_with(&BACKUP_MAGIC) {
+            return Err(RecordError::HasSecrets);
+        }
+        let content_type = content_type_of(path, &start);
         NewValue::new(key, Box::new(CheckedFile { file, opened }), size, content_type.as_deref()).map(Record::New)
     }
 
@@ -96,26 +102,36 @@ impl Directory {
     }
 }
 
-/// Returns whether `path` is the data directory or the backup of a node. Both contain private keys and secrets.
+/// Returns whether `path` is a node's data directory or backup, or comes from `dunlin cluster init`. All of these
+/// contain private keys and secrets.
 fn is_node_directory(path: &Path) -> bool {
+    if path.join(AUTHORITY_FILE).exists() && path.join(LAYOUT_FILE).exists() {
+        return true;
+    }
     // The file name alone is not enough, because Node.js has a large program with the same name.
     let is_small_file = |file: Metadata| file.is_file() && file.len() <= MAX_NODE_FILE_BYTES;
     fs::metadata(path.join(NODE_FILE)).is_ok_and(is_small_file) && matches!(load_node_id(path), Ok(Some(_)))
 }
 
 /// Returns the content type for the file's extension. Browsers decode text as windows-1252 unless it names a charset.
-fn content_type_of(path: &Path, mut file: &File) -> io::Result<Option<String>> {
-    let Some(content_type) = mime_guess::from_path(path).first_raw() else { return Ok(None) };
-    if content_type.starts_with("text/") {
-        let mut start = Vec::new();
-        file.take(MAX_CHARSET_DETECTION_BYTES).read_to_end(&mut start)?;
-        file.rewind()?;
-        let valid_start = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        if !valid_start.is_ascii() {
-            return Ok(Some(format!("{content_type}; charset=utf-8")));
-        }
+fn content_type_of(path: &Path, start: &[u8]) -> Option<String> {
+    let content_type = mime_guess::from_path(path).first_raw()?;
+    let is_utf8 = match str::from_utf8(start) {
+        Ok(text) => !text.is_ascii(),
+        // The limit may have split the last character.
+        Err(error) => error.error_len().is_none() && start.len() as u64 == MAX_DETECTION_BYTES,
+    };
+    if content_type.starts_with("text/") && is_utf8 {
+        return Some(format!("{content_type}; charset=utf-8"));
     }
-    Ok(Some(content_type.to_owned()))
+    Some(content_type.to_owned())
+}
+
+fn read_start(mut file: &File) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    file.take(MAX_DETECTION_BYTES).read_to_end(&mut start)?;
+    file.rewind()?;
+    Ok(start)
 }
 
 impl Iterator for Directory {
@@ -128,7 +144,7 @@ impl Iterator for Directory {
                 Ok(entry) if entry.depth() == 0 || entry.file_type().is_dir() => {
                     if is_node_directory(entry.path()) {
                         self.entries.skip_current_dir();
-                        return Some((Location::File(entry.into_path()), Record::Invalid(RecordError::NodeDirectory)));
+                        return Some((Location::File(entry.into_path()), Record::Invalid(RecordError::HasSecrets)));
                     }
                 }
                 Ok(entry) => {

@@ -65,12 +65,12 @@ pub(crate) enum RecordError {
     Quoting(usize),
     #[error("the row repeats the header")]
     RepeatedHeader,
-    #[error("a quote at the start of a field can be CSV quoting or text; pass --quotes csv or --quotes text")]
-    AmbiguousQuote,
+    #[error("a quote at the start of a field needs --quotes csv or --quotes text; skipped through line {0}")]
+    AmbiguousQuote(usize),
     #[error("the line is from `dunlin export`; import it without --key")]
     ExportWithTemplate,
-    #[error("not imported, because it has the data and the secrets of a node; for a backup, use `dunlin restore`")]
-    NodeDirectory,
+    #[error("not imported, because it has the secrets of a Dunlin cluster; for a backup, use `dunlin restore`")]
+    HasSecrets,
 }
 
 impl NewValue {

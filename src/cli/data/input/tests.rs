@@ -208,7 +208,11 @@ fn file_that_changes_after_it_was_opened_is_an_error() {
 #[test]
 fn ambiguous_quotes_are_refused() {
     let rows = "id\ta\n1\t\"x\n2\t12\"\n";
-    check("a.tsv --key {id}", rows, &["line 2: a quote at the start of a field"]);
+    check(
+        "a.tsv --key {id}",
+        rows,
+        &["line 2: a quote at the start of a field needs --quotes csv or --quotes text; skipped through line 3"],
+    );
     check("a.tsv --key {id} --quotes csv", rows, &[r#"line 2: 1 = {"id":"1","a":"x\n2\t12"}"#]);
     check("a.tsv --key {id} --quotes text", rows, &[r#"line 2: 1 = {"id":"1","a":"\"x"}"#, "line 3: 2 = "]);
     check("--key {id}", "id,a,b\n1, \"x,y\"", &["line 2: a quoted field"]);
@@ -239,4 +243,16 @@ fn entry_that_becomes_a_link_during_the_import_is_not_followed() {
     }
     let refused = Vec::from_iter(records.map(|record| matches!(record, Ok((_, Record::Invalid(_))))));
     assert_eq!(refused, [true, true]);
+}
+
+#[test]
+fn contents_of_a_file_reveal_a_backup_or_another_charset() {
+    let root = tempfile::tempdir().unwrap();
+    fs::write(root.path().join("a"), super::open::BACKUP_MAGIC).unwrap();
+    // GBK text whose first character is also valid UTF-8.
+    fs::write(root.path().join("b.html"), b"\xc4\xbf\xc4\xe3").unwrap();
+    let mut records = Command::parse_from(["import", root.path().to_str().unwrap()]).input.open().unwrap();
+    assert!(describe(records.next().unwrap().unwrap()).contains("dunlin restore"));
+    let Some(Ok((_, Record::New(page)))) = records.next() else { panic!("the file is readable") };
+    assert_eq!(page.options.content_type.as_deref(), Some("text/html"));
 }
