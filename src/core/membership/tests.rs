@@ -305,6 +305,7 @@ fn no_node_is_suspected_without_message_loss() {
 
 /// A probe fails after two ping timeouts, and a suspicion lasts two probe intervals.
 #[test]
+#[ignore = "slow tier"]
 fn killed_node_is_detected_within_about_two_seconds() {
     for count in 3..=5 {
         let (mut suspects, mut downs) = (Vec::new(), Vec::new());

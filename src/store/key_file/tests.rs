@@ -141,6 +141,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow tier"]
     fn merge_equals_sort(runs in proptest::collection::vec(any_entries(60), 1..=20), in_files in any::<u32>()) {
         let disk = Arc::new(MemoryDisk::default());
         // A record may be in several segments, because copies made by recovery or compaction keep their sequence

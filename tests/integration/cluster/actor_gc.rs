@@ -36,6 +36,7 @@ fn token_length(node: &Node, key: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn actor_gc_shrinks_clocks_without_losing_data() {
     let cluster = Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())));
     let serve = |name| cluster.serve(name, &[]);

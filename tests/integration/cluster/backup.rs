@@ -159,6 +159,7 @@ impl Expected {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn node_restored_from_old_backup_catches_up_without_resurrecting_keys() {
     let home = tempfile::tempdir().unwrap();
     let backup = home.path().join("backup");
@@ -178,6 +179,7 @@ fn node_restored_from_old_backup_catches_up_without_resurrecting_keys() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn cluster_restored_from_staggered_backups_keeps_earlier_writes() {
     let home = tempfile::tempdir().unwrap();
     let backups = [1, 2, 3].map(|node| home.path().join(format!("backup{node}")));
@@ -276,6 +278,7 @@ fn contains_bytes(directory: &Path, needle: &[u8]) -> bool {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn encrypted_backup_can_only_be_restored_with_its_key() {
     let home = tempfile::tempdir().unwrap();
     let (backup, key_file) = (home.path().join("backup"), home.path().join("node1").join("node.key"));

@@ -87,6 +87,7 @@ fn help_shows_the_defaults_of_a_node_without_configuration() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

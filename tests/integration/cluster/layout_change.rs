@@ -157,6 +157,7 @@ impl Writer {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn join_leave_and_replace_under_load_lose_no_data() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
@@ -203,6 +204,7 @@ fn join_leave_and_replace_under_load_lose_no_data() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn transfer_resumes_after_either_side_is_killed() {
     const PARTITIONS: usize = 256;
     let (cluster, [a, b, c]) = serve_three(Cluster::init_partitions(&three_names(), PARTITIONS));
@@ -249,6 +251,7 @@ fn transfer_resumes_after_either_side_is_killed() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn replicas_are_spread_across_zones_set_by_ticket_or_command() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
@@ -285,6 +288,7 @@ fn replicas_are_spread_across_zones_set_by_ticket_or_command() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn node_that_dies_while_leaving_is_declared_dead_and_cannot_return() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);
@@ -318,6 +322,7 @@ fn node_that_dies_while_leaving_is_declared_dead_and_cannot_return() {
 
 /// Some partitions are left with a single replica.
 #[test]
+#[ignore = "slow tier"]
 fn two_dead_nodes_are_replaced_from_the_surviving_replicas() {
     let (cluster, [a, b, c]) = three_nodes();
     let [d, e] = ["d", "e"].map(|name| join(&cluster, name));
@@ -335,6 +340,7 @@ fn two_dead_nodes_are_replaced_from_the_surviving_replicas() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn replication_factor_changes_under_load() {
     let (_cluster, nodes) = three_nodes();
     let [a, b, c] = &nodes;
@@ -354,6 +360,7 @@ fn replication_factor_changes_under_load() {
 /// Without a majority no layout change is possible. The nodes restart with their original ids and empty data
 /// directories, and bootstrap from the survivor.
 #[test]
+#[ignore = "slow tier"]
 fn majority_with_wiped_disks_bootstraps_from_the_survivor() {
     let (cluster, [a, b, c]) = three_nodes();
     write_everything(&a);

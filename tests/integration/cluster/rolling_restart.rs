@@ -103,6 +103,7 @@ impl Load {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn rolling_restart_fails_no_request() {
     let nodes = NAMES.map(|name| (name, free_port_pair()));
     let (cluster, ports) = (Cluster::init(&nodes), nodes.map(|(_, port)| port + 1));

@@ -53,6 +53,7 @@ fn listed(cluster: &Cluster) -> Vec<String> {
 
 /// Listings and status pages must cover all shards, whichever thread serves the request.
 #[test]
+#[ignore = "slow tier"]
 fn multi_shard_node_behaves_like_a_single_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = cluster(directory.path(), 3);
@@ -85,6 +86,7 @@ fn multi_shard_node_behaves_like_a_single_node() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn requests_queued_at_the_concurrency_limit_complete() {
     let cluster = Cluster::start(NODES, |dev| {
         dev.env("DUNLIN_LIMITS_MAX_REQUESTS_IN_FLIGHT", "1");
@@ -109,6 +111,7 @@ fn requests_queued_at_the_concurrency_limit_complete() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn data_directory_reopens_with_a_different_shard_count() {
     let directory = tempfile::tempdir().unwrap();
     for shards in [4, 1, 2] {

@@ -9,6 +9,7 @@ const LIMIT: usize = 4 << 20;
 const VALUE_BYTES: usize = 30_000;
 
 #[test]
+#[ignore = "slow tier"]
 fn puts_are_refused_at_the_limit_but_overwrites_below_it_never_are() {
     let names = ["a", "b", "c"];
     let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));

@@ -15,6 +15,7 @@ fn get_json(cluster: &Cluster, path: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn shards_keep_their_keys_through_the_loss_of_a_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(|dev| {

@@ -90,6 +90,7 @@ fn change_is_reverted_after_its_new_node_fails() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn half_of_the_nodes_take_over_by_force_and_refuse_the_others() {
     let (cluster, nodes) = start_named(["a", "b", "c", "d"], 3, &[]);
     write_keys(&nodes);

@@ -44,6 +44,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn counter_loses_no_increment_while_nodes_are_killed() {
     let (cluster, nodes) = start(&[]);
     expect(200, make_strong(&nodes[0], "s/"));

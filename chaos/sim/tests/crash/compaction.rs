@@ -98,6 +98,7 @@ fn every_crash_during_slow_compaction_keeps_acknowledged_writes() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn every_crash_during_compaction_without_fsync_leaves_a_prefix() {
     every_crash(Durability::Os, 3, JobSchedule::Immediate);
 }

@@ -134,6 +134,7 @@ fn every_flip(clean: bool) {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn every_flipped_byte_of_a_closed_store_is_detected_or_harmless() {
     every_flip(true);
 }

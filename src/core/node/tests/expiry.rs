@@ -170,6 +170,7 @@ fn next_replica_takes_over_from_one_that_fails_undetected() {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn backlog_is_deleted_without_pauses_even_after_a_restart() {
     for restarts in [0, 3] {
         let mut scene = Scene::of(3);
