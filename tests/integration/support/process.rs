@@ -1,6 +1,5 @@
 //! Runs the `dunlin` binary and waits for conditions. All tests that start nodes build on this module.
 
-use super::requests::with_long_timeout;
 use dunlin_client::{Client, Request, Response};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rustix::fs::{Mode, OFlags};
@@ -86,7 +85,7 @@ impl BlockingClient {
     /// responses in the order of the requests. Panics if one does not arrive.
     #[track_caller]
     pub(crate) fn send_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Response> {
-        let responses = stream::iter(requests).map(|request| self.client.send(with_long_timeout(request)));
+        let responses = stream::iter(requests).map(|request| self.client.send(request));
         self.runtime.block_on(responses.buffered(MAX_CONCURRENT_REQUESTS).try_collect()).unwrap()
     }
 }
