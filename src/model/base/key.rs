@@ -8,14 +8,17 @@
 //! ```
 //!
 //! Internal keys therefore sort after all keys of clients, and key files store their common start only once.
+//!
+//! A client's key may carry a [`PartitionKey`], which is part of its identity and of all its encodings.
 
 use super::limits::{MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::num::NonZeroU16;
 use std::sync::Arc;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The name of an object. It is cheap to clone, is never normalized, and is never used in a file name.
 #[derive(Clone)]
@@ -29,6 +32,56 @@ const MAX_INLINE_BYTES: usize = 22;
 enum Repr {
     Short(u8, [u8; MAX_INLINE_BYTES]),
     Long(Arc<[u8]>),
+    Partitioned(PartitionKey, Arc<[u8]>),
+}
+
+/// The start of a key that selects its partition: its length in bytes, and the number of hash bits that it provides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PartitionKey(NonZeroU16);
+
+impl PartitionKey {
+    /// The low bits of the encoding hold the length, and the others the number of hash bits.
+    const LENGTH_BITS: u32 = 10;
+    const MAX_HASH_BITS: u32 = 16;
+
+    /// Returns `None` unless `length` is 1 to 1023 and `hash_bits` is at most 16.
+    pub fn new(length: usize, hash_bits: u32) -> Option<Self> {
+        if !(1..1 << Self::LENGTH_BITS).contains(&length) || hash_bits > Self::MAX_HASH_BITS {
+            return None;
+        }
+        NonZeroU16::new((hash_bits << Self::LENGTH_BITS) as u16 | length as u16).map(Self)
+    }
+
+    /// Returns the encoding for messages and files.
+    pub fn encode(self) -> u16 {
+        self.0.get()
+    }
+
+    /// Reverses [`Self::encode`]. Returns `None` for any other number.
+    pub fn decode(encoded: u16) -> Option<Self> {
+        let unchecked = Self(NonZeroU16::new(encoded)?);
+        Self::new(unchecked.length(), unchecked.hash_bits())
+    }
+
+    /// Returns the bytes of the partition key, given those of its key.
+    pub fn bytes_in(self, key: &[u8]) -> &[u8] {
+        key.get(..self.length()).unwrap_or(key)
+    }
+
+    /// Returns the hash of the key with these bytes. All bits below the partition come from the whole key, so the keys
+    /// of one partition key spread evenly over the hash index.
+    pub fn hash64(self, key: &[u8]) -> u64 {
+        let low_bits = u64::MAX >> self.hash_bits();
+        (xxh3_64(self.bytes_in(key)) & !low_bits) | (xxh3_64(key) & low_bits)
+    }
+
+    fn length(self) -> usize {
+        usize::from(self.encode()) % (1 << Self::LENGTH_BITS)
+    }
+
+    fn hash_bits(self) -> u32 {
+        u32::from(self.encode()) >> Self::LENGTH_BITS
+    }
 }
 
 /// A kind of internal object.
@@ -93,6 +146,30 @@ impl Key {
         if is_internal { Ok(Self(Repr::Long(bytes.into()))) } else { Key::new(bytes) }
     }
 
+    /// Like [`Key::from_stored`], with the result of [`Key::partition_key`].
+    pub fn from_parts(bytes: &[u8], partition_key: Option<PartitionKey>) -> Result<Self, KeyError> {
+        let key = Key::from_stored(bytes)?;
+        match partition_key {
+            Some(partition_key) => Ok(key.with_partition_key(partition_key)),
+            None => Ok(key),
+        }
+    }
+
+    pub(crate) fn with_partition_key(self, partition_key: PartitionKey) -> Self {
+        match self.0 {
+            Repr::Short(..) => Self(Repr::Partitioned(partition_key, self.as_bytes().into())),
+            Repr::Long(bytes) | Repr::Partitioned(_, bytes) => Self(Repr::Partitioned(partition_key, bytes)),
+        }
+    }
+
+    /// Returns the partition key, or `None` if the key is placed by its whole name.
+    pub fn partition_key(&self) -> Option<PartitionKey> {
+        match self.0 {
+            Repr::Partitioned(partition_key, _) => Some(partition_key),
+            Repr::Short(..) | Repr::Long(_) => None,
+        }
+    }
+
     /// Returns whether the key is in a [`Keyspace`]. Clients never see such keys.
     pub fn is_internal(&self) -> bool {
         self.as_bytes().len() > MAX_KEY_BYTES
@@ -102,13 +179,16 @@ impl Key {
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             Repr::Short(length, short) => short.get(..usize::from(*length)).unwrap_or_default(),
-            Repr::Long(long) => long,
+            Repr::Long(long) | Repr::Partitioned(_, long) => long,
         }
     }
 
     /// Returns the key's XXH3 hash. Its top bits select the partition, and the whole hash selects the index slot.
     pub fn hash64(&self) -> u64 {
-        let hash = xxhash_rust::xxh3::xxh3_64(self.as_bytes());
+        if let Some(partition_key) = self.partition_key() {
+            return partition_key.hash64(self.as_bytes());
+        }
+        let hash = xxh3_64(self.as_bytes());
         match self.as_bytes().get(MAX_KEY_BYTES..) {
             Some([_, high, low, ..]) => u64::from(u16::from_be_bytes([*high, *low])) << 48 | hash >> 16,
             _ => hash,
@@ -118,7 +198,7 @@ impl Key {
 
 impl PartialEq for Key {
     fn eq(&self, other: &Key) -> bool {
-        self.as_bytes() == other.as_bytes()
+        self.as_bytes() == other.as_bytes() && self.partition_key() == other.partition_key()
     }
 }
 
@@ -130,10 +210,11 @@ impl PartialOrd for Key {
     }
 }
 
-/// Keys are ordered lexicographically by their bytes.
+/// Keys are ordered lexicographically by their bytes. Of two keys with the same bytes, the one with a partition key
+/// comes first.
 impl Ord for Key {
     fn cmp(&self, other: &Key) -> Ordering {
-        self.as_bytes().cmp(other.as_bytes())
+        self.as_bytes().cmp(other.as_bytes()).then_with(|| other.partition_key().cmp(&self.partition_key()))
     }
 }
 
@@ -143,16 +224,43 @@ impl Hash for Key {
     }
 }
 
+/// A key is a byte string, or a pair of a byte string and its partition key.
 impl Serialize for Key {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(self.as_bytes())
+        let bytes = serde_bytes::Bytes::new(self.as_bytes());
+        match self.partition_key() {
+            Some(partition_key) => (bytes, partition_key.encode()).serialize(serializer),
+            None => bytes.serialize(serializer),
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for Key {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let bytes: Cow<'de, [u8]> = serde_bytes::deserialize(deserializer)?;
-        Key::from_stored(&bytes).map_err(de::Error::custom)
+        deserializer.deserialize_any(KeyVisitor)
+    }
+}
+
+struct KeyVisitor;
+
+impl<'de> de::Visitor<'de> for KeyVisitor {
+    type Value = Key;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a byte string, or a byte string and a partition key")
+    }
+
+    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Key, E> {
+        Key::from_stored(bytes).map_err(E::custom)
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, mut pair: A) -> Result<Key, A::Error> {
+        let bytes: Option<serde_bytes::ByteBuf> = pair.next_element()?;
+        let key = Key::new(bytes.unwrap_or_default()).map_err(de::Error::custom)?;
+        match pair.next_element()?.and_then(PartitionKey::decode) {
+            Some(partition_key) => Ok(key.with_partition_key(partition_key)),
+            None => Err(de::Error::custom("the partition key is invalid")),
+        }
     }
 }
 
@@ -193,6 +301,19 @@ mod tests {
         assert_eq!(Keyspace::Uploads.name_of(&key), Some(&b"\xab\xcdname"[..]));
         assert_eq!(Keyspace::UploadNames.name_of(&key), None);
         assert_eq!(rmp_serde::from_slice::<Key>(&rmp_serde::to_vec(&key).unwrap()).unwrap(), key);
+    }
+
+    #[test]
+    fn partition_key_is_part_of_the_identity_and_gives_only_the_top_bits_of_the_hash() {
+        let plain = Key::new("a/b").unwrap();
+        let placed = Key::from_parts(b"a/b", PartitionKey::new(1, 10)).unwrap();
+        assert!(placed != plain && placed < plain && placed > Key::new("a/a").unwrap());
+        assert_eq!(placed.hash64() >> 54, Key::new("a").unwrap().hash64() >> 54);
+        assert_eq!(placed.hash64() << 10, plain.hash64() << 10);
+        let encoded = b"\x92\xc4\x03a/b\xcd\x28\x01";
+        assert_eq!(rmp_serde::to_vec(&placed).unwrap(), encoded);
+        assert_eq!(rmp_serde::from_slice::<Key>(encoded).unwrap(), placed);
+        assert!(rmp_serde::from_slice::<Key>(b"\x92\xc4\x03a/b\xcd\xff\x01").is_err());
     }
 
     #[test]

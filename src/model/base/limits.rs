@@ -49,6 +49,12 @@ pub const MAX_OPEN_COMMANDS: usize = 16_384;
 /// Maximum number of strong key prefixes. Every request compares its key with all of them.
 pub const MAX_STRONG_PREFIXES: usize = 256;
 
+/// Maximum number of namespaces with partition keys. Every request compares its key with all of them.
+pub const MAX_PARTITION_RULES: usize = 256;
+
+/// Maximum number of segments of a partition key, after the prefix of its namespace.
+pub const MAX_PARTITION_SEGMENTS: u8 = 16;
+
 /// Maximum number of distinct keys that a transaction may read or write.
 pub const MAX_TRANSACTION_KEYS: usize = 128;
 

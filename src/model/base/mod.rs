@@ -15,7 +15,7 @@ pub mod varint;
 mod version;
 
 pub use id::{ClusterId, IdError, NodeId};
-pub use key::{Key, KeyError, Keyspace};
+pub use key::{Key, KeyError, Keyspace, PartitionKey};
 pub use majority::majority;
 pub use node_map::{NodeMap, Nodes};
 pub use prefix::{KeyPrefix, PrefixError, PrefixMap};

@@ -12,7 +12,8 @@ impl ClusterVersion {
     pub const V1: Self = Self(1);
     /// Records and checkpoints have no dot counters, and the messages of reads and writes have one-byte tags.
     pub const V2: Self = Self(2);
-    /// Users and namespaces merge per field, the policy document is larger, and values can have stored HTTP headers.
+    /// Users and namespaces merge per field, the policy document is larger, values can have stored HTTP headers, and
+    /// keys can have partition keys.
     pub const V3: Self = Self(3);
 }
 

@@ -1,8 +1,8 @@
 //! Context tokens, which clients pass from a read to a write. They are opaque, authenticated and bound to one key.
 
 use super::{Actor, Dot, DotSet, Intervals};
-use crate::base::Key;
 use crate::base::varint::{put_varint, take_u64, take_varint};
+use crate::base::{Key, PartitionKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::fmt;
@@ -57,7 +57,9 @@ impl TokenSecret {
 
     fn tag(&self, key: &Key, body: &[u8]) -> [u8; TAG_BYTES] {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
-        hasher.update(&(key.as_bytes().len() as u64).to_le_bytes());
+        // Dots are valid only in their partition, so a token from before the key had a partition key must not verify.
+        let partition_key = u64::from(key.partition_key().map_or(0, PartitionKey::encode));
+        hasher.update(&(partition_key << 32 | key.as_bytes().len() as u64).to_le_bytes());
         hasher.update(key.as_bytes());
         hasher.update(body);
         let mut tag = [0; TAG_BYTES];

@@ -1,11 +1,12 @@
 //! The layout: a versioned list of nodes with its placement table.
 
 use super::group::{self, GroupError, ReplicaGroup};
+use super::prefixes::{PartitionKeys, PartitionRuleError, PendingRule};
 use super::record::LayoutRecord;
 use super::spread::Spread;
 use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
 use crate::base::limits::{MAX_EPOCH, MAX_STRONG_PREFIXES};
-use crate::base::{ClusterId, ClusterVersion, KeyPrefix, NodeId, Nodes, VersionRange};
+use crate::base::{ClusterId, ClusterVersion, Key, KeyPrefix, NodeId, Nodes, VersionRange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -52,6 +53,8 @@ pub struct Layout {
     pub groups: Vec<ReplicaGroup>,
     /// The formats that the nodes write. A new cluster starts with the newest that its binary supports.
     pub cluster_version: ClusterVersion,
+    /// The key prefixes that are placed by partition keys.
+    pub partition_keys: PartitionKeys,
 }
 
 /// A node's entry in a layout.
@@ -169,6 +172,9 @@ pub enum LayoutError {
     /// The layout has more than [`MAX_STRONG_PREFIXES`] strong prefixes.
     #[error("a cluster can have at most {MAX_STRONG_PREFIXES} strong namespaces")]
     TooManyStrongPrefixes,
+    /// A rule for partition keys is invalid.
+    #[error(transparent)]
+    PartitionRule(#[from] PartitionRuleError),
     /// Two virtual nodes have the same position on the hash ring. This is extremely unlikely with random ids.
     #[error("two nodes collide on the hash ring; give one of them another id")]
     RingCollision,
@@ -231,7 +237,9 @@ impl Layout {
         departed.drain(..departed.len().saturating_sub(MAX_NODES));
         let fenced = self.fenced.clone();
         let strong = self.strong.clone();
-        Self { epoch: self.epoch, cluster_version: self.cluster_version, departed, fenced, strong, ..next }
+        let partition_keys = self.partition_keys.clone();
+        let cluster_version = self.cluster_version;
+        Self { epoch: self.epoch, cluster_version, departed, fenced, strong, partition_keys, ..next }
     }
 
     /// Returns the next version, with the nodes and the placement of `earlier`.
@@ -267,19 +275,45 @@ impl Layout {
     pub fn with_strong_prefix(&self, prefix: KeyPrefix) -> Result<Self, LayoutError> {
         let mut prefixes = self.strong.prefixes.clone();
         prefixes.push(prefix);
-        self.with_strong_keys(StrongKeys { prefixes, ..self.strong })
+        self.with_keys(StrongKeys { prefixes, ..self.strong }, self.partition_keys.clone())
     }
 
     /// Returns the next version, which forces the recovery of all registers. New revisions start above `base_revision`,
     /// which should exceed every revision that the cluster has ever assigned.
     pub fn with_forced_recovery(&self, base_revision: u64) -> Result<Self, LayoutError> {
         let base_revision = base_revision.max(self.strong.base_revision.saturating_add(1));
-        self.with_strong_keys(StrongKeys { base_revision, ..self.strong.clone() })
+        self.with_keys(StrongKeys { base_revision, ..self.strong.clone() }, self.partition_keys.clone())
     }
 
-    fn with_strong_keys(&self, strong: StrongKeys) -> Result<Self, LayoutError> {
+    /// Returns the next version, which freezes the prefix of `pending`. `None` cancels the pending rule.
+    pub fn with_pending_rule(&self, pending: Option<PendingRule>) -> Result<Self, LayoutError> {
+        self.with_keys(self.strong.clone(), self.partition_keys.with_pending(pending))
+    }
+
+    /// Returns the next version, in which the pending rule is in effect. Its prefix must be empty (freeze rule).
+    pub fn with_activated_rule(&self) -> Result<Self, LayoutError> {
+        let mut strong = self.strong.clone();
+        if let Some(PendingRule { rule, becomes_strong: true }) = self.partition_keys.pending()
+            && !self.is_strong(rule.prefix.as_bytes())
+        {
+            strong.prefixes.push(rule.prefix.clone());
+        }
+        self.with_keys(strong, self.partition_keys.activated())
+    }
+
+    /// Attaches its partition key to a client's key. Returns any other key unchanged.
+    pub fn place(&self, key: Key) -> Key {
+        self.partition_keys.place(key, self.partitioning)
+    }
+
+    /// Returns whether `key` lacks the partition key that [`Self::place`] attaches. Clients never see such a key.
+    pub fn is_misplaced(&self, key: &Key) -> bool {
+        key.partition_key().is_none() && self.partition_keys.of(key.as_bytes(), self.partitioning).is_some()
+    }
+
+    fn with_keys(&self, strong: StrongKeys, partition_keys: PartitionKeys) -> Result<Self, LayoutError> {
         let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
-        let next = Self { version, strong, actors: Vec::new(), dead: Vec::new(), ..self.clone() };
+        let next = Self { version, strong, partition_keys, actors: Vec::new(), dead: Vec::new(), ..self.clone() };
         next.validate()?;
         Ok(next)
     }
@@ -341,6 +375,7 @@ impl Layout {
             strong: StrongKeys::default(),
             groups,
             cluster_version: VersionRange::SUPPORTED.newest,
+            partition_keys: PartitionKeys::default(),
         };
         layout.validate()?;
         Ok(layout)
@@ -361,6 +396,7 @@ impl Layout {
         if self.strong.prefixes.len() > MAX_STRONG_PREFIXES {
             return Err(LayoutError::TooManyStrongPrefixes);
         }
+        self.partition_keys.validate(self.cluster_version)?;
         let epoch = self.epoch;
         let actors = self.actors.len();
         if epoch > MAX_EPOCH || (actors > 0 && (epoch == 0 || actors != self.nodes.len())) {
@@ -437,6 +473,7 @@ impl Layout {
         if self.cluster_version > ClusterVersion::V1 {
             hash.update(&[self.cluster_version.0]);
         }
+        self.partition_keys.hash(&mut hash);
         hash.digest()
     }
 

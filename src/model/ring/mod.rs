@@ -17,9 +17,9 @@ mod order;
 mod partition;
 mod placement;
 mod preference;
+mod prefixes;
 mod record;
 mod spread;
-mod strong;
 mod table;
 mod target;
 
@@ -32,5 +32,5 @@ pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};
 pub use preference::{Candidate, Role, preference};
+pub use prefixes::{PartitionKeys, PartitionRule, PartitionRuleError, PendingRule, StrongKeys};
 pub use record::LayoutRecord;
-pub use strong::StrongKeys;

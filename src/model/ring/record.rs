@@ -1,7 +1,7 @@
 //! The serialized form of a layout.
 
 use super::layout::{Layout, LayoutError, LayoutNode};
-use super::{Partitioning, Placement, ReplicaGroup, StrongKeys};
+use super::{PartitionKeys, Partitioning, Placement, ReplicaGroup, StrongKeys};
 use crate::base::{ClusterId, ClusterVersion, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -39,6 +39,9 @@ pub struct LayoutRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u8>)]
     cluster_version: Option<ClusterVersion>,
+    /// Omitted if no namespace has partition keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    partition_keys: Option<PartitionKeys>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -66,6 +69,7 @@ impl From<Layout> for LayoutRecord {
             groups,
             fenced,
             cluster_version,
+            partition_keys: Some(layout.partition_keys).filter(|keys| *keys != PartitionKeys::default()),
         }
     }
 }
@@ -87,6 +91,7 @@ impl TryFrom<LayoutRecord> for Layout {
             groups,
             fenced,
             cluster_version,
+            partition_keys,
         } = record;
         let departed = departed.unwrap_or_default();
         let strong = strong.unwrap_or_default();
@@ -108,6 +113,7 @@ impl TryFrom<LayoutRecord> for Layout {
             groups: groups.unwrap_or_default(),
             fenced: fenced.unwrap_or_default(),
             cluster_version: cluster_version.unwrap_or_default(),
+            partition_keys: partition_keys.unwrap_or_default(),
         };
         layout.validate()?;
         Ok(layout)

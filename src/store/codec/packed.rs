@@ -3,7 +3,7 @@
 use crate::{Body, Record};
 use bytes::Bytes;
 use dunlin_model::base::varint::{put_varint, take_bytes, take_u64, take_varint};
-use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::base::{HybridTime, Key, PartitionKey, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
 use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
@@ -21,12 +21,14 @@ const EXPIRES: u8 = 4;
 const PLAIN: u8 = 8;
 /// Flag: the version comes from a conditional write. Without this flag or [`PLAIN`], the write had only a context.
 const CONDITIONAL: u8 = 16;
+/// Flag: a partition key follows the key.
+const PARTITIONED: u8 = 32;
 
 /// Part of the on-disk format. It must not change, even if the HTTP default does.
 const DEFAULT_TYPE: &str = "application/octet-stream";
 
-/// Maximum size excluding key, content type and value: mark, flags, actor, timestamp and five varints.
-const MAX_OTHER_BYTES: usize = 2 + 8 + 8 + 5 * 10;
+/// Maximum size excluding key, content type and value: mark, flags, actor, timestamp and six varints.
+const MAX_OTHER_BYTES: usize = 2 + 8 + 8 + 6 * 10;
 
 /// A record in a single allocation, about a third of its unpacked size.
 #[derive(Debug, Clone)]
@@ -63,6 +65,7 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
     let content_type = Some(content_type).filter(|content_type| *content_type != DEFAULT_TYPE);
     let flags = content_type.map_or(0, |_| TYPED)
         | expires_at.map_or(0, |_| EXPIRES)
+        | key.partition_key().map_or(0, |_| PARTITIONED)
         | match mode {
             WriteMode::Plain => PLAIN,
             WriteMode::WithContext => 0,
@@ -73,6 +76,9 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
     out.extend_from_slice(&[MARK, flags]);
     put_varint(&mut out, record.partition.0.into());
     put_counted(&mut out, key.as_bytes());
+    if let Some(partition_key) = key.partition_key() {
+        put_varint(&mut out, partition_key.encode().into());
+    }
     out.extend_from_slice(&dot.actor.0.to_le_bytes());
     put_varint(&mut out, dot.counter);
     out.extend_from_slice(&written_at.0.to_le_bytes());
@@ -95,14 +101,19 @@ pub(super) fn is_packed(bytes: &[u8]) -> bool {
 pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let rest = &mut bytes;
     let &[MARK, flags] = take_bytes(rest, 2)? else { return None };
-    let mode = match flags & !(ALLOCATED | TYPED | EXPIRES) {
+    let mode = match flags & !(ALLOCATED | TYPED | EXPIRES | PARTITIONED) {
         PLAIN => WriteMode::Plain,
         0 => WriteMode::WithContext,
         CONDITIONAL => WriteMode::Conditional,
         _ => return None,
     };
     let partition = PartitionId(take_varint(rest)?.try_into().ok()?);
-    let key = Key::from_stored(take_counted(rest)?).ok()?;
+    let key = take_counted(rest)?;
+    let partition_key = match flags & PARTITIONED {
+        0 => None,
+        _ => Some(PartitionKey::decode(take_varint(rest)?.try_into().ok()?)?),
+    };
+    let key = Key::from_parts(key, partition_key).ok()?;
     let dot = Dot { actor: Actor(take_u64(rest)?), counter: take_varint(rest)? };
     let written_at = HybridTime(take_u64(rest)?);
     let content_type = if flags & TYPED == 0 { DEFAULT_TYPE } else { str::from_utf8(take_counted(rest)?).ok()? };

@@ -147,8 +147,8 @@ fn has_older<D: Disk>(
     delete: &KeyEntry,
     inputs: &BTreeSet<u32>,
 ) -> Result<bool, KeyFileError> {
-    while let Some(entry) = cursor.next()?.filter(|entry| entry.key == delete.key) {
-        if is_older(&entry, delete) && !inputs.contains(&cursor.segment()) {
+    while let Some(entry) = cursor.next()?.filter(|entry| entry.key <= delete.key) {
+        if entry.key == delete.key && is_older(&entry, delete) && !inputs.contains(&cursor.segment()) {
             return Ok(true);
         }
     }

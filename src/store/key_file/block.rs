@@ -3,6 +3,7 @@
 use super::entry::EntryMeta;
 use super::{EntryKind, KeyEntry};
 use crate::Sequence;
+use dunlin_model::base::PartitionKey;
 use dunlin_model::base::limits::MAX_STORED_KEY_BYTES;
 use dunlin_model::base::varint::{put_varint, take_bytes, take_varint};
 use dunlin_model::ring::PartitionId;
@@ -18,6 +19,9 @@ const HAS_SIZE: u8 = 0x40;
 
 /// The same for the segment number, which only the entries of merged files have.
 const HAS_SEGMENT: u8 = 0x20;
+
+/// The same for the partition key.
+const HAS_PARTITION_KEY: u8 = 0x10;
 
 /// Offsets and lengths are multiples of 8. Rotating them right by three bits shortens their varints without losing
 /// information.
@@ -56,7 +60,11 @@ impl BlockBuilder {
         let has_hash = if entry.entry_hash == 0 { 0 } else { HAS_HASH };
         let has_size = if entry.content_bytes == 0 { 0 } else { HAS_SIZE };
         let has_segment = if segment.is_some() { HAS_SEGMENT } else { 0 };
-        self.bytes.push(byte_of(entry.kind) | has_hash | has_size | has_segment);
+        let has_partition_key = if entry.key.partition_key().is_some() { HAS_PARTITION_KEY } else { 0 };
+        self.bytes.push(byte_of(entry.kind) | has_hash | has_size | has_segment | has_partition_key);
+        if let Some(partition_key) = entry.key.partition_key() {
+            put_varint(&mut self.bytes, partition_key.encode().into());
+        }
         if let Some(segment) = segment {
             put_varint(&mut self.bytes, u64::from(segment));
         }
@@ -126,7 +134,11 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
     let suffix_bytes = usize::try_from(take_varint(rest)?).ok()?;
     let suffix = take_bytes(rest, suffix_bytes)?;
     let kind_byte = *take_bytes(rest, 1)?.first()?;
-    let kind = kind_of(kind_byte & !(HAS_HASH | HAS_SIZE | HAS_SEGMENT))?;
+    let kind = kind_of(kind_byte & !(HAS_HASH | HAS_SIZE | HAS_SEGMENT | HAS_PARTITION_KEY))?;
+    let partition_key = match kind_byte & HAS_PARTITION_KEY {
+        0 => None,
+        _ => Some(PartitionKey::decode(take_varint(rest)?.try_into().ok()?)?),
+    };
     let segment = if kind_byte & HAS_SEGMENT == 0 { None } else { Some(take_u32(rest)?) };
     let partition = PartitionId(take_u32(rest)?);
     let sequence = Sequence(lowest.0.checked_add(take_varint(rest)?)?);
@@ -137,7 +149,8 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
         _ => u64::from_le_bytes(take_bytes(rest, 8)?.try_into().ok()?),
     };
     let content_bytes = if kind_byte & HAS_SIZE == 0 { 0 } else { take_varint(rest)? };
-    Some((shared, suffix, EntryMeta { partition, sequence, offset, length, entry_hash, content_bytes, kind }, segment))
+    let meta = EntryMeta { partition_key, partition, sequence, offset, length, entry_hash, content_bytes, kind };
+    Some((shared, suffix, meta, segment))
 }
 
 fn take_u32(rest: &mut &[u8]) -> Option<u32> {

@@ -6,7 +6,6 @@ use super::entry::EntryMeta;
 use super::reader::Parts;
 use super::{EntryKind, KeyEntry, KeyFileError};
 use crate::{Disk, Sequence};
-use dunlin_model::base::Key;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -89,8 +88,7 @@ impl<D: Disk> KeyCursor<D> {
     /// Returns the next entry, or `None` at the end. An error does not advance the cursor, so no entry is skipped.
     pub(crate) fn next(&mut self) -> Result<Option<KeyEntry>, KeyFileError> {
         let Some(meta) = self.advance()? else { return Ok(None) };
-        let key = Key::from_stored(self.key()).expect("blocks validate key lengths");
-        Ok(Some(KeyEntry::new(key, meta)))
+        Ok(Some(KeyEntry::new(self.key(), meta)))
     }
 
     /// Returns the next entry without consuming it. Its key is available from [`KeyCursor::key`].

@@ -1,7 +1,7 @@
 //! Key file entries.
 
 use crate::{RecordLocation, Sequence};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, PartitionKey};
 use dunlin_model::ring::PartitionId;
 use std::cmp::{Ordering, Reverse};
 
@@ -48,9 +48,10 @@ impl EntryKind {
     }
 }
 
-/// A key file entry without its key.
+/// A key file entry without the bytes of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EntryMeta {
+    pub(super) partition_key: Option<PartitionKey>,
     pub(super) partition: PartitionId,
     pub(super) sequence: Sequence,
     pub(super) offset: u32,
@@ -61,8 +62,10 @@ pub(super) struct EntryMeta {
 }
 
 impl KeyEntry {
-    pub(super) fn new(key: Key, meta: EntryMeta) -> KeyEntry {
-        let EntryMeta { partition, sequence, offset, length, entry_hash, content_bytes, kind } = meta;
+    /// Joins the parts of an entry that a block has returned.
+    pub(super) fn new(key: &[u8], meta: EntryMeta) -> KeyEntry {
+        let EntryMeta { partition_key, partition, sequence, offset, length, entry_hash, content_bytes, kind } = meta;
+        let key = Key::from_parts(key, partition_key).expect("blocks validate key lengths");
         KeyEntry { partition, key, sequence, offset, length, entry_hash, content_bytes, kind }
     }
 

@@ -1,6 +1,5 @@
 //! Iteration over the distinct keys of a segment.
 
-use super::entry::EntryMeta;
 use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
 use crate::{Disk, RecordLocation, Sequence};
 use dunlin_model::base::Key;
@@ -28,7 +27,7 @@ pub struct NewestEntry {
     pub content_bytes: u64,
 }
 
-/// Yields each key once, in ascending order.
+/// Yields each key once, in ascending order. A key with a partition key hides the same bytes without one.
 pub(crate) struct NewestCursor<D: Disk> {
     cursor: KeyCursor<D>,
     /// The last key returned. Empty before the first.
@@ -54,7 +53,8 @@ impl NewestEntry {
 
     /// Converts an entry of an index. Returns `None` if it has another term.
     pub(crate) fn of_term(entry: &KeyEntry, segment: u32, term: Term) -> Option<Self> {
-        let key = Key::new(entry.key.as_bytes().strip_prefix(term.as_bytes())?).ok()?;
+        let key =
+            Key::from_parts(entry.key.as_bytes().strip_prefix(term.as_bytes())?, entry.key.partition_key()).ok()?;
         Some(NewestEntry { key, ..NewestEntry::of(entry, segment) })
     }
 }
@@ -84,7 +84,7 @@ impl<D: Disk> NewestCursor<D> {
         while newest.kind == EntryKind::Hint {
             match self.cursor.peek()? {
                 Some(meta) if self.cursor.key() == self.last => {
-                    newest = NewestEntry::of(&KeyEntry::new(newest.key, meta), self.cursor.segment());
+                    newest = NewestEntry::of(&KeyEntry::new(newest.key.as_bytes(), meta), self.cursor.segment());
                     self.cursor.consume();
                 }
                 _ => break,
@@ -100,11 +100,10 @@ impl<D: Disk> NewestCursor<D> {
             let Some(meta) = self.cursor.peek()? else { return Ok(None) };
             if self.cursor.key() != self.last {
                 let term = self.term.as_ref().map_or(&[][..], Term::as_bytes);
-                let Some(key) = self.cursor.key().strip_prefix(term).map(key_of) else { return Ok(None) };
+                let Some(key) = self.cursor.key().strip_prefix(term) else { return Ok(None) };
+                let newest = NewestEntry::of(&KeyEntry::new(key, meta), self.cursor.segment());
                 self.cursor.consume();
-                let EntryMeta { partition, sequence, offset, length, kind, entry_hash, content_bytes } = meta;
-                let location = RecordLocation { segment: self.cursor.segment(), offset, length };
-                return Ok(Some(NewestEntry { key, partition, sequence, kind, location, entry_hash, content_bytes }));
+                return Ok(Some(newest));
             }
             self.cursor.consume();
             skipped += 1;
@@ -115,8 +114,4 @@ impl<D: Disk> NewestCursor<D> {
             }
         }
     }
-}
-
-fn key_of(bytes: &[u8]) -> Key {
-    Key::from_stored(bytes).expect("blocks validate key lengths")
 }

@@ -162,7 +162,9 @@ impl<D: Disk> KeyFile<D> {
             if cursor.key() != key.as_bytes() {
                 break;
             }
-            found.push(KeyEntry::new(key.clone(), meta));
+            if meta.partition_key == key.partition_key() {
+                found.push(KeyEntry::new(key.as_bytes(), meta));
+            }
         }
         Ok(found)
     }
@@ -231,8 +233,7 @@ impl<D: Disk> Parts<D> {
         let mut entries = Vec::new();
         let broken = |_| self.corrupt("a block has a valid checksum but malformed entries");
         while let Some(meta) = block.next(self.lowest()).map_err(broken)? {
-            let key = Key::from_stored(block.key());
-            entries.push(KeyEntry::new(key.map_err(|_| self.corrupt("an entry has an empty key"))?, meta));
+            entries.push(KeyEntry::new(block.key(), meta));
         }
         Ok(entries)
     }

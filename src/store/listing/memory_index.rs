@@ -123,7 +123,7 @@ impl MemoryIndex {
         let terms: BTreeSet<Term> =
             object.versions.iter().filter_map(|version| definition.term_of(version.content.inline_value()?)).collect();
         for term in terms {
-            let key = Key::from_stored(&[term.as_bytes(), key.as_bytes()].concat());
+            let key = Key::from_parts(&[term.as_bytes(), key.as_bytes()].concat(), key.partition_key());
             self.run.push(KeyEntry {
                 partition: record.partition,
                 key: key.expect("a stored key has room for a term before a client's key"),

@@ -177,8 +177,8 @@ impl<D: Disk> Merge<D> {
         let Some(mut newest) = self.take_first()?.filter(|entry| is_in_range(&entry.key, prefix)) else {
             return Ok(None);
         };
-        while self.heads.peek().is_some_and(|head| head.entry.key == newest.key) {
-            // The newest entry comes first and wins, unless it is a hint.
+        while self.heads.peek().is_some_and(|head| head.entry.key.as_bytes() == newest.key.as_bytes()) {
+            // The newest entry comes first and wins, unless it is a hint. Entries with a partition key precede the others.
             let Some(next) = self.take_first()? else { break };
             if newest.kind == EntryKind::Hint {
                 newest = next;

@@ -71,6 +71,13 @@ impl LiveLayouts {
         if is_recovering && !self.is_settled() { &[] } else { &self.oldest().strong.prefixes }
     }
 
+    /// Returns the partition of all keys that start with `prefix`, if they share a partition key.
+    pub fn partition_of_prefix(&self, prefix: &[u8]) -> Option<PartitionId> {
+        let newest = self.newest();
+        let partition_key = newest.partition_keys.of(prefix, newest.partitioning)?;
+        Some(newest.partitioning.partition_of_hash(partition_key.hash64(prefix)))
+    }
+
     /// Checks that a binary can run under these layouts.
     pub fn check_binary(&self, supported: VersionRange) -> Result<(), VersionError> {
         match self.freshness {

@@ -1,0 +1,269 @@
+//! The permanent settings of key prefixes: strong consistency and partition keys.
+
+use super::Partitioning;
+use crate::base::limits::{MAX_PARTITION_RULES, MAX_PARTITION_SEGMENTS};
+use crate::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use xxhash_rust::xxh3::Xxh3;
+
+/// Ends a segment of a key.
+const SEPARATOR: u8 = b'/';
+
+/// The strong keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct StrongKeys {
+    /// Every key that starts with one of these prefixes is strong. A prefix is never removed.
+    #[schema(value_type = Vec<String>)]
+    pub prefixes: Vec<KeyPrefix>,
+    /// All new revisions are above this one. A forced recovery raises it, which starts a new *generation* of registers.
+    pub base_revision: u64,
+}
+
+/// The partition keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct PartitionKeys {
+    /// The rules in effect. Their prefixes do not overlap, and a rule is never removed.
+    rules: Vec<PartitionRule>,
+    /// The rule that takes effect if its prefix proves to be empty.
+    pending: Option<PendingRule>,
+}
+
+/// The setting `partition_segments` of one namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PartitionRule {
+    /// The prefix of the namespace.
+    #[schema(value_type = String)]
+    pub prefix: KeyPrefix,
+    /// The number of segments after the prefix that belong to the partition key.
+    pub segments: u8,
+}
+
+/// A rule whose prefix accepts no writes until a later layout activates or cancels it (freeze rule).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PendingRule {
+    /// The rule.
+    pub rule: PartitionRule,
+    /// Whether the layout that activates the rule also makes its prefix strong.
+    pub becomes_strong: bool,
+}
+
+/// Why a namespace cannot have partition keys.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PartitionRuleError {
+    /// The number of segments is out of range.
+    #[error("partition_segments must be 1 to {MAX_PARTITION_SEGMENTS}")]
+    Segments,
+    /// The prefix already has this rule.
+    #[error(
+        "the namespace {:?} has partition_segments = {}, which is permanent; to place its keys differently, copy them to another prefix",
+        .0.prefix, .0.segments
+    )]
+    Permanent(PartitionRule),
+    /// The prefix contains this one, or is inside it.
+    #[error("namespaces with partition keys cannot be nested, and {0:?} has partition keys; choose another prefix")]
+    Nested(KeyPrefix),
+    /// There are more than [`MAX_PARTITION_RULES`] rules.
+    #[error("a cluster can have at most {MAX_PARTITION_RULES} namespaces with partition keys")]
+    TooMany,
+    /// The cluster has this version, whose formats have no partition keys.
+    #[error(
+        "partition keys need cluster version 3, but the cluster has version {0}; upgrade all nodes, and run `dunlin cluster upgrade`"
+    )]
+    ClusterVersion(ClusterVersion),
+}
+
+impl PartitionRule {
+    /// Returns whether the rule applies to all keys that start with `bytes`.
+    pub fn covers(&self, bytes: &[u8]) -> bool {
+        bytes.starts_with(self.prefix.as_bytes())
+    }
+
+    /// Returns the length of the partition key of all keys that start with `bytes`, if `bytes` determines it.
+    fn length_in(&self, bytes: &[u8]) -> Option<usize> {
+        let prefix = self.prefix.as_bytes();
+        let mut start = prefix.len();
+        // Otherwise the prefix `chat` would give all keys under `chat/` the same, empty first segment.
+        if prefix.last() != Some(&SEPARATOR) {
+            start += 1;
+        }
+        let mut separators = bytes.iter().enumerate().skip(start).filter(|(_, byte)| **byte == SEPARATOR);
+        separators.nth(usize::from(self.segments).checked_sub(1)?).map(|(position, _)| position)
+    }
+
+    /// Checks that the rule can be added to `others`.
+    pub fn check(&self, others: &[PartitionRule]) -> Result<(), PartitionRuleError> {
+        if !(1..=MAX_PARTITION_SEGMENTS).contains(&self.segments) {
+            return Err(PartitionRuleError::Segments);
+        }
+        for other in others {
+            if other.prefix == self.prefix {
+                return Err(PartitionRuleError::Permanent(other.clone()));
+            }
+            if other.covers(self.prefix.as_bytes()) || self.covers(other.prefix.as_bytes()) {
+                return Err(PartitionRuleError::Nested(other.prefix.clone()));
+            }
+        }
+        if others.len() < MAX_PARTITION_RULES { Ok(()) } else { Err(PartitionRuleError::TooMany) }
+    }
+
+    fn hash(&self, hash: &mut Xxh3) {
+        hash.update(&(self.prefix.as_bytes().len() as u64).to_le_bytes());
+        hash.update(self.prefix.as_bytes());
+        hash.update(&[self.segments]);
+    }
+}
+
+impl PartitionKeys {
+    /// Puts `rules` into effect. A layout validates them.
+    pub fn new(rules: Vec<PartitionRule>) -> Self {
+        Self { rules, pending: None }
+    }
+
+    /// Returns the rules in effect.
+    pub fn rules(&self) -> &[PartitionRule] {
+        &self.rules
+    }
+
+    /// Returns the rule that awaits its activation.
+    pub fn pending(&self) -> Option<&PendingRule> {
+        self.pending.as_ref()
+    }
+
+    /// Returns the rule in effect for all keys that start with `bytes`.
+    pub fn rule_of(&self, bytes: &[u8]) -> Option<&PartitionRule> {
+        self.rules.iter().find(|rule| rule.covers(bytes))
+    }
+
+    /// Returns the partition key that all keys which start with `bytes` share, if there is one. An internal key has
+    /// none, because its first 1024 bytes contain no separator.
+    pub fn of(&self, bytes: &[u8], partitioning: Partitioning) -> Option<PartitionKey> {
+        PartitionKey::new(self.rule_of(bytes)?.length_in(bytes)?, partitioning.count().ilog2())
+    }
+
+    /// Attaches its partition key to a client's key. Returns any other key unchanged.
+    pub fn place(&self, key: Key, partitioning: Partitioning) -> Key {
+        match self.of(key.as_bytes(), partitioning) {
+            Some(partition_key) => key.with_partition_key(partition_key),
+            None => key,
+        }
+    }
+
+    pub(super) fn with_pending(&self, pending: Option<PendingRule>) -> Self {
+        Self { rules: self.rules.clone(), pending }
+    }
+
+    /// Returns the rules with the pending one in effect.
+    pub(super) fn activated(&self) -> Self {
+        let mut rules = self.rules.clone();
+        if let Some(pending) = &self.pending {
+            rules.push(pending.rule.clone());
+        }
+        Self::new(rules)
+    }
+
+    pub(super) fn validate(&self, version: ClusterVersion) -> Result<(), PartitionRuleError> {
+        let mut checked = Vec::new();
+        for rule in self.activated().rules {
+            rule.check(&checked)?;
+            if version < ClusterVersion::V3 {
+                return Err(PartitionRuleError::ClusterVersion(version));
+            }
+            checked.push(rule);
+        }
+        Ok(())
+    }
+
+    /// Adds nothing to `hash` if there are no rules.
+    pub(super) fn hash(&self, hash: &mut Xxh3) {
+        for rule in &self.rules {
+            rule.hash(hash);
+        }
+        if let Some(pending) = &self.pending {
+            pending.rule.hash(hash);
+            hash.update(&[u8::from(pending.becomes_strong)]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Keyspace;
+    use crate::ring::layout::testing::{layout, nodes};
+    use crate::ring::{Layout, LayoutError};
+
+    fn rule(prefix: &str, segments: u8) -> PartitionRule {
+        PartitionRule { prefix: KeyPrefix::new(prefix), segments }
+    }
+
+    fn with_rule(layout: &Layout, rule: PartitionRule) -> Result<Layout, LayoutError> {
+        layout.with_pending_rule(Some(PendingRule { rule, becomes_strong: false }))?.with_activated_rule()
+    }
+
+    #[test]
+    fn key_is_in_the_partition_of_its_first_segments() {
+        for (prefix, segments, key, expected) in [
+            ("chat/", 1, "chat/r1/a/b", "chat/r1"),
+            ("chat/", 1, "chat/r1/", "chat/r1"),
+            ("chat/", 1, "chat/r1", "chat/r1"),
+            ("chat/", 1, "chat//a", "chat/"),
+            ("chat/", 1, "other/r1/a", "other/r1/a"),
+            ("chat/", 2, "chat/r1/a/b", "chat/r1/a"),
+            ("chat/", 2, "chat/r1/a", "chat/r1/a"),
+            ("chat", 1, "chat/r1/a", "chat/r1"),
+            ("user:", 1, "user:7/a", "user:7"),
+            ("", 1, "/a/b", "/a"),
+        ] {
+            for count in [1, 1024, Partitioning::MAX_COUNT] {
+                let partitioning = Partitioning::new(count).unwrap();
+                let rules = PartitionKeys::new(vec![rule(prefix, segments)]);
+                let placed = rules.place(Key::new(key).unwrap(), partitioning);
+                assert_eq!(partitioning.of(&placed), partitioning.of(&Key::new(expected).unwrap()), "{key}");
+                assert_eq!(placed.partition_key().is_some(), key != expected, "{key}");
+            }
+        }
+    }
+
+    #[test]
+    fn internal_key_has_no_partition_key() {
+        let everything = with_rule(&layout(4, 1, nodes(1)), rule("", 1)).unwrap();
+        let key = Keyspace::Uploads.key(b"ab/cd");
+        assert_eq!(everything.place(key.clone()), key);
+        assert!(!everything.is_misplaced(&key));
+    }
+
+    #[test]
+    fn rules_are_encoded_hashed_and_inherited() {
+        let first = layout(4, 1, nodes(1));
+        let pending = PendingRule { rule: rule("chat/", 1), becomes_strong: true };
+        let frozen = first.with_pending_rule(Some(pending)).unwrap();
+        let active = frozen.with_activated_rule().unwrap();
+        assert!(active.is_strong(b"chat/") && !frozen.is_strong(b"chat/"));
+        for layout in [frozen, active] {
+            assert_eq!(rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&layout).unwrap()).unwrap(), layout);
+            assert_ne!(layout.hash(), Layout { partition_keys: PartitionKeys::default(), ..layout.clone() }.hash());
+            for next in [layout.change(nodes(2), 1), layout.returning_to(&first), layout.next_for_actor_gc(vec![1])] {
+                assert_eq!(next.unwrap().partition_keys, layout.partition_keys);
+            }
+        }
+    }
+
+    #[test]
+    fn invalid_rules_are_refused() {
+        let first = layout(4, 1, nodes(1));
+        let chat = with_rule(&first, rule("chat/", 1)).unwrap();
+        let nested = PartitionRuleError::Nested(KeyPrefix::new("chat/"));
+        for (refused, error) in [
+            (rule("chat/", 2), PartitionRuleError::Permanent(rule("chat/", 1))),
+            (rule("chat/a/", 1), nested.clone()),
+            (rule("", 1), nested),
+            (rule("a/", 0), PartitionRuleError::Segments),
+            (rule("a/", MAX_PARTITION_SEGMENTS + 1), PartitionRuleError::Segments),
+        ] {
+            assert_eq!(with_rule(&chat, refused), Err(error.into()));
+        }
+        let old = Layout { cluster_version: ClusterVersion::V2, ..first };
+        assert_eq!(with_rule(&old, rule("a/", 1)), Err(PartitionRuleError::ClusterVersion(ClusterVersion::V2).into()));
+    }
+}
