@@ -227,7 +227,9 @@ impl<S: ObjectStore> Collector<S> {
     /// Returns the parts and records that the versions on a majority of the replicas need.
     async fn usage(&self, id: UploadId) -> Result<(Usage, Completions), UploadError> {
         let completions = Completions::read(&self.store, Attempts::Few, id, Quorum::Majority).await?;
-        let Some(key) = completions.key() else { return Ok((Usage::default(), completions)) };
+        let Some(key) = completions.key().filter(|key| !self.store.is_misplaced(key)) else {
+            return Ok((Usage::default(), completions));
+        };
         let state = read(&self.store, Attempts::Few, key, Quorum::Majority).await?;
         Ok((Usage::new(id, &state, completions.is_retained(self.store.now().wall)), completions))
     }
@@ -236,7 +238,7 @@ impl<S: ObjectStore> Collector<S> {
     async fn final_usage(&self, id: UploadId, quorum: Quorum) -> Result<Usage, UploadError> {
         let store = &self.store;
         let completions = Completions::read(store, Attempts::Few, id, quorum).await?;
-        let Some(key) = completions.key() else { return Ok(Usage::default()) };
+        let Some(key) = completions.key().filter(|key| !store.is_misplaced(key)) else { return Ok(Usage::default()) };
         let is_strong = store.is_strong(&key);
         if is_strong {
             // A write whose condition is never true still takes a round, which decides all earlier proposals.

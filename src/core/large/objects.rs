@@ -47,6 +47,9 @@ pub trait ObjectStore: Clone + Send + Sync + 'static {
     /// Returns whether a client's key is strong.
     fn is_strong(&self, key: &Key) -> bool;
 
+    /// Returns whether a client's key is from before its namespace had partition keys. It then has no visible value.
+    fn is_misplaced(&self, key: &Key) -> bool;
+
     /// Returns the conditions for collecting `key`, if this node is the first of its primaries that is up.
     fn collection_duty(&self, key: &Key) -> Option<CollectionDuty>;
 }

@@ -158,6 +158,10 @@ impl<S: ObjectStore> Upload<S> {
     /// Executes `command`, which writes the content from [`Upload::join`], unless another request has completed the
     /// upload. Returns the outcome of that one write. The upload stays open if nothing was written.
     pub async fn complete(&self, mut command: Command) -> Result<Outcome, UploadError> {
+        // The key has gained a partition key since the upload began, so the chunks are in another partition.
+        if command.key != self.settings.key {
+            return Err(UploadError::NotFound);
+        }
         if matches!(&command.operation, Operation::Write { content: Some(content), .. } if content.chunks.is_some()) {
             // The collector cannot see hints (open-upload rule).
             command.options.sloppiness = Sloppiness::Strict;

@@ -286,7 +286,8 @@ impl Shard {
                 self.expiry.on_timer(cx, store, self.coordinator.internal_writes() + self.strong.expiring())
             }
             Timer::Rebalance => {
-                for partition in self.rebalance.check_drained(cx, store, self.coordinator.oldest_revision()) {
+                let oldest = self.coordinator.oldest_revision().into_iter().chain(self.strong.oldest_revision()).min();
+                for partition in self.rebalance.check_drained(cx, store, oldest) {
                     self.restart_bootstrap(partition, RestartCause::StaleClock);
                 }
                 self.rebalance.advance(&mut self.cx, &mut self.store);

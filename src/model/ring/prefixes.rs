@@ -1,6 +1,6 @@
 //! The permanent settings of key prefixes: strong consistency and partition keys.
 
-use super::Partitioning;
+use super::{PartitionId, Partitioning};
 use crate::base::limits::{MAX_PARTITION_RULES, MAX_PARTITION_SEGMENTS};
 use crate::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
 use serde::{Deserialize, Serialize};
@@ -130,6 +130,11 @@ impl PartitionKeys {
         self.pending.as_ref()
     }
 
+    /// Returns whether `key` is a client's key with the prefix of the pending rule.
+    pub fn is_frozen(&self, key: &Key) -> bool {
+        self.pending.as_ref().is_some_and(|pending| !key.is_internal() && pending.rule.covers(key.as_bytes()))
+    }
+
     /// Returns the rule in effect for all keys that start with `bytes`.
     pub fn rule_of(&self, bytes: &[u8]) -> Option<&PartitionRule> {
         self.rules.iter().find(|rule| rule.covers(bytes))
@@ -139,6 +144,11 @@ impl PartitionKeys {
     /// none, because its first 1024 bytes contain no separator.
     pub fn of(&self, bytes: &[u8], partitioning: Partitioning) -> Option<PartitionKey> {
         PartitionKey::new(self.rule_of(bytes)?.length_in(bytes)?, partitioning.count().ilog2())
+    }
+
+    /// Returns the partition of all keys that start with `bytes`, if they share a partition key.
+    pub fn partition_of(&self, bytes: &[u8], partitioning: Partitioning) -> Option<PartitionId> {
+        Some(partitioning.partition_of_hash(self.of(bytes, partitioning)?.hash64(bytes)))
     }
 
     /// Attaches its partition key to a client's key. Returns any other key unchanged.

@@ -294,7 +294,7 @@ impl LargeValues {
         let chunk_bytes = const { NonZeroU32::new(CHUNK_BYTES as u32).expect("a chunk is not empty") };
         let owner = self.authenticator.upload_owner(caller);
         Ok(UploadSettings {
-            key,
+            key: self.store.place(key),
             attributes,
             chunk_bytes,
             idle_ms: UPLOAD_IDLE_MS,

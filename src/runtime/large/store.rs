@@ -45,6 +45,10 @@ impl ClusterStore {
         ClusterStore { timeout_ms, ..self.clone() }
     }
 
+    pub(super) fn place(&self, key: Key) -> Key {
+        self.core.consistency().place(key)
+    }
+
     /// Returns the number of permits for reading a chunk ahead.
     pub(super) fn read_permits(&self) -> usize {
         lock(&self.chunk_reads).permits(Instant::now())
@@ -118,6 +122,10 @@ impl ObjectStore for ClusterStore {
 
     fn replicas(&self) -> usize {
         self.core.status().replicas
+    }
+
+    fn is_misplaced(&self, key: &Key) -> bool {
+        self.core.consistency().is_misplaced(key)
     }
 
     fn is_strong(&self, key: &Key) -> bool {

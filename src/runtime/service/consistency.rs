@@ -1,4 +1,4 @@
-//! Which keys are strong, and how a request reaches them.
+//! Which keys are strong or have partition keys, and how a request reaches them.
 
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
@@ -11,6 +11,7 @@ use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
+use dunlin_model::ring::{PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -18,7 +19,7 @@ use tokio::time::Instant;
 /// How often a request checks whether its keys have finished switching to strong consistency.
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The strong prefixes of the node's layouts. Lookups take no lock. Clones share the state.
+/// The strong prefixes and the partition keys of the node's layouts. Lookups take no lock. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct ConsistencyMap {
     /// The setting `cluster.consistency`.
@@ -34,6 +35,9 @@ struct Prefixes {
     usable: Vec<KeyPrefix>,
     /// Whether a forced recovery is in progress. Each partition serves requests as soon as it has recovered.
     is_recovering: bool,
+    /// The partition keys of the newest layout.
+    partition_keys: PartitionKeys,
+    partitioning: Partitioning,
 }
 
 fn covers(prefixes: &[KeyPrefix], key: &[u8]) -> bool {
@@ -54,7 +58,35 @@ impl ConsistencyMap {
         let newest = layouts.newest();
         let is_recovering = oldest.strong_generation() != newest.strong_generation();
         let usable = layouts.usable_strong_prefixes().to_vec();
-        self.prefixes.store(Arc::new(Prefixes { strong: newest.strong.prefixes.clone(), usable, is_recovering }));
+        self.prefixes.store(Arc::new(Prefixes {
+            strong: newest.strong.prefixes.clone(),
+            usable,
+            is_recovering,
+            partition_keys: newest.partition_keys.clone(),
+            partitioning: newest.partitioning,
+        }));
+    }
+
+    /// Attaches its partition key to a client's key, if it has one (placement rule).
+    pub fn place(&self, key: Key) -> Key {
+        let prefixes = self.prefixes.load();
+        prefixes.partition_keys.place(key, prefixes.partitioning)
+    }
+
+    /// Returns whether `key` lacks the partition key that [`Self::place`] attaches.
+    pub fn is_misplaced(&self, key: &Key) -> bool {
+        key.partition_key().is_none() && self.partition_of_prefix(key.as_bytes()).is_some()
+    }
+
+    /// Returns the partition of all keys that start with `prefix`, if they share a partition key.
+    pub fn partition_of_prefix(&self, prefix: &[u8]) -> Option<PartitionId> {
+        let prefixes = self.prefixes.load();
+        prefixes.partition_keys.partition_of(prefix, prefixes.partitioning)
+    }
+
+    /// Returns the namespaces that have partition keys.
+    pub fn partition_rules(&self) -> Vec<PartitionRule> {
+        self.prefixes.load().partition_keys.rules().to_vec()
     }
 
     /// Returns the consistency of `key`. For a prefix, it is strong only if all keys with that prefix are.

@@ -134,6 +134,7 @@ impl KeyValueService {
     /// Returns the size of each namespace in bytes, within 500 ms. Omits those whose first measurement takes longer.
     pub async fn namespace_usage(&self) -> BTreeMap<KeyPrefix, u64> {
         let mut prefixes = BTreeSet::from_iter(self.core().consistency().strong_prefixes());
+        prefixes.extend(self.core().consistency().partition_rules().into_iter().map(|rule| rule.prefix));
         prefixes.extend(self.authenticator().rules().namespaces.iter().map(|(prefix, _)| prefix.clone()));
         self.quotas.usage(&prefixes).await
     }
@@ -141,6 +142,11 @@ impl KeyValueService {
     /// Returns the handle to the core.
     pub fn core(&self) -> &CoreHandle {
         &self.config.core
+    }
+
+    /// Attaches its partition key to a client's key, if it has one. The methods of the service do that themselves.
+    pub fn place(&self, key: Key) -> Key {
+        self.core().consistency().place(key)
     }
 
     /// Returns the node's authenticator.
@@ -166,6 +172,7 @@ impl KeyValueService {
     /// Reads a key from a quorum. A key without a value is a success with no siblings. Requires the `read` role.
     pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
         let GetRequest { key, options, preconditions, selection } = request;
+        let key = self.place(key);
         let verified = (caller.authorize(Role::Read, key.as_bytes()).map_err(ServiceError::from))
             .and_then(|()| Ok(preconditions.verify(&self.config.secrets.accepted(), &key)?))
             .and_then(|conditions| Ok((conditions, Mode::of(self.core(), caller, &key, &options)?)));
@@ -334,6 +341,7 @@ impl KeyValueService {
         kind: WriteKind,
     ) -> Result<PreparedWrite, ServiceError> {
         let WriteRequest { key, options, preconditions } = request;
+        let key = self.place(key);
         caller.authorize(Role::Write, key.as_bytes())?;
         let namespace = self.namespace(&key);
         let verified = preconditions.verify(&self.config.secrets.accepted(), &key)?;

@@ -88,6 +88,7 @@ impl<'a> Transactions<'a> {
     pub async fn execute(&self, request: TransactionRequest) -> Result<TransactionResponse<'a>, ServiceError> {
         let TransactionRequest { comparisons, then, otherwise } = request;
         comparisons.iter().try_for_each(|(key, _)| self.caller.authorize(Role::Read, key.as_bytes()))?;
+        let comparisons = comparisons.into_iter().map(|(key, check)| (self.service.place(key), check)).collect();
         let then = self.branch(then)?;
         let otherwise = self.branch(otherwise)?;
         let transaction = Transaction { comparisons, then, otherwise };
@@ -127,7 +128,8 @@ impl<'a> Transactions<'a> {
                 .pop()
                 .ok_or(ServiceError::UnexpectedOutcome { in_doubt: true });
         };
-        let apply = InteractiveOperation::Apply(key.clone(), self.authorize(operation)?.1);
+        let (key, operation) = self.authorize(operation)?;
+        let apply = InteractiveOperation::Apply(key.clone(), operation);
         match self.run(session.operation(apply), self.timeout_ms()).await {
             Outcome::Failed(failure) => Err(failed(failure, core, None)),
             outcome => Ok(self.reply(key, outcome)),
@@ -150,7 +152,7 @@ impl<'a> Transactions<'a> {
             timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;
         }
         let user = self.caller.name().to_owned();
-        let prefetch = prefetch.into_iter().collect();
+        let prefetch = prefetch.into_iter().map(|key| self.service.place(key)).collect();
         let credential = self.caller.credential().to_owned();
         self.service.transaction_begins().notify_one();
         match self.run(StrongOperation::Begin { user, credential, ttl_ms, exclusive, prefetch }, timeout_ms).await {
@@ -276,7 +278,7 @@ impl<'a> Transactions<'a> {
         };
         self.caller.authorize(role, key.as_bytes())?;
         if preconditions == Preconditions::default() {
-            Ok((key, operation))
+            Ok((self.service.place(key), operation))
         } else {
             Err(ServiceError::ConditionInBranch)
         }

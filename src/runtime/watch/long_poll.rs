@@ -49,7 +49,7 @@ pub async fn get_when_changed<'a>(
         let until = deadline.min(Instant::now() + lifetime.clamp(MIN_EXPIRY_WAIT, REREAD_INTERVAL));
         // A waiting request must not hold the value in memory.
         drop(reply);
-        let watched = WatchedKeys::Key(request.key.clone());
+        let watched = WatchedKeys::Key(service.place(request.key.clone()));
         tokio::select! {
             next = await_change(service, watched, positions.take(), until) => positions = next,
             () = &mut interrupted => deadline = Instant::now(),

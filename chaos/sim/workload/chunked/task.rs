@@ -163,6 +163,10 @@ impl ObjectStore for SimStore {
         lock(&self.0).view.layout().copies()
     }
 
+    fn is_misplaced(&self, key: &Key) -> bool {
+        lock(&self.0).view.layouts.newest().is_misplaced(key)
+    }
+
     fn is_strong(&self, key: &Key) -> bool {
         lock(&self.0).view.layouts.newest().is_strong(key.as_bytes())
     }

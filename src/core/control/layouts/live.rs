@@ -1,7 +1,7 @@
 //! The live layout versions, as published to the shards.
 
 use super::state::LayoutFreshness;
-use dunlin_model::base::{KeyPrefix, NodeId, Nodes, VersionError, VersionRange};
+use dunlin_model::base::{Key, KeyPrefix, NodeId, Nodes, VersionError, VersionRange};
 pub use dunlin_model::ring::TransferMode;
 use dunlin_model::ring::{ChangeError, Layout, PartitionId};
 use std::collections::BTreeSet;
@@ -74,8 +74,17 @@ impl LiveLayouts {
     /// Returns the partition of all keys that start with `prefix`, if they share a partition key.
     pub fn partition_of_prefix(&self, prefix: &[u8]) -> Option<PartitionId> {
         let newest = self.newest();
-        let partition_key = newest.partition_keys.of(prefix, newest.partitioning)?;
-        Some(newest.partitioning.partition_of_hash(partition_key.hash64(prefix)))
+        newest.partition_keys.partition_of(prefix, newest.partitioning)
+    }
+
+    /// Returns whether a client may write `key`: its prefix is not frozen, and all nodes place it as it is placed
+    /// (freeze rule).
+    pub(crate) fn is_writable(&self, key: &Key) -> bool {
+        let newest = self.newest();
+        let settled = self.versions.iter().rfind(|layout| layout.version <= self.settled).unwrap_or(self.oldest());
+        !newest.partition_keys.is_frozen(key)
+            && !newest.is_misplaced(key)
+            && settled.partition_keys.of(key.as_bytes(), settled.partitioning) == key.partition_key()
     }
 
     /// Checks that a binary can run under these layouts.

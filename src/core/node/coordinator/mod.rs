@@ -62,6 +62,8 @@ impl Coordinator {
             return cx.fail(origin, Failure::NotReady);
         }
         match command.operation {
+            Operation::Get if cx.view.layouts.newest().is_misplaced(&command.key) => cx.fail(origin, Failure::NotReady),
+            Operation::Write { .. } if !cx.view.layouts.is_writable(&command.key) => cx.fail(origin, Failure::NotReady),
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
                 Ok(read) => _ = self.reads.insert(read.id(), read),
@@ -120,6 +122,10 @@ impl Coordinator {
     /// Coordinates a write that no preferred node can take: as the first available primary, as a bootstrapping replica
     /// or as a fallback.
     fn coordinate_unforwarded(&mut self, cx: &mut Context, store: &mut LocalStore, origin: Origin, command: Command) {
+        // The layout may have changed while the write was being forwarded (freeze rule).
+        if !cx.view.layouts.is_writable(&command.key) {
+            return cx.fail(origin, Failure::NotReady);
+        }
         let partition = cx.partition_of(&command.key);
         let quorums = match write_quorums(cx, partition, &command.options, cx.view.zone()) {
             Ok(quorums) => quorums,

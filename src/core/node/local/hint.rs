@@ -53,7 +53,7 @@ impl Hint {
         self.partition
     }
 
-    pub(super) fn key(&self) -> &Key {
+    pub(crate) fn key(&self) -> &Key {
         &self.key
     }
 
@@ -77,6 +77,11 @@ impl Hint {
     /// Iterates over the targets and substitutes, without duplicates.
     pub(crate) fn needed_by(&self) -> impl Iterator<Item = NodeId> {
         self.targets.iter().copied().chain(self.substitutes().filter(|node| !self.targets.contains(node)))
+    }
+
+    /// Returns whether the hint must be sent to any node.
+    pub(crate) fn is_undelivered(&self) -> bool {
+        self.needed_by().any(|node| self.is_for(node))
     }
 
     /// Returns whether the hint must be sent to `node`.

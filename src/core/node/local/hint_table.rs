@@ -54,7 +54,7 @@ impl HintTable {
 
     /// Returns whether some node still needs a hint. Other hints are kept only in case a layout change is reverted.
     pub(crate) fn has_undelivered(&self) -> bool {
-        !self.pending.is_empty() || self.hints.values().rev().any(|hint| hint.needed_by().any(|node| hint.is_for(node)))
+        !self.pending.is_empty() || self.hints.values().rev().any(|hint| hint.is_undelivered())
     }
 
     pub(crate) fn get(&self, sequence: Sequence) -> Option<&Hint> {

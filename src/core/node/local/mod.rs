@@ -368,8 +368,8 @@ impl LocalStore {
         // Actor GC waits for this node only if it has acknowledged a live layout. Otherwise its epoch may be collected.
         let epoch_is_live =
             cx.me.actor.epoch() >= layouts.newest().epoch || layouts.acknowledged >= layouts.oldest().version;
-        // After a disk loss the layout may be outdated, and the partition may have moved to other nodes.
-        let ownership_is_known = layouts.freshness == LayoutFreshness::Current || !cx.is_replica(partition);
+        // After a disk loss the layout may be outdated: the partition may have moved, or the key may have a partition key.
+        let ownership_is_known = layouts.freshness == LayoutFreshness::Current;
         // After a rollback the actor's epoch may have been collected already (rollback rule).
         let is_checked = cx.view.store_check == StoreCheck::Confirmed
             || (cx.view.store_check == StoreCheck::Unconfirmed && cx.me.actor.is_provisional());

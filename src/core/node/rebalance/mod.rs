@@ -176,7 +176,7 @@ impl Rebalance {
         let version = cx.view.layouts.newest().version;
         if cx.view.layouts.is_settled() && self.bootstrapped != version {
             self.start_handovers(cx, store);
-            if self.is_drained(cx) && self.is_bootstrapped(cx, store) {
+            if self.is_drained(cx) && self.is_bootstrapped(cx, store) && !has_unstored_frozen_write(cx, store) {
                 self.bootstrapped = version;
                 cx.push(Effect::Bootstrapped { shard: cx.me.shard, revision, version });
             }
@@ -236,6 +236,24 @@ impl Rebalance {
         };
         !holds_data && owned.all(|partition| has_data(partition) && has_vote(partition))
     }
+}
+
+/// Returns whether a hint or a register has a write of a frozen key, which a listing could miss (freeze rule).
+fn has_unstored_frozen_write(cx: &Context, store: &LocalStore) -> bool {
+    let partition_keys = &cx.view.layouts.newest().partition_keys;
+    if partition_keys.pending().is_none() {
+        return false;
+    }
+    for (partition, replica) in store.replicas() {
+        if let Some(register) = &replica.pending_vote().accepted
+            && cx.view.layouts.newest().is_primary(partition, cx.me.node)
+            && (register.pending.keys().any(|key| partition_keys.is_frozen(key))
+                || register.locks.iter().any(|(key, lock)| lock.writes > 0 && partition_keys.is_frozen(key)))
+        {
+            return true;
+        }
+    }
+    store.hints().iter().any(|(_, hint)| partition_keys.is_frozen(hint.key()) && hint.is_undelivered())
 }
 
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.

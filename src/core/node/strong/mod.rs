@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `consensus` | Replicates and reads the register of each partition |
 //! | `transaction` | Coordinates client requests and transactions |
+//! | `freeze` | Refuses the steps that would use the old partition of a key with a partition key |
 //! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
 //!
 //! Only the acceptor and the sweep use the local store. All other parts are `async` functions that exchange messages,
 //! also with their own node. The `executor` polls them deterministically while the shard handles an input.
 
 mod consensus;
+mod freeze;
 mod sweep;
 mod transaction;
 
@@ -29,6 +31,7 @@ use consensus::{acceptor, executor, proposer, read};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::ring::PartitionId;
+use freeze::Freeze;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,6 +49,7 @@ pub(crate) struct Strong {
     proposers: BTreeMap<PartitionId, ProposerHandle>,
     transactions: Services,
     sweep: Sweep,
+    freeze: Freeze,
     /// Each delete of an expired key holds a clone while it is in progress.
     expiring: Arc<()>,
 }
@@ -56,7 +60,14 @@ impl Strong {
         Sweep::schedule(cx);
         let table = OpenTransactions::new(executor.io());
         let transactions = Services { coordinator: Coordinator::new(), table, releaser: Default::default() };
-        Self { executor, proposers: BTreeMap::new(), transactions, sweep: Sweep::default(), expiring: Arc::default() }
+        Self {
+            executor,
+            proposers: BTreeMap::new(),
+            transactions,
+            sweep: Sweep::default(),
+            freeze: Freeze::default(),
+            expiring: Arc::default(),
+        }
     }
 
     /// Starts a client's read or write of a strong key.
@@ -159,14 +170,19 @@ impl Strong {
         match request {
             StrongRequest::Prepare(partition, ballot) => acceptor::prepare(cx, store, caller, partition, ballot),
             StrongRequest::Accept(partition, register) => acceptor::accept(cx, store, caller, partition, register),
+            StrongRequest::Read(key) if !freeze::may_read(&cx.view.layouts, caller.node, &key) => {
+                acceptor::respond(cx, caller, StrongResponse::Unavailable)
+            }
             StrongRequest::Read(key) => acceptor::read(cx, store, caller, &key),
             StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
             StrongRequest::Propose { partition, step, timeout_ms, explain } => {
-                if let Err(failure) = check_step(cx, store, partition, &step) {
-                    return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure)));
-                }
+                let checked = check_step(cx, store, partition, &step);
+                let admission = match checked.and_then(|()| self.freeze.admit(&cx.view.layouts, caller.node, &step)) {
+                    Ok(admission) => admission,
+                    Err(failure) => return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure))),
+                };
                 let promised = store.replica(partition).pending_vote().promised;
-                let proposal = Proposal::new(caller, step, cx.now.time, Duration::from_millis(timeout_ms));
+                let proposal = Proposal::new(caller, step, cx.now.time, Duration::from_millis(timeout_ms), admission);
                 let config = cx.config;
                 self.executor.enter(cx, |io| {
                     let spawn = || proposer::spawn(io, partition, config);
@@ -203,6 +219,11 @@ impl Strong {
         self.executor.io().lost_partitions(cx.now.time)
     }
 
+    /// Returns the oldest layout revision with a step in progress that may write a frozen key (freeze rule).
+    pub(crate) fn oldest_revision(&self) -> Option<u64> {
+        self.freeze.oldest_revision()
+    }
+
     /// Wakes the tasks whose deadlines have passed.
     pub(crate) fn on_task_timer(&mut self, cx: &mut Context) {
         self.executor.enter(cx, executor::Io::close_overdue_calls);
@@ -220,6 +241,7 @@ impl Strong {
     /// Stops waiting for peers that have gone down or restarted since the `previous` view.
     pub(crate) fn on_view_change(&mut self, cx: &mut Context, previous: &View) {
         let view = Arc::clone(&cx.view);
+        self.freeze.on_layout_change(&previous.layouts, &view.layouts);
         self.executor.enter(cx, |io| io.abandon(|peer| previous.boot_id_of(peer) != view.boot_id_of(peer)));
         Sweep::schedule(cx);
     }

@@ -140,7 +140,7 @@ pub(super) async fn get_ring(request: ApiRequest) -> Response {
     (status = 200, description = "The primaries and fallbacks of the key, with their reachability", body = KeyPlacement),
 ))]
 pub(super) async fn get_key_placement(request: ApiRequest) -> Result<Response, Problem> {
-    let key = path::decode_key(request.raw_path_parameter())?;
+    let key = request.state.service.place(path::decode_key(request.raw_path_parameter())?);
     let status = request.state.service.core().status();
     let found = status.partition_of(&key).and_then(|partition| Some((partition, status.rows.get(partition)?)));
     let (partition, row) =

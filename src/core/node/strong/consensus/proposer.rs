@@ -61,6 +61,8 @@ pub(crate) struct Proposal {
     refuse_at: Time,
     /// The caller stops waiting then.
     deadline: Time,
+    /// Dropped with the proposal, so that a freeze can wait for it.
+    _admission: Arc<()>,
 }
 
 /// Submits steps to a running proposer.
@@ -142,8 +144,8 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
 }
 
 impl Proposal {
-    pub(crate) fn new(caller: StrongCaller, step: Step, now: Time, timeout: Duration) -> Proposal {
-        Proposal { caller, step, refuse_at: now + timeout / 4 * 3, deadline: now + timeout }
+    pub(crate) fn new(caller: StrongCaller, step: Step, now: Time, timeout: Duration, admission: Arc<()>) -> Proposal {
+        Proposal { caller, step, refuse_at: now + timeout / 4 * 3, deadline: now + timeout, _admission: admission }
     }
 }
 

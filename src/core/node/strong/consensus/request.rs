@@ -109,6 +109,12 @@ impl Request {
         self.io.view().layout().partitioning.partition_of_hash(attempt.id)
     }
 
+    /// Checks that a client's key is strong, and that it has its partition key (placement rule).
+    pub(crate) fn check_key(&self, key: &Key) -> Result<(), Failure> {
+        self.check_strong(key.as_bytes())?;
+        if self.io.view().layouts.newest().is_misplaced(key) { Err(Failure::NotReady) } else { Ok(()) }
+    }
+
     /// Checks that all keys with `prefix` are strong, and that no node can still treat them as eventual (switch rule).
     pub(crate) fn check_strong(&self, prefix: &[u8]) -> Result<(), Failure> {
         let view = self.io.view();

@@ -60,7 +60,7 @@ impl Coordinator {
         key: Key,
         operation: Operation,
     ) -> Result<Outcome, Failure> {
-        request.check_strong(key.as_bytes())?;
+        request.check_key(&key)?;
         match operation {
             Operation::Get => {
                 let replicas = request.io().view().layout().copies();
@@ -246,7 +246,7 @@ fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
     if contents(transaction).map(|content| content.value.len()).sum::<usize>() > MAX_TRANSACTION_BYTES {
         return Err(TransactionError::TooManyBytes.into());
     }
-    keys.into_iter().try_for_each(|key| request.check_strong(key.as_bytes()))?;
+    keys.into_iter().try_for_each(|key| request.check_key(key))?;
     let mut storing = transaction.operations().filter(|(_, operation)| operation.new_bytes().is_some());
     if storing.any(|(key, _)| view.lacks_space(request.partition_of(key))) {
         return Err(Failure::DiskFull);

@@ -102,7 +102,7 @@ pub(crate) async fn begin(
     if prefetch.len() > MAX_TRANSACTION_KEYS {
         return Err(TransactionError::TooManyKeys.into());
     }
-    prefetch.iter().try_for_each(|key| request.check_strong(key.as_bytes()))?;
+    prefetch.iter().try_for_each(|key| request.check_key(key))?;
     let exclusive = match &prefix {
         Some((prefix, writers)) => {
             Some(Exclusive::acquire(request, releaser, Tenant::named(&user), prefix, *writers).await?)
@@ -365,7 +365,7 @@ impl Interactive {
         mut operation: KeyOperation,
         condition: Condition,
     ) -> Result<Outcome, Failure> {
-        request.check_strong(key.as_bytes())?;
+        request.check_key(&key)?;
         if self.summary.keys >= MAX_TRANSACTION_KEYS && !self.keys().contains(&key) {
             return Err(TransactionError::TooManyKeys.into());
         }
@@ -531,6 +531,10 @@ impl Interactive {
     ) -> Result<(), Failure> {
         if writes.is_empty() && exclusive.is_none() && self.is_within_snapshot() {
             return Ok(());
+        }
+        // The key has gained a partition key since the transaction used it, so no retry of the commit can succeed.
+        if self.keys().into_iter().any(|key| self.io.view().layouts.newest().is_misplaced(key)) {
+            return Err(TransactionError::Conflict.into());
         }
         let comparisons = self.reads.iter().map(|(key, read)| (key.clone(), Comparison::Revision(read.revision)));
         let transaction = Transaction { comparisons: comparisons.collect(), then: writes, otherwise: Vec::new() };

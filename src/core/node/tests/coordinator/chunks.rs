@@ -116,6 +116,10 @@ impl ObjectStore for SceneStore {
         3
     }
 
+    fn is_misplaced(&self, _: &Key) -> bool {
+        false
+    }
+
     fn is_strong(&self, _: &Key) -> bool {
         false
     }

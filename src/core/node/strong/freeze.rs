@@ -1,0 +1,53 @@
+//! Keeps strong requests from using a key's old partition when its prefix gains partition keys (freeze rule).
+
+use crate::control::LiveLayouts;
+use crate::replication::{Failure, RecordStep, Step};
+use dunlin_model::base::{Key, NodeId};
+use std::sync::{Arc, Weak};
+
+/// Admits the steps of one shard, and tracks those that it has admitted before a freeze.
+#[derive(Debug, Default)]
+pub(super) struct Freeze {
+    /// Each step in progress that was admitted since the last freeze holds a clone.
+    admitted: Arc<()>,
+    /// The layout revision before each freeze, with the steps from until then.
+    earlier: Vec<(u64, Weak<()>)>,
+}
+
+impl Freeze {
+    /// Fails if the step uses a key that it must not. Otherwise the proposer must hold the result until the step ends.
+    pub(super) fn admit(&self, layouts: &LiveLayouts, caller: NodeId, step: &Step) -> Result<Arc<()>, Failure> {
+        let is_placed = |key: &Key| !layouts.newest().is_misplaced(key);
+        let is_allowed = match step {
+            Step::Get(key) => may_read(layouts, caller, key),
+            Step::Lock { key, writes: 0, .. } => is_placed(key),
+            Step::Write { key, .. } | Step::Lock { key, .. } => layouts.is_writable(key),
+            Step::Execute(transaction) => transaction.keys().into_iter().all(|key| layouts.is_writable(key)),
+            Step::Record(_, RecordStep::Decide(decision)) => decision
+                .iter()
+                .all(|(key, change)| if change.is_some() { layouts.is_writable(key) } else { is_placed(key) }),
+            // The other steps commit no write.
+            _ => true,
+        };
+        if is_allowed { Ok(Arc::clone(&self.admitted)) } else { Err(Failure::NotReady) }
+    }
+
+    pub(super) fn on_layout_change(&mut self, before: &LiveLayouts, after: &LiveLayouts) {
+        self.earlier.retain(|(_, steps)| steps.strong_count() > 0);
+        if after.newest().version != before.newest().version && after.newest().partition_keys.pending().is_some() {
+            let steps = std::mem::take(&mut self.admitted);
+            self.earlier.push((before.revision, Arc::downgrade(&steps)));
+        }
+    }
+
+    /// Returns the layout revision before a freeze, while a step from that time is in progress.
+    pub(super) fn oldest_revision(&self) -> Option<u64> {
+        self.earlier.iter().find(|(_, steps)| steps.strong_count() > 0).map(|(revision, _)| *revision)
+    }
+}
+
+/// Returns whether `caller` may read `key`. A node of the layout reads a misplaced key only to expire it. Any other node
+/// may have an outdated layout, because layout changes do not wait for it.
+pub(super) fn may_read(layouts: &LiveLayouts, caller: NodeId, key: &Key) -> bool {
+    !layouts.newest().is_misplaced(key) || layouts.newest().node(caller).is_some()
+}
