@@ -4,6 +4,7 @@
 
 use super::role::Grant;
 use super::timestamp::Timestamp;
+use dunlin_model::base::limits::MAX_PARTITION_SEGMENTS;
 use dunlin_model::policy::{KeyPrefix, Namespace};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -29,6 +30,9 @@ pub struct NamespaceRequest {
     /// If omitted, it is kept or inherited from a shorter prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
+    /// The number of segments after the prefix that select the partition of a key. It is permanent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition_segments: Option<u8>,
     /// All other settings.
     #[serde(flatten)]
     pub settings: Namespace,
@@ -66,6 +70,9 @@ pub struct NamespaceInfo {
     /// Omitted for the default, eventual consistency.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
+    /// The number of segments after the prefix that select the partition of a key. It is permanent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition_segments: Option<u8>,
     /// All other settings.
     #[serde(flatten)]
     pub settings: Namespace,
@@ -381,6 +388,12 @@ fn namespace_schema() -> ObjectBuilder {
         .property(
             "consistency",
             one_of(&["eventual", "strong"], "If omitted in a request, it is kept or inherited from a shorter prefix"),
+        )
+        .property(
+            "partition_segments",
+            field(Type::Integer, "Keys that share this many segments after the prefix share a partition. Permanent")
+                .minimum(Some(1))
+                .maximum(Some(MAX_PARTITION_SEGMENTS)),
         )
         .property("ttl_ms", field(Type::Integer, "Default time to live in milliseconds").minimum(Some(1)))
         .property("r", field(Type::String, "Default read quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))

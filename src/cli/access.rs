@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// Manage per-prefix settings (consistency, TTL, quorums, conflicts, compression, indexes, quota)
+/// Manage per-prefix settings (consistency, partition keys, TTL, quorums, conflicts, compression, indexes, quota)
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
     /// Change the named settings of a key prefix, and print the result
@@ -89,6 +89,10 @@ pub(super) struct SetNamespace {
     /// [default: unchanged, or that of a shorter prefix]
     #[arg(long, value_parser = consistency_parser())]
     consistency: Option<Consistency>,
+    /// Store the keys that share N segments after the prefix in one partition: with chat/ and 1, all keys under
+    /// chat/ROOM/. It requires a prefix without keys, and is permanent [default: each key is placed by its whole name]
+    #[arg(long, value_name = "N")]
+    partition_segments: Option<u64>,
     /// Default time to live, e.g. 10m or 7d
     #[arg(long, value_parser = duration)]
     ttl: Option<Duration>,
@@ -241,7 +245,10 @@ impl SetNamespace {
         if let Some(outer) = applied.filter(|outer| outer.prefix != *prefix)
             && (Namespace { indexes: None, max_bytes: None, ..outer.settings }) != Namespace::default()
         {
-            eprintln!("the new namespace inherits only the consistency, indexes and quota of {:?}", outer.prefix);
+            eprintln!(
+                "the new namespace inherits only the consistency, partition keys, indexes and quota of {:?}",
+                outer.prefix
+            );
         }
         admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))
     }
@@ -253,6 +260,7 @@ impl SetNamespace {
             ("conflicts", "conflicts", json!(self.conflicts)),
             ("blind-writes", "blind_writes", json!(self.blind_writes)),
             ("consistency", "consistency", json!(self.consistency)),
+            ("partition-segments", "partition_segments", json!(self.partition_segments)),
             ("ttl", "ttl_ms", json!(ttl_ms)),
             ("r", "r", json!(self.r)),
             ("w", "w", json!(self.w)),
@@ -346,7 +354,7 @@ impl PasswordArgs {
 const SETTINGS: [&str; 9] =
     ["conflicts", "blind-writes", "ttl", "r", "w", "sloppy", "compression", "index", "max-bytes"];
 
-const NAMESPACE_COLUMNS: [&str; 12] = [
+const NAMESPACE_COLUMNS: [&str; 13] = [
     "prefix",
     "conflicts",
     "blind_writes",
@@ -359,6 +367,7 @@ const NAMESPACE_COLUMNS: [&str; 12] = [
     "indexes",
     "used_bytes",
     "max_bytes",
+    "partition_segments",
 ];
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 6] = ["id", "grants", "created_at", "expires_at", "created_by", "note"];

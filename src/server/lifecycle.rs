@@ -247,7 +247,7 @@ async fn serve_unless_refused(
         tokio::select! {
             () = drain_on_request(shutdown, &state) => {}
             error = refused => refusal = Some(error),
-            Some(error) = async { Some(state.admin_service::<StrongAdmin>().ok()?.apply_setting(&state.service).await) } => refusal = Some(error),
+            Some(error) = async { Some(state.admin_service::<StrongAdmin>().ok()?.run(&state.service).await) } => refusal = Some(error),
         }
     };
     serve_until(stop, drivers, http, Arc::clone(&state), lifecycle, control).await?;

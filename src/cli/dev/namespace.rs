@@ -24,7 +24,7 @@ pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<()> {
         let mut namespaces = listed.into_iter().flat_map(|listed| listed.namespaces);
         let existing = namespaces.find(|namespace| namespace.prefix.as_bytes() == prefix.as_bytes());
         let settings = existing.map(|namespace| namespace.settings).unwrap_or_default();
-        let body = NamespaceRequest { consistency: Some(Consistency::Strong), settings };
+        let body = NamespaceRequest { consistency: Some(Consistency::Strong), partition_segments: None, settings };
         let request = Request::raw(Method::PUT, format!("/admin/namespaces/{}", escaped(prefix.as_bytes())));
         let request = authorized(request.json(&body), node);
         let response = client.send(request).await?;

@@ -1,6 +1,7 @@
-//! Proposes the layouts that change the strong keys.
+//! Proposes the layouts that change the strong keys and the partition keys.
 
 use super::error::StrongAdminError;
+use super::switch::Switch;
 use crate::layouts::service::{LayoutServiceError, unless_disk_full};
 use bytes::Bytes;
 use dunlin_api::Consistency;
@@ -10,7 +11,7 @@ use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Durability, Settings};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::register::revision_at;
-use dunlin_model::ring::{Layout, LayoutError};
+use dunlin_model::ring::Layout;
 use dunlin_runtime::auth::Caller;
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
@@ -28,13 +29,16 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(40);
 /// Mean pause between two proposals, and between two checks for completion.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The least time for which a node leaves a freeze to the request that has begun it.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(3);
+
 /// Timeout of each request to the other nodes, in milliseconds.
 const STEP_TIMEOUT_MS: u64 = 5_000;
 
 /// Number of keys that are checked after a switch. More keys exist only if strong writes have begun in the meantime.
 const MAX_CHECKED_KEYS: usize = 1_000;
 
-/// Makes prefixes strong, and forces recoveries.
+/// Makes prefixes strong, gives them partition keys, and forces recoveries.
 #[derive(Debug)]
 pub(crate) struct StrongAdmin {
     control: ControlHandle,
@@ -53,25 +57,28 @@ impl StrongAdmin {
         Self { control, cluster, durability: settings.storage.durability, configured: settings.cluster.consistency }
     }
 
-    /// Makes all keys with `prefix` strong, and returns once they are usable. Succeeds if they are strong already.
-    pub(crate) async fn make_strong(
-        &self,
-        service: &KeyValueService,
-        prefix: &KeyPrefix,
-    ) -> Result<(), StrongAdminError> {
-        let is_strong = || self.view().layouts.newest().is_strong(prefix.as_bytes());
-        let was_strong = is_strong();
-        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
-        while !is_strong() {
-            match self.try_switch(service, prefix).await {
+    /// Gives a prefix its permanent settings, and returns once its keys are usable. Succeeds if it has them already.
+    pub(crate) async fn switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), StrongAdminError> {
+        let prefix = &switch.prefix;
+        let is_committed = || switch.is_in(self.view().layouts.newest());
+        let was_strong = self.view().layouts.newest().is_strong(prefix.as_bytes());
+        let started = Instant::now();
+        let deadline = started + PROPOSAL_TIMEOUT + COMPLETION_TIMEOUT;
+        while !is_committed() {
+            let result = self.try_switch(service, switch).await;
+            let is_pending = switch.is_pending_in(self.view().layouts.newest());
+            match result {
                 // A concurrent request has made the same change, and its client may already be writing.
-                Err(_) if is_strong() => {}
-                Err(error) if !is_transient(&error) || Instant::now() >= deadline => return Err(error),
+                _ if is_committed() => {}
+                // The outcome is open for as long as the prefix is frozen.
+                _ if is_pending && Instant::now() >= deadline => return Err(StrongAdminError::Incomplete),
+                _ if is_pending => pause().await,
+                Err(error) if !is_transient(&error) || started.elapsed() >= PROPOSAL_TIMEOUT => return Err(error),
                 _ => pause().await,
             }
         }
-        await_completion(service, prefix, || true).await?;
-        if was_strong {
+        await_completion(service, prefix, deadline, || switch.is_in(self.view().layouts.oldest())).await?;
+        if was_strong || !switch.is_strong {
             return Ok(());
         }
         match find_key(service, prefix, MAX_CHECKED_KEYS, |item| item.revision.is_none()).await {
@@ -94,9 +101,10 @@ impl StrongAdmin {
             if view.layouts.newest().strong.base_revision > before.base_revision {
                 break Arc::clone(view.layouts.newest());
             }
-            self.check_nodes(&view)?;
+            self.check_durability(&view)?;
+            check_nodes(&view)?;
             let base_revision = revision_at(service.now());
-            match self.propose(&view, view.layouts.newest().with_forced_recovery(base_revision)).await {
+            match self.propose(&view, view.layouts.newest().with_forced_recovery(base_revision)?).await {
                 Err(error) if !is_transient(&error) || Instant::now() >= deadline => return Err(error),
                 _ => pause().await,
             }
@@ -105,15 +113,16 @@ impl StrongAdmin {
             let status = service.core().status();
             status.layout_version >= recovering.version && status.live_layouts == 1 && status.missing_votes == 0
         };
-        await_completion(service, prefix, has_votes).await?;
+        await_completion(service, prefix, Instant::now() + COMPLETION_TIMEOUT, has_votes).await?;
         Ok(recovering.strong.base_revision)
     }
 
-    /// Makes all keys strong if `cluster.consistency` requires it, retrying until all nodes are up. Completes only if
-    /// that is impossible.
-    pub(crate) async fn apply_setting(&self, service: &KeyValueService) -> ServeError {
+    /// Makes all keys strong if `cluster.consistency` requires it, retrying until all nodes are up, and then ends
+    /// abandoned freezes. Completes only if the keys cannot become strong.
+    pub(crate) async fn run(&self, service: &KeyValueService) -> ServeError {
+        let all_strong = Switch { prefix: KeyPrefix::default(), is_strong: true, partition_segments: None };
         while self.configured == Consistency::Strong && !self.view().layouts.newest().is_strong(b"") {
-            match self.make_strong(service, &KeyPrefix::default()).await {
+            match self.switch(service, &all_strong).await {
                 Ok(()) => tracing::info!("all keys are strong now"),
                 // These errors name a key, which must not reach the log in in-memory mode.
                 Err(StrongAdminError::NotEmpty(_) | StrongAdminError::WrittenDuringSwitch(_))
@@ -130,26 +139,64 @@ impl StrongAdmin {
             }
             pause().await;
         }
+        self.end_abandoned_freezes(service).await
+    }
+
+    /// Ends each freeze whose request has failed or was cancelled. Never completes.
+    async fn end_abandoned_freezes(&self, service: &KeyValueService) -> ServeError {
+        let mut cluster = self.cluster.clone();
+        while cluster.wait_for(|cluster| cluster.view.layouts.newest().partition_keys.pending().is_some()).await.is_ok()
+        {
+            sleep(TAKEOVER_DELAY.mul_f64(rand::random_range(1.0..2.0))).await;
+            match self.end_freeze(service, &self.view()).await {
+                Ok(()) | Err(StrongAdminError::ChangeInProgress) => {}
+                Err(error) => tracing::warn!(%error, "failed to complete the switch to partition keys"),
+            }
+        }
         std::future::pending().await
     }
 
-    async fn try_switch(&self, service: &KeyValueService, prefix: &KeyPrefix) -> Result<(), StrongAdminError> {
+    /// Proposes the next layout on the way to `switch`.
+    async fn try_switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), StrongAdminError> {
         let view = self.view();
-        self.check_nodes(&view)?;
-        if let Some(key) = find_key(service, prefix, 1, |_| true).await? {
+        let newest = view.layouts.newest();
+        if switch.is_in(newest) {
+            return Ok(());
+        }
+        let next = switch.next_layout(newest)?;
+        if newest.partition_keys.pending().is_some() {
+            return self.end_freeze(service, &view).await;
+        }
+        if switch.is_strong {
+            self.check_durability(&view)?;
+        }
+        check_nodes(&view)?;
+        if let Some(key) = find_key(service, &switch.prefix, 1, |_| true).await? {
             return Err(StrongAdminError::NotEmpty(key));
         }
-        // The prefix would be neither eventual nor strong until the other change has moved its data.
+        // The prefix would be unusable until the other change has moved its data.
         if view.layouts.versions.len() > 1 {
             return Err(StrongAdminError::ChangeInProgress);
         }
-        if view.layouts.newest().is_strong(prefix.as_bytes()) {
-            return Ok(());
-        }
-        self.propose(&view, view.layouts.newest().with_strong_prefix(prefix.clone())).await
+        self.propose(&view, next).await
     }
 
-    fn check_nodes(&self, view: &View) -> Result<(), StrongAdminError> {
+    /// Activates the pending rule of `view` if its prefix is empty, and otherwise cancels it (freeze rule).
+    async fn end_freeze(&self, service: &KeyValueService, view: &View) -> Result<(), StrongAdminError> {
+        let newest = view.layouts.newest();
+        let Some(pending) = newest.partition_keys.pending() else { return Ok(()) };
+        if view.layouts.versions.len() > 1 {
+            return Err(StrongAdminError::ChangeInProgress);
+        }
+        // While a node is down, no listing can prove that the prefix is empty.
+        if check_nodes(view).is_ok() && find_key(service, &pending.rule.prefix, 1, |_| true).await?.is_none() {
+            self.propose(view, newest.with_activated_rule()?).await
+        } else {
+            self.propose(view, newest.with_pending_rule(None)?).await
+        }
+    }
+
+    fn check_durability(&self, view: &View) -> Result<(), StrongAdminError> {
         if self.durability == Durability::Os {
             return Err(StrongAdminError::NotDurable);
         }
@@ -159,20 +206,23 @@ impl StrongAdmin {
                 return Err(StrongAdminError::PeerNotDurable(node.name.clone()));
             }
         }
-        let name = |id| view.layouts.versions.iter().find_map(|layout| layout.node(id)).map(|node| node.name.clone());
-        let down: Vec<String> =
-            view.layouts.active_members().into_iter().filter(|id| !view.is_up(*id)).filter_map(name).collect();
-        if down.is_empty() { Ok(()) } else { Err(StrongAdminError::NodesDown(down.join(", "))) }
+        Ok(())
     }
 
-    async fn propose(&self, view: &View, next: Result<Layout, LayoutError>) -> Result<(), StrongAdminError> {
-        let next = next.map_err(|error| LayoutServiceError::Apply(error.into()))?;
+    async fn propose(&self, view: &View, next: Layout) -> Result<(), StrongAdminError> {
         Ok(unless_disk_full(self.cluster.clone(), self.control.apply(view.layouts.newest().version, next)).await?)
     }
 
     fn view(&self) -> Arc<View> {
         Arc::clone(&self.cluster.borrow().view)
     }
+}
+
+fn check_nodes(view: &View) -> Result<(), StrongAdminError> {
+    let name = |id| view.layouts.versions.iter().find_map(|layout| layout.node(id)).map(|node| node.name.clone());
+    let down: Vec<String> =
+        view.layouts.active_members().into_iter().filter(|id| !view.is_up(*id)).filter_map(name).collect();
+    if down.is_empty() { Ok(()) } else { Err(StrongAdminError::NodesDown(down.join(", "))) }
 }
 
 /// Returns whether a concurrent layout change or a short outage can explain the error.
@@ -191,15 +241,19 @@ async fn pause() {
     sleep(RETRY_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
 }
 
-/// Waits until `prefix` is strong on all nodes, `is_done` is true, and every partition has a quorum of voters.
+/// Waits until `is_done` is true. A strong `prefix` must also be strong on all nodes, with a quorum of voters in every
+/// partition.
 async fn await_completion(
     service: &KeyValueService,
     prefix: &KeyPrefix,
+    deadline: Instant,
     is_done: impl Fn() -> bool,
 ) -> Result<(), StrongAdminError> {
     let core = service.core();
-    let deadline = Instant::now() + COMPLETION_TIMEOUT;
     while Instant::now() < deadline {
+        if is_done() && core.consistency().of(prefix.as_bytes()) == Consistency::Eventual {
+            return Ok(());
+        }
         if core.consistency().is_usable(prefix.as_bytes()) && is_done() {
             // This request reads the register of every partition from a quorum.
             let operation = StrongOperation::ListUnstored { prefix: Bytes::copy_from_slice(prefix.as_bytes()) };

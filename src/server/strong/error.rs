@@ -1,15 +1,16 @@
-//! Errors of the administration of strong keys.
+//! Errors of the administration of strong keys and partition keys.
 
 use crate::layouts::service::LayoutServiceError;
 use dunlin_model::base::KeyPrefix;
+use dunlin_model::ring::{LayoutError, PartitionRuleError};
 use dunlin_runtime::service::ServiceError;
 
-/// The reason that a prefix did not become strong, or that a recovery failed.
+/// The reason that a prefix did not get a permanent setting, or that a recovery failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StrongAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
-        "only a prefix without keys can become strong, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
+        "only a prefix without keys can become strong or get partition keys, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
     )]
     NotEmpty(KeyPrefix),
     /// The prefix is strong now, but this key was written before all nodes knew that.
@@ -37,16 +38,28 @@ pub(crate) enum StrongAdminError {
     ChangeInProgress,
     /// The change was committed, but did not complete in time.
     #[error(
-        "the change was committed but is not complete yet; it continues once all nodes are up and use storage.durability = fsync or memory. `dunlin cluster status` shows the missing votes"
+        "the change was committed but is not complete yet; it continues once all nodes are up. Strong keys also need storage.durability = fsync or memory. `dunlin cluster status` shows the missing votes"
     )]
     Incomplete,
     /// A recovery was requested in a cluster without strong keys.
     #[error("the cluster has no strong namespace, so there is nothing to recover")]
     NothingToRecover,
+    /// The prefix cannot have these partition keys. Nothing was changed.
+    #[error(transparent)]
+    PartitionRule(PartitionRuleError),
     /// The layout could not be committed.
     #[error(transparent)]
     Layout(#[from] LayoutServiceError),
     /// The keys of the prefix could not be listed.
     #[error(transparent)]
     Listing(#[from] ServiceError),
+}
+
+impl From<LayoutError> for StrongAdminError {
+    fn from(error: LayoutError) -> Self {
+        match error {
+            LayoutError::PartitionRule(error) => Self::PartitionRule(error),
+            error => LayoutServiceError::Apply(error.into()).into(),
+        }
+    }
 }

@@ -1,9 +1,11 @@
-//! Administration of strong keys: making a prefix strong, and forced recovery.
+//! Administration of the prefixes in the layout: strong consistency, partition keys, and forced recovery.
 //!
-//! Both propose a layout that moves no data, and wait until it is the only live version.
+//! Each proposes layouts that move no data, and waits until the last one is the only live version.
 
 mod admin;
 mod error;
+mod switch;
 
 pub(crate) use admin::StrongAdmin;
 pub(crate) use error::StrongAdminError;
+pub(crate) use switch::Switch;

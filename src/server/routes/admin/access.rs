@@ -36,8 +36,8 @@ pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
 ///
 /// A namespace holds the settings for all keys with a prefix. If several prefixes match a key, only the longest applies.
 ///
-/// `"consistency": "strong"` requires a prefix without keys, and all nodes must be up. It is permanent, and also applies to
-/// all longer prefixes. The response is sent once the namespace is usable.
+/// `"consistency": "strong"` and `partition_segments` require a prefix without keys, and all nodes must be up. They are
+/// permanent, and also apply to all longer prefixes. The response is sent once the namespace is usable.
 #[utoipa::path(
     put, path = "/admin/namespaces/{prefix}", tag = "access",
     params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
@@ -76,26 +76,31 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
         strong::namespace_info(&request.state.service, prefix.clone(), stored)
     };
     // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
-    let known = [&Namespace::FIELDS[..], &["consistency"]].concat();
+    let known = [&Namespace::FIELDS[..], &["consistency", "partition_segments"]].concat();
     if let Some(unknown) = patch.0.keys().find(|name| !known.contains(&name.as_str())) {
         let detail = format!("unknown namespace setting {unknown:?}");
         return Err(Problem::new(Code::ParameterUnknown, detail).allowed(known));
     }
-    let NamespaceRequest { consistency, settings } = serde_json::from_value(patch.applied_to(&current().settings))
+    let partition_segments = strong::take_partition_segments(&request.state.service, &prefix, &mut patch)?;
+    let NamespaceRequest { consistency, settings, .. } = serde_json::from_value(patch.applied_to(&current().settings))
         .map_err(|error| Problem::new(Code::RequestMalformed, error.to_string()))?;
     // An impossible quorum would make every request in the namespace fail.
     let replicas = request.state.service.core().status().replicas;
     if [settings.r, settings.w].into_iter().flatten().any(|quorum| quorum.of(replicas).is_none()) {
         return Err(Failure::QuorumTooLarge { replicas }.into());
     }
-    // The switch to strong consistency is permanent, so the settings are validated before it.
+    // A switch is permanent, so the settings are validated before it.
     AccessAdmin::check_namespace(&settings)?;
-    strong::set_consistency(request, &prefix, consistency, &settings).await?;
+    strong::check_consistency(&request.state.service, &prefix, consistency, &settings)?;
+    strong::switch(request, &prefix, consistency, partition_segments).await?;
     patch.0.remove("consistency");
     admin(request)?.update_namespace(&prefix, patch.0).await?;
     let info = current();
     let mut change = Map::from_iter([("namespace".into(), json!(prefix)), ("rules".into(), json!(info.settings))]);
     change.extend(consistency.map(|consistency| ("consistency".into(), json!(consistency))));
+    if let Some(segments) = partition_segments {
+        change.insert("partition_segments".into(), json!(segments));
+    }
     Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
 }
 

@@ -1,13 +1,14 @@
-//! The consistency of namespaces, and `POST /admin/recover`.
+//! The consistency and the partition keys of namespaces, and `POST /admin/recover`.
 
 use super::access::parse_json;
-use crate::strong::{StrongAdmin, StrongAdminError};
-use dunlin_api::{Code, Consistency, NamespaceInfo, Recovered, RecoveryRequest};
+use crate::strong::{StrongAdmin, StrongAdminError, Switch};
+use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, Recovered, RecoveryRequest};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_model::policy::{BlindWrites, KeyPrefix, Namespace};
+use dunlin_model::ring::{PartitionRule, PartitionRuleError};
 use dunlin_runtime::service::KeyValueService;
 use hyper::StatusCode;
 use serde_json::json;
@@ -36,11 +37,14 @@ pub(super) async fn force_recovery(request: ApiRequest) -> Result<Response, Prob
     Ok(with_change(response::json(StatusCode::OK, &Recovered { base_revision }), change))
 }
 
-/// Returns the namespaces in the policies, and the strong prefixes that have no settings, sorted by prefix.
+/// Returns the namespaces in the policies, and the prefixes that have only permanent settings, sorted by prefix.
 pub(super) fn namespaces(service: &KeyValueService) -> Vec<NamespaceInfo> {
     let strong = service.core().consistency().strong_prefixes();
     let mut all: BTreeMap<KeyPrefix, Namespace> =
         strong.into_iter().map(|prefix| (prefix, Namespace::default())).collect();
+    for rule in service.core().consistency().partition_rules() {
+        all.insert(rule.prefix, Namespace::default());
+    }
     all.extend(
         service.authenticator().rules().namespaces.iter().map(|(prefix, settings)| (prefix.clone(), settings.clone())),
     );
@@ -54,17 +58,56 @@ pub(super) fn namespace_info(service: &KeyValueService, prefix: KeyPrefix, mut s
         let blind_writes = settings.blind_writes.filter(|policy| *policy != BlindWrites::Sibling);
         settings = Namespace { r: None, w: None, sloppy: None, conflicts: None, blind_writes, ..settings };
     }
-    NamespaceInfo { prefix, consistency: consistency.filter(|found| *found == Consistency::Strong), settings }
+    let partition_segments = partition_rule(service, &prefix).map(|rule| rule.segments);
+    NamespaceInfo {
+        prefix,
+        partition_segments,
+        consistency: consistency.filter(|found| *found == Consistency::Strong),
+        settings,
+    }
 }
 
-/// Checks the `requested` consistency against the current one and the settings, and makes the prefix strong if requested.
-pub(super) async fn set_consistency(
+fn partition_rule(service: &KeyValueService, prefix: &KeyPrefix) -> Option<PartitionRule> {
+    service.core().consistency().partition_rules().into_iter().find(|rule| rule.prefix == *prefix)
+}
+
+/// Removes `partition_segments` from `patch`, and returns it. Fails if it is no small number, or would reset the setting.
+pub(super) fn take_partition_segments(
+    service: &KeyValueService,
+    prefix: &KeyPrefix,
+    patch: &mut NamespacePatch,
+) -> Result<Option<u8>, StrongAdminError> {
+    let Some(value) = patch.0.remove("partition_segments") else { return Ok(None) };
+    if value.is_null()
+        && let Some(rule) = partition_rule(service, prefix)
+    {
+        return Err(StrongAdminError::PartitionRule(PartitionRuleError::Permanent(rule)));
+    }
+    serde_json::from_value(value).map_err(|_| StrongAdminError::PartitionRule(PartitionRuleError::Segments))
+}
+
+/// Gives the prefix the requested permanent settings, if any.
+pub(super) async fn switch(
     request: &ApiRequest,
+    prefix: &KeyPrefix,
+    consistency: Option<Consistency>,
+    partition_segments: Option<u8>,
+) -> Result<(), Problem> {
+    let is_strong = consistency == Some(Consistency::Strong);
+    if is_strong || partition_segments.is_some() {
+        let switch = Switch { prefix: prefix.clone(), is_strong, partition_segments };
+        admin(request)?.switch(&request.state.service, &switch).await?;
+    }
+    Ok(())
+}
+
+/// Checks the `requested` consistency against the current one and the settings.
+pub(super) fn check_consistency(
+    service: &KeyValueService,
     prefix: &KeyPrefix,
     requested: Option<Consistency>,
     settings: &Namespace,
 ) -> Result<(), Problem> {
-    let service = &request.state.service;
     match (requested, service.core().consistency().of(prefix.as_bytes())) {
         (None | Some(Consistency::Eventual), Consistency::Eventual) => Ok(()),
         (Some(Consistency::Eventual), Consistency::Strong) => {
@@ -87,14 +130,19 @@ pub(super) async fn set_consistency(
             check_settings(prefix, settings)?;
             let is_inside = |inner: &KeyPrefix| inner != prefix && inner.as_bytes().starts_with(prefix.as_bytes());
             let inner = namespaces(service).into_iter().filter(|inner| is_inside(&inner.prefix)).collect::<Vec<_>>();
-            inner.iter().try_for_each(|inner| check_settings(&inner.prefix, &inner.settings))?;
-            Ok(admin(request)?.make_strong(service, prefix).await?)
+            inner.iter().try_for_each(|inner| check_settings(&inner.prefix, &inner.settings))
         }
     }
 }
 
-/// Fails if removing the namespace would suggest that its keys become eventual.
+/// Fails if removing the namespace would suggest that its keys become eventual, or lose their partition keys.
 pub(super) fn check_removal(service: &KeyValueService, prefix: &KeyPrefix) -> Result<(), Problem> {
+    if partition_rule(service, prefix).is_some() {
+        let detail = format!(
+            "the namespace {prefix:?} cannot be removed, because its partition keys are permanent; to reset its other settings, use `dunlin namespace set` with --unset"
+        );
+        return Err(invalid("prefix", detail));
+    }
     if !service.core().consistency().strong_prefixes().contains(prefix) {
         return Ok(());
     }
@@ -140,6 +188,7 @@ impl From<StrongAdminError> for Problem {
             Error::NotDurable | Error::PeerNotDurable(_) | Error::NothingToRecover => {
                 Problem::new(Code::ParameterInvalid, detail)
             }
+            Error::PartitionRule(_) => invalid("partition_segments", detail),
             Error::NodesDown(_) => Problem::transient(Code::TooFewReplicas, detail),
             Error::ChangeInProgress => Problem::transient(Code::NotReady, detail),
             Error::Incomplete => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),

@@ -47,6 +47,7 @@ export function NamespacesPage() {
     Prefix: ({ prefix }) => html`<a class="mono" href=${link('keys', { prefix })}>${nameOf(prefix)}</a>`,
     Consistency: ({ consistency }) =>
       consistency === 'strong' ? html`<${Badge} tone="info">Strong<//>` : html`<${Badge}>Eventual<//>`,
+    'Partition segments': ({ partition_segments }) => partition_segments,
     Usage: ({ used, max_bytes }) => {
       const text = Number.isFinite(used) ? size(used) : 'Unknown';
       if (max_bytes === undefined) return text;
@@ -65,7 +66,7 @@ export function NamespacesPage() {
       namespace.indexes?.length ? indexesOf(namespace).map((pointer) => html`<code>${pointer}</code>${' '}`) : null,
     Actions: (namespace) => html`
       <${Button} onClick=${() => edit(namespace)}>Edit<//>
-      <${Button} kind="destructive" disabled=${namespace.consistency === 'strong'}
+      <${Button} kind="destructive" disabled=${namespace.consistency === 'strong' || 'partition_segments' in namespace}
         onClick=${() => remove(namespace)}>Remove<//>`,
   };
   return html`
@@ -87,6 +88,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const old = namespace ?? {};
   const wasStrong = old.consistency === 'strong';
   const [consistency, setConsistency] = useState(old.consistency ?? '');
+  const hadSegments = 'partition_segments' in old;
+  const [segments, setSegments] = useState(old.partition_segments ?? '');
 
   async function save({ prefix: typed, ttl, sloppy, indexes, quota, ...settings }) {
     const prefix = old.prefix ?? fromDisplay(typed);
@@ -98,6 +101,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
     const wanted = {
       ...Object.fromEntries(TEXT_SETTINGS.map((name) => [name, settings[name] || null])),
       consistency: consistency || null,
+      partition_segments: segments === '' ? null : Number(segments),
       ttl_ms: parseDuration(ttl) ?? null,
       max_bytes: quota ? Number(quota) : null,
       sloppy: sloppy ? sloppy === 'true' : null,
@@ -133,6 +137,14 @@ function NamespaceForm({ namespace, all, onSaved }) {
         <${Notice} tone="warning">
           Strong consistency needs a prefix without keys, and also applies to all longer prefixes.
           <label class="check"><input type="checkbox" required />I understand that this cannot be undone</label>
+        <//>`}
+      <${Field} label="Partition segments" name="segments" pattern="[0-9]+" placeholder="None" disabled=${hadSegments}
+        hint="With the prefix chat/ and 1, all keys under chat/ROOM/ are stored in one partition."
+        value=${segments} onInput=${(event) => setSegments(event.target.value)} />
+      ${segments !== '' && !hadSegments && html`
+        <${Notice} tone="warning">
+          Partition keys need a prefix without keys, and also apply to all longer prefixes.
+          <label class="check"><input type="checkbox" required />I understand that partition keys are permanent</label>
         <//>`}
       ${consistency !== 'strong' && html`
         <div class="field-row">${quorum('Read quorum', 'r')}${quorum('Write quorum', 'w')}</div>
