@@ -5,6 +5,7 @@ use super::status::{PartitionStatus, PreferredNode};
 use crate::status::Unavailable;
 use crate::timestamp::Timestamp;
 use dunlin_model::base::NodeId;
+use dunlin_model::ring::PartitionRule;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -43,6 +44,9 @@ pub struct Ring {
     pub replicas: usize,
     /// One entry per partition.
     pub partitions: Vec<RingPartition>,
+    /// The namespaces with partition keys that overlap the caller's permissions. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partition_keys: Vec<PartitionRule>,
 }
 
 /// A partition with its primaries.

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.request import urlopen
 
+import httpx
 import pytest
 from dev_cluster import Cluster, dev_cluster, wait_until
 
@@ -54,6 +55,16 @@ def test_writes_are_forwarded_without_routing(cluster: Cluster) -> None:
 def test_routed_writes_are_not_forwarded(cluster: Cluster, db: Any) -> None:
     # The first writes precede the ring, and a node that has just started may forward writes of its own keys.
     wait_until(lambda: forwarded_writes(cluster, db) == 0)
+
+
+def test_partition_keys_select_the_same_primaries_as_on_the_server(cluster: Cluster) -> None:
+    placement = _placement.Placement()
+    with httpx.Client(base_url=cluster.urls[0], trust_env=False, timeout=60) as http:
+        http.put("/admin/namespaces/ch%C3%A4t", json={"partition_segments": 2}).raise_for_status()
+        placement.update(http.get("/cluster/ring").json())
+        for key in ["chät", "chät/a", "chät/a/b", "chät/a/b/", "chät/a/b/c/d", "chäts/a/b", "chät///a", "x/a/b/c"]:
+            primaries = http.get(f"/cluster/ring/{key}").json()["primaries"]
+            assert placement.primaries(key.encode()) == [node["name"] for node in primaries], key
 
 
 def ring(*primaries: str) -> Response:

@@ -79,6 +79,11 @@ impl PartitionRule {
         bytes.starts_with(self.prefix.as_bytes())
     }
 
+    /// Returns whether the rule applies to any key with `prefix`.
+    pub fn overlaps(&self, prefix: &KeyPrefix) -> bool {
+        self.covers(prefix.as_bytes()) || self.prefix.as_bytes().starts_with(prefix.as_bytes())
+    }
+
     /// Returns the length of the partition key of all keys that start with `bytes`, if `bytes` determines it.
     fn length_in(&self, bytes: &[u8]) -> Option<usize> {
         let prefix = self.prefix.as_bytes();
@@ -100,7 +105,7 @@ impl PartitionRule {
             if other.prefix == self.prefix {
                 return Err(PartitionRuleError::Permanent(other.clone()));
             }
-            if other.covers(self.prefix.as_bytes()) || self.covers(other.prefix.as_bytes()) {
+            if self.overlaps(&other.prefix) {
                 return Err(PartitionRuleError::Nested(other.prefix.clone()));
             }
         }

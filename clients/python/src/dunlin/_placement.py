@@ -6,6 +6,7 @@ import math
 import time
 from collections.abc import Mapping
 from typing import Any
+from urllib.parse import unquote_to_bytes
 
 try:
     from xxhash import xxh3_64_intdigest
@@ -26,6 +27,7 @@ class Placement:
 
     def __init__(self) -> None:
         self._partitions: list[list[str]] = []
+        self._rules: list[tuple[bytes, int]] = []
         self._requests = 0
         self._refreshed = -math.inf
 
@@ -33,7 +35,16 @@ class Placement:
         """Returns the names of a key's primaries in preference order, or no names if the ring is unknown."""
         partitions = self._partitions
         # The top bits of the hash select the partition. The number of partitions is a power of two.
-        return partitions[(xxh3_64_intdigest(key) * len(partitions)) >> 64] if partitions else []
+        return partitions[(xxh3_64_intdigest(self.partition_key(key)) * len(partitions)) >> 64] if partitions else []
+
+    def partition_key(self, key: bytes) -> bytes:
+        """Returns the start of the key that selects its partition, which may be the whole key."""
+        for prefix, segments in self._rules:
+            if key.startswith(prefix):
+                # Unless the prefix ends with a slash, a slash right after it ends no segment.
+                start = len(prefix) if prefix.endswith(b"/") else len(prefix) + 1
+                return key[:start] + b"/".join(key[start:].split(b"/")[:segments])
+        return key
 
     def count_request(self) -> bool:
         """Counts a single-key request. Returns whether its sender should fetch the ring and call `update`."""
@@ -48,5 +59,7 @@ class Placement:
         """Takes the body of `GET /cluster/ring`. Any other body, such as an error, leaves the placement unchanged."""
         try:
             self._partitions = [[str(name) for name in row["primaries"]] for row in ring["partitions"]]
+            rules = ring.get("partition_keys", [])
+            self._rules = [(unquote_to_bytes(rule["prefix"]), rule["segments"]) for rule in rules]
         except (KeyError, TypeError):
             return

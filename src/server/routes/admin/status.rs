@@ -123,16 +123,23 @@ pub(super) async fn get_caller(request: ApiRequest) -> Result<Response, Problem>
 #[utoipa::path(get, path = "/cluster/ring", tag = "status", responses(
     (status = 200, description = "The partition table of the current layout", body = Ring),
 ))]
-pub(super) async fn get_ring(request: ApiRequest) -> Response {
+pub(super) async fn get_ring(request: ApiRequest) -> Result<Response, Problem> {
+    let grants = request.caller.grants()?;
+    let mut partition_keys = request.state.service.core().consistency().partition_rules();
+    partition_keys.retain(|rule| grants.iter().any(|grant| rule.overlaps(&grant.prefix)));
     let status = request.state.service.core().status();
     let partitions = status.rows.iter().enumerate().map(|(partition, row)| RingPartition {
         partition,
         shard: row.group.clone(),
         primaries: row.primaries.iter().map(|id| status.name_of(*id)).collect(),
     });
-    let ring =
-        Ring { layout_version: status.layout_version, replicas: status.replicas, partitions: partitions.collect() };
-    response::json(StatusCode::OK, &ring)
+    let ring = Ring {
+        layout_version: status.layout_version,
+        replicas: status.replicas,
+        partitions: partitions.collect(),
+        partition_keys,
+    };
+    Ok(response::json(StatusCode::OK, &ring))
 }
 
 /// Get the nodes that store a key
