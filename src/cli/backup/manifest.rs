@@ -4,6 +4,7 @@ use crate::data::session::Session;
 use anyhow::{Result, anyhow};
 use dunlin_client::{Method, Request};
 use dunlin_model::policy::KeyPrefix;
+use dunlin_model::ring::PartitionRule;
 use dunlin_runtime::service::StoredCredentials;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -52,9 +53,15 @@ impl Namespace {
         self.settings.get("consistency").is_some_and(|consistency| consistency == "strong")
     }
 
-    /// Returns false for a prefix that was only made strong, as by `dunlin dev` or an interrupted restore.
+    pub(super) fn partition_rule(&self) -> Option<PartitionRule> {
+        let segments = self.settings.get("partition_segments")?.as_u64()?.try_into().ok()?;
+        Some(PartitionRule { prefix: self.prefix.clone(), segments })
+    }
+
+    /// Returns false for a prefix that has only permanent settings, as after `dunlin dev` or an interrupted restore.
     pub(super) fn has_own_settings(&self) -> bool {
-        !self.is_strong() || self.settings.len() > 1
+        let is_permanent = |name: &String| matches!(name.as_str(), "consistency" | "partition_segments");
+        self.settings.is_empty() || !self.settings.keys().all(is_permanent)
     }
 
     /// Makes the namespace strong, and returns the names of the settings that this removes.

@@ -20,12 +20,13 @@ use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::{ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
 use dunlin_client::{Method, Request, escaped};
+use dunlin_model::ring::PartitionRule;
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_runtime::service::StoredCredentials;
 use dunlin_store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
@@ -116,11 +117,19 @@ impl VerifiedBackup {
         // A recovery affects all strong keys and needs all nodes, so the restore of a prefix avoids it in a cluster in use.
         let needs_recovery = manifest.namespaces.iter().any(Namespace::is_strong)
             && (manifest.prefix.is_none() || !has_keys(session, &[]).await?);
+        let rules = missing_partition_rules(session, &manifest.namespaces, &target.namespaces).await?;
         keep_outer_namespaces(session, &mut manifest.namespaces, &prefix, &target.namespaces).await?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
         send_json(session, Method::PUT, "/admin/restore", &RestoreRequest { backup: id }).await?;
         restore_namespaces(session, manifest.namespaces, &target.namespaces, existing).await.map_err(incomplete)?;
+        // A namespace whose other settings were kept needs its partition keys too.
+        for PartitionRule { prefix, segments } in rules {
+            let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
+            send_json(session, Method::PATCH, &path, &json!({"partition_segments": segments}))
+                .await
+                .map_err(incomplete)?;
+        }
         if needs_recovery {
             // A recovery loses nothing in a cluster whose quorums are intact.
             let confirmation = RecoveryRequest { accept_data_loss: true };
@@ -164,6 +173,33 @@ fn report_access(present: &StoredCredentials, restored: &StoredCredentials) {
 fn is_outside(line: &[u8], prefix: &[u8]) -> bool {
     let key = || key_bytes(&serde_json::from_slice(line).ok()?);
     !prefix.is_empty() && key().is_some_and(|key| !key.starts_with(prefix))
+}
+
+/// Returns the partition keys of the `restored` namespaces that the cluster lacks. Fails if it cannot get them.
+async fn missing_partition_rules(
+    session: &Session,
+    restored: &[Namespace],
+    present: &[Namespace],
+) -> Result<Vec<PartitionRule>> {
+    let mut missing = Vec::new();
+    let rules: Vec<_> = present.iter().filter_map(Namespace::partition_rule).collect();
+    for rule in restored.iter().filter_map(Namespace::partition_rule) {
+        if rules.contains(&rule) {
+            continue;
+        }
+        let problem = format!(
+            "nothing was written, because namespace {:?} has partition_segments = {} in the backup",
+            rule.prefix, rule.segments
+        );
+        if let Err(error) = rule.check(&rules) {
+            bail!("{problem}, but in this cluster {error}");
+        }
+        if has_keys(session, rule.prefix.as_bytes()).await? {
+            bail!("{problem}, which needs an empty prefix; delete its keys, or restore into a new cluster");
+        }
+        missing.push(rule);
+    }
+    Ok(missing)
 }
 
 /// Removes the namespaces from `restored` that extend beyond `prefix`, unless they are absent and have no keys in the
