@@ -19,6 +19,16 @@ const MIN_HOMES: usize = 8;
 /// Number of overflow slots added after the last home slot. At maximum load, one table in 200 needs more.
 const TAIL_SLOTS: usize = 16;
 
+/// A table also grows if an entry is further than this from its home. That is very rare with uniform hashes. But a full
+/// sync adds and removes keys in hash order, which overloads one part of the table.
+const MAX_DISPLACEMENT: usize = 64;
+
+/// A table with fewer keys does not grow because of displaced entries. A linear search is fast enough.
+const MIN_KEYS_TO_SPREAD: usize = 1024;
+
+/// Growth because of displaced entries ends at this many home slots per key, because a client can choose equal hashes.
+const MAX_HOMES_PER_KEY: usize = 64;
+
 /// Maps each key of a partition to the location of its newest record, without storing the key.
 ///
 /// # Truncated hashes
@@ -40,13 +50,15 @@ const TAIL_SLOTS: usize = 16;
 /// The table uses ordered linear probing. An entry's *home* slot is its hash scaled to the table size. The entry is
 /// stored at or after its home with no empty slot in between, and all entries are sorted by hash and location. Tables
 /// are 55 to 85% full and grow by a quarter, which costs 14.1 to 21.8 bytes per key. A resize moves every entry of the
-/// partition, and clustered hashes are searched linearly.
+/// partition. If the hashes are clustered, the table has the size that their densest range needs.
 #[derive(Debug, Clone, Default)]
 pub struct Index {
     /// The home slots, followed by the overflow slots.
     slots: Vec<Slot>,
     homes: usize,
     len: usize,
+    /// The number of keys at the last resize.
+    resized_len: usize,
     /// Sum of the rounded record lengths.
     bytes: u64,
     prefix: Prefix,
@@ -118,9 +130,10 @@ impl Index {
         }
         let kept = self.prefix.kept(hash).expect("the prefix was adjusted to cover this hash");
         let slot = Slot::new(kept, location);
-        self.put(slot);
+        let displacement = self.put(slot);
         self.len += 1;
         self.bytes += u64::from(slot.location().length);
+        self.spread(displacement);
     }
 
     /// Removes an entry if it exists.
@@ -132,7 +145,7 @@ impl Index {
         self.bytes -= u64::from(length);
         if self.len == 0 {
             *self = Self::default();
-        } else if self.homes > MIN_HOMES && self.len * 100 < self.homes * MIN_LOAD_PERCENT {
+        } else if self.is_sparse() {
             self.rebuild((self.len * 100 / SHRUNK_LOAD_PERCENT).max(MIN_HOMES), self.prefix);
         }
     }
@@ -170,8 +183,8 @@ impl Index {
         ((slot.kept() as u64 * self.homes as u64) >> KEPT_BITS) as usize
     }
 
-    /// Inserts `slot` in order, shifting later entries up to the next empty slot.
-    fn put(&mut self, slot: Slot) {
+    /// Inserts `slot` in order, shifting later entries up to the next empty slot. Returns its distance from its home.
+    fn put(&mut self, slot: Slot) -> usize {
         let at = self.search(slot);
         let run = self.slots_from(at).take_while(|other| !other.is_empty()).count();
         if at + run >= self.slots.len() {
@@ -183,6 +196,7 @@ impl Index {
                 *first = slot;
             }
         }
+        at - self.home(slot)
     }
 
     /// Removes the entry at `at`, shifting displaced entries back toward their homes.
@@ -199,7 +213,8 @@ impl Index {
 
     /// Adds overflow slots. Reserves exactly, because doubling the vector would waste memory.
     fn lengthen(&mut self, needed: usize) {
-        let length = needed + TAIL_SLOTS;
+        // A long overflow grows geometrically, or it would be copied once for every few entries.
+        let length = needed + TAIL_SLOTS.max((needed - self.homes) / 4);
         self.slots.reserve_exact(length.saturating_sub(self.slots.len()));
         self.slots.resize(length, Slot::EMPTY);
     }
@@ -208,24 +223,52 @@ impl Index {
         (self.len + 1) * 100 > self.homes * MAX_LOAD_PERCENT
     }
 
+    /// A table that has grown for clustered hashes has a low load from the start, so it must lose keys before it shrinks.
+    fn is_sparse(&self) -> bool {
+        self.homes > MIN_HOMES
+            && self.len * 100 < self.homes * MIN_LOAD_PERCENT
+            && self.len < self.resized_len - self.resized_len / 8
+    }
+
+    /// Grows the table if an entry with this `displacement` is too far from its home.
+    fn spread(&mut self, displacement: usize) {
+        if displacement > MAX_DISPLACEMENT
+            && self.len >= MIN_KEYS_TO_SPREAD
+            && self.homes < self.len * MAX_HOMES_PER_KEY
+        {
+            self.rebuild(grown(self.homes), self.prefix);
+        }
+    }
+
     /// Rebuilds the table with a new size and a prefix no longer than the current one.
     fn rebuild(&mut self, homes: usize, prefix: Prefix) {
         let old = std::mem::take(self);
         let kept = |slot: Slot| prefix.kept(old.prefix.hash(slot.kept())).map(|kept| slot.with_kept(kept));
-        *self = Index { slots: Vec::new(), homes: homes.max(MIN_HOMES), len: old.len, bytes: old.bytes, prefix };
+        *self = Index {
+            slots: Vec::new(),
+            homes: homes.max(MIN_HOMES),
+            len: old.len,
+            resized_len: old.len,
+            bytes: old.bytes,
+            prefix,
+        };
         self.lengthen(self.homes);
         let slots = old.slots.iter().copied().filter(|slot| !slot.is_empty());
-        if prefix.bits == old.prefix.bits {
-            return self.fill(slots);
-        }
-        // A shorter prefix merges groups, whose locations must be sorted again.
-        let mut slots: Vec<Slot> = slots.filter_map(kept).collect();
-        slots.sort_unstable();
-        self.fill(slots.into_iter());
+        let displacement = if prefix.bits == old.prefix.bits {
+            self.fill(slots)
+        } else {
+            // A shorter prefix merges groups, whose locations must be sorted again.
+            let mut slots: Vec<Slot> = slots.filter_map(kept).collect();
+            slots.sort_unstable();
+            self.fill(slots.into_iter())
+        };
+        drop(old);
+        self.spread(displacement);
     }
 
-    /// Fills an empty table from sorted entries.
-    fn fill(&mut self, slots: impl Iterator<Item = Slot>) {
+    /// Fills an empty table from sorted entries. Returns the greatest distance of an entry from its home.
+    fn fill(&mut self, slots: impl Iterator<Item = Slot>) -> usize {
+        let mut displacement = 0;
         let mut next = 0;
         for slot in slots {
             let at = self.home(slot).max(next);
@@ -235,8 +278,10 @@ impl Index {
             if let Some(target) = self.slots.get_mut(at) {
                 *target = slot;
             }
+            displacement = displacement.max(at - self.home(slot));
             next = at + 1;
         }
+        displacement
     }
 }
 
@@ -357,6 +402,30 @@ mod tests {
             assert!(index.memory_bytes() <= max_bytes, "{} bytes for {left} keys", index.memory_bytes());
         }
         assert_eq!(index.memory_bytes(), size_of::<Index>());
+    }
+
+    #[test]
+    fn entries_stay_near_their_homes_when_keys_come_and_go_in_hash_order() {
+        let mut random = Random::from_seed(7);
+        let mut keys: Vec<(u64, RecordLocation)> = (0..30_000).map(|n| (random.u64(), location(n))).collect();
+        // The first keys are concurrent writes, which span all hashes.
+        keys[100..].sort_unstable();
+        let check = |index: &Index| {
+            let full = index.slots.iter().enumerate().filter(|(_, slot)| !slot.is_empty());
+            let displacement = full.map(|(at, slot)| at - index.home(*slot)).max();
+            assert!(displacement < Some(2 * MAX_DISPLACEMENT), "{displacement:?} with {} keys", index.len());
+            assert!(index.memory_bytes() < 24 * keys.len());
+        };
+        let mut index = Index::default();
+        for page in keys.chunks(3_000) {
+            page.iter().for_each(|(hash, location)| index.insert(*hash, *location));
+            check(&index);
+        }
+        for page in keys.chunks(3_000) {
+            check(&index);
+            page.iter().for_each(|(hash, location)| index.remove(*hash, *location));
+        }
+        assert!(index.is_empty());
     }
 
     /// Asserts that entries are sorted and that no empty slot lies between an entry and its home.
