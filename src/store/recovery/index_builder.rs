@@ -40,6 +40,10 @@ pub(super) struct IndexBuilder {
 /// partition and hash improves cache locality.
 const INSERT_BATCH: usize = 1 << 17;
 
+/// A reset clock takes no more dots once it has this many ranges, because the cost of every write grows with them. Any
+/// subset of the live dots is a valid clock for a bootstrapping replica.
+const MAX_RESET_CLOCK_RANGES: usize = 1024;
+
 /// An index entry waiting to be inserted.
 struct Slot {
     partition: PartitionId,
@@ -126,7 +130,7 @@ impl IndexBuilder {
         }
     }
 
-    /// Returns the dots of all live versions per partition (clock-reset rule). Reads every live record.
+    /// Returns the dots of the live versions per partition (clock-reset rule). Reads every live record.
     pub(super) fn live_dots<D: Disk>(
         &self,
         log: &LogView<'_, D>,
@@ -147,7 +151,9 @@ impl IndexBuilder {
                 if let Body::Object { object, .. } = &record.body {
                     let clock = clocks.entry(record.partition).or_default();
                     for version in &object.versions {
-                        clock.insert(version.dot);
+                        if clock.ranges() < MAX_RESET_CLOCK_RANGES {
+                            clock.insert(version.dot);
+                        }
                     }
                 }
             }

@@ -313,12 +313,20 @@ impl Session {
             Stage::Pulling if self.has_skipped && store.replica(self.partition).is_empty() => {
                 return SessionStep::NoSpace;
             }
+            Stage::Pulling if self.has_caught_up(store) => self.join(cx, store),
             Stage::Pulling => return SessionStep::PullNextPage,
             Stage::LastPage if !cx.is_replica(self.partition) => return SessionStep::Abort,
             Stage::LastPage => self.join(cx, store),
             Stage::Joining => {}
         }
         SessionStep::Wait
+    }
+
+    /// Returns whether a complete replica has received all missing dots before the last page. In a busy partition they
+    /// are often writes in flight or hints, and the rest of a full sync would copy all keys for nothing.
+    fn has_caught_up(&self, store: &mut LocalStore) -> bool {
+        let replica = store.replica(self.partition);
+        self.kind == SyncKind::Dots && replica.is_healthy() && self.report.clock.is_subset(replica.pending_clock())
     }
 
     /// Starts reading the local keys in `range` that the page may have omitted, and returns the omitted pending keys.

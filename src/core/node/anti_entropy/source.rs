@@ -18,6 +18,10 @@ use std::collections::BTreeMap;
 /// a newer clock, which already covers those deletes.
 const MAX_DELETED_KEYS: usize = 1024;
 
+/// A replica with more residual contexts serves no new full sync until its own has ended. That one gives every key a
+/// residual context, and remembering them all at each clock query would block the shard.
+const MAX_RESIDUALS_DURING_FULL_SYNC: usize = 8192;
+
 #[derive(Debug, Default)]
 pub(crate) struct SyncSource {
     /// Pages that are waiting for disk reads.
@@ -65,6 +69,7 @@ impl SyncSource {
         let now = cx.now.time;
         for entry in entries.iter().filter(|entry| cx.is_replica(entry.partition)) {
             let partition = entry.partition;
+            let is_syncing = store.full_syncs_mut().is_running(partition);
             let replica = store.replica(entry.partition);
             let history = self.histories.entry(partition).or_default();
             history.reported_clocks.expire(now);
@@ -78,8 +83,9 @@ impl SyncSource {
                 continue;
             }
             let has_residuals = !table.residuals.is_empty();
+            let is_busy = is_syncing && table.residuals.len() > MAX_RESIDUALS_DURING_FULL_SYNC;
             // Most keys of a bootstrapping replica have residual contexts, but no healthy replica will pull from it.
-            if has_residuals && (complete || entry.data_hash.is_none()) {
+            if has_residuals && !is_busy && (complete || entry.data_hash.is_none()) {
                 history.reported_clocks.insert(clock.hash64(), table.residuals.keys(), now);
             }
             clocks.push(ClockReport {

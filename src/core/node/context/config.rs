@@ -38,6 +38,9 @@ pub struct NodeConfig {
     /// Number of recent dots per partition that can be mapped to their keys, at most 128. A peer that lacks older dots
     /// needs a full sync.
     pub recent_dots: usize,
+    /// A full sync adds no single dots to a clock with more ranges than this, and leaves them to its join record. They
+    /// arrive in random order, and the cost of every request grows with the ranges.
+    pub max_clock_ranges: usize,
     /// Number of keys per partition whose version metadata is cached, at most 128.
     pub cached_versions: usize,
     /// An upper bound for the rate at which the node pulls pages and delivers hints, in bytes per second as counted by
@@ -69,6 +72,7 @@ impl Default for NodeConfig {
             slow_transfer_bytes: 32 << 10,
             page_objects: 128,
             recent_dots: 128,
+            max_clock_ranges: 64,
             cached_versions: 128,
             actor_gc: ActorGcMode::Automatic,
             max_transfer_rate: None,

@@ -36,6 +36,10 @@ impl FullSyncRanges {
         self.0.insert(partition, (range, clock));
     }
 
+    pub(crate) fn is_running(&self, partition: PartitionId) -> bool {
+        self.0.contains_key(&partition)
+    }
+
     pub(crate) fn remove(&mut self, partition: PartitionId) {
         self.0.remove(&partition);
     }

@@ -326,11 +326,14 @@ impl LocalStore {
         let previous = base.previous.clone();
         let mut before = replica.fill_pending(base);
         before.context.union(&self.full_syncs.context_of(partition, key.hash64()));
-        // Include the key's own live dots: after a clock reset, the clock may not have them yet.
+        let is_full_sync = matches!(origin, MergeOrigin::Session(_)) && dots.is_empty();
         let mut new_dots = dots;
-        new_dots.insert_each(state.versions.iter().map(|version| version.dot));
-        new_dots.insert_each(before.versions.iter().map(|version| version.dot));
-        new_dots.insert_each(superseded.iter().map(|version| version.dot));
+        if !is_full_sync || replica.pending_clock().ranges() <= cx.config.max_clock_ranges {
+            // Include the key's own live dots: after a clock reset, the clock may not have them yet.
+            new_dots.insert_each(state.versions.iter().map(|version| version.dot));
+            new_dots.insert_each(before.versions.iter().map(|version| version.dot));
+            new_dots.insert_each(superseded.iter().map(|version| version.dot));
+        }
         let new_dots = new_dots.difference(replica.pending_clock());
         let merged = before.clone().merge(&state);
         let is_unchanged = superseded.is_none() && merged == before && new_dots.is_empty();
